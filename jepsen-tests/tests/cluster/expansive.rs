@@ -259,7 +259,7 @@ async fn who_unlocks_all_clues_for_all_players_at_once_harms_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_holds_such_an_entry_goes_on() {
     const PLAYERS: usize = 100;
-    let Some(old) = old_release() else {
+    let Some(old) = old_release("v0.1.0") else {
         eprintln!("skipped: no binary of v0.1.0, which scripts/upgrade v0.1.0 builds");
         return;
     };

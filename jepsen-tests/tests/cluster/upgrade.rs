@@ -1,5 +1,5 @@
 //! Data directories across releases. This release opens a directory that an older one
-//! wrote, with all its data. Release 0.1.0 opens a directory that this release wrote,
+//! wrote, with all its data. Each earlier release opens a directory that this release wrote,
 //! until the upgrade is finalized.
 //!
 //! `tests/data` has a directory for each data version, which is the same as the feature
@@ -207,26 +207,31 @@ async fn a_directory_goes_to_the_next_version_when_it_is_finalized() {
     );
 }
 
-/// The binary of v0.1.0, where `scripts/upgrade v0.1.0` has built it.
-pub(crate) fn old_release() -> Option<PathBuf> {
+/// The binary of the release `name`, where `scripts/upgrade NAME` has built it.
+pub(crate) fn old_release(name: &str) -> Option<PathBuf> {
     let mut releases = include_str!("../../../scripts/releases").lines();
-    let release = releases.find_map(|line| line.strip_prefix("v0.1.0 "));
-    let (commit, _level) = release?.split_once(' ')?;
+    let release = releases.find_map(|line| line.strip_prefix(name));
+    let (commit, _level) = release?.trim().split_once(' ')?;
     let own = std::env::current_exe().expect("this test");
     let target = own.ancestors().find(|dir| dir.join("upgrade").is_dir())?;
     let node = target.join(format!("upgrade/{commit}/target/release/huntlog-node"));
     node.is_file().then_some(node)
 }
 
-/// Release 0.1.0 reads a directory that this release wrote before the upgrade was
+/// An earlier release reads a directory that this release wrote before the upgrade was
 /// finalized. Afterwards it refuses the directory with its own message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_release_before_reads_a_directory_until_it_is_finalized() {
-    let Some(old) = old_release() else {
-        eprintln!("skipped: no binary of v0.1.0, which scripts/upgrade v0.1.0 builds");
-        return;
-    };
-    let mut cluster = on_fixture(1);
+    for (name, level) in [("v0.1.0", 1), ("v0.2.0", 2)] {
+        match old_release(name) {
+            Some(old) => give_directory_back(&old, level).await,
+            None => eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds"),
+        }
+    }
+}
+
+async fn give_directory_back(old: &Path, level: u32) {
+    let mut cluster = on_fixture(level);
     start(&mut cluster).await;
     // The directory gets every kind of file that a node writes: entries, records,
     // snapshots, the identity.
@@ -241,7 +246,7 @@ async fn the_release_before_reads_a_directory_until_it_is_finalized() {
     let written = content(&cluster).await;
     cluster.node(1).stop().await.expect("stopped");
 
-    cluster.node(1).set_program(&old);
+    cluster.node(1).set_program(old);
     cluster.node(1).start().expect("started");
     cluster.wait_ready().await.expect("it reads all of it");
     let read = content(&cluster).await;
@@ -255,14 +260,14 @@ async fn the_release_before_reads_a_directory_until_it_is_finalized() {
     start(&mut cluster).await;
     finalize(&cluster).await;
     cluster.node(1).stop().await.expect("stopped");
-    cluster.node(1).set_program(&old);
+    cluster.node(1).set_program(old);
     cluster.node(1).start().expect("started");
     let status = cluster.node(1).wait().await.expect("it ends");
     assert_eq!(status.and_then(|status| status.code()), Some(4));
     let log = cluster.node(1).log();
     assert!(
         log.contains(&format!(
-            "has data version {LATEST_LEVEL}, this release reads 1"
+            "has data version {LATEST_LEVEL}, this release reads"
         )),
         "{log}"
     );

@@ -47,10 +47,15 @@ fn copy_into(from: &Path, to: &Path) {
     }
 }
 
-#[test]
-#[ignore = "writes the fixture"]
-fn write_the_fixture() {
+/// Writes a directory with every kind of frame and file, with the fixture's salt.
+fn write_directory() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
+    // A first start that was cut short leaves its salt behind, and the next one keeps it.
+    let begun = "huntlog data directory\nversion: 1\n\
+                 salt: a79c03eba949f24c50a384b24fd14803\nin-use: false\n";
+    let checksum = crc32c::crc32c(begun.as_bytes());
+    let begun = format!("{begun}checksum: {checksum:08x}\n");
+    std::fs::write(dir.path().join("data-version"), begun).unwrap();
     let (storage, _) = Storage::open(dir.path(), small_segments()).unwrap();
     storage.save_identity(&identity()).unwrap();
     let log = storage.partition(PartitionId(0));
@@ -80,6 +85,32 @@ fn write_the_fixture() {
     writer.write_all(b"the state at 35").unwrap();
     writer.finish().unwrap();
     storage.close().unwrap();
+    dir
+}
+
+/// The first release reads these files, because it has written the same bytes.
+#[test]
+fn version_1_is_written_as_the_first_release_wrote_it() {
+    let dir = write_directory();
+    let mut compared = 0;
+    for folder in ["", "segments", "snapshots"] {
+        for item in std::fs::read_dir(fixture().join(folder)).unwrap() {
+            let theirs = item.unwrap().path();
+            if theirs.is_file() {
+                let ours = dir.path().join(folder).join(theirs.file_name().unwrap());
+                let same = std::fs::read(&ours).unwrap() == std::fs::read(&theirs).unwrap();
+                assert!(same, "{} differs", theirs.display());
+                compared += 1;
+            }
+        }
+    }
+    assert_eq!(compared, 6);
+}
+
+#[test]
+#[ignore = "writes the fixture"]
+fn write_the_fixture() {
+    let dir = write_directory();
     if fixture().exists() {
         std::fs::remove_dir_all(fixture()).unwrap();
     }

@@ -102,6 +102,42 @@ async fn idle_connections_take_neither_the_log_s_descriptors_nor_anybody_s_place
     assert!(!log.contains("could not be accepted"), "{log}");
 }
 
+/// Subscribers are never idle, since each is told its progress every second.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subscribers_leave_connections_to_writers() {
+    let mut cluster = Cluster::prepare(1, "").expect("files");
+    let program = started_by(cluster.dir(), "ulimit -n 256\nexec \"$node\" \"$@\"");
+    cluster.node(1).set_program(&program);
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("256 are enough");
+    let address = cluster.endpoints().remove(0);
+    let connect = async || EventServiceClient::new(channel(&address).await.expect("it listens"));
+    let from_start = || SubscribeRequest {
+        start: Some(Start::FromOffset(0)),
+        ..SubscribeRequest::default()
+    };
+
+    let mut subscribers = Vec::new();
+    let (mut last, refusal) = loop {
+        let mut client = connect().await;
+        let answer = timeout(ANSWER_LIMIT, client.subscribe(from_start())).await;
+        match answer.expect("subscribers lock nobody out") {
+            Ok(subscription) => subscribers.push((client, subscription)),
+            Err(refusal) => break (client, refusal),
+        }
+    };
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+    create_hunt(&mut connect().await).await;
+    let second = subscribers[0].0.subscribe(from_start()).await;
+    second.expect("a connection counts once");
+
+    // The connection stays, and only its subscription ends.
+    let (_client, subscription) = subscribers.pop().expect("there are some");
+    drop(subscription);
+    let admitted = async || last.subscribe(from_start()).await.ok();
+    cluster.wait_for("a place", admitted).await.expect("freed");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_few_descriptors_are_named_with_what_to_do() {
     let mut cluster = Cluster::prepare(1, "").expect("files");

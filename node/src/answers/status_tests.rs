@@ -222,6 +222,7 @@ fn overload_is_not_applied_and_can_be_retried() {
         Resource::AppendBytes,
         Resource::Reads,
         Resource::Subscribers,
+        Resource::SubscribingConnections,
     ] {
         write(move || ApiError::TooMuch { resource }, row, &[]);
     }

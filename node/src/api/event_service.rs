@@ -208,10 +208,14 @@ impl EventService for EventApi {
         request: Request<v1::SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let call = Call::new(request.metadata());
+        let subscribed = ConnectionInfo::count_subscription_in(request.extensions())
+            .map_err(|error| error.into_status(Operation::Read))?;
         let begun = start_subscribe(&self.context, request.into_inner(), call).await;
         let ask =
             async |mut client: EventServiceClient<_>, request| client.subscribe(request).await;
-        self.begun(begun, call, true, ask).await
+        let mut response = self.begun(begun, call, true, ask).await?;
+        response.get_mut().hold_permit(subscribed);
+        Ok(response)
     }
 }
 

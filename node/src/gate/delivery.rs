@@ -70,6 +70,7 @@ pub(crate) fn delivery(first_offset: u64) -> (Delivery, DeliveryStream) {
         shared: shared.clone(),
         next_offset: first_offset,
         ended: false,
+        subscribed: None,
     };
     (Delivery { shared }, stream)
 }
@@ -247,9 +248,15 @@ pub(crate) struct DeliveryStream {
     /// The offset after the last message that the transport has taken.
     next_offset: u64,
     ended: bool,
+    subscribed: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl DeliveryStream {
+    /// Keeps the connection's permit for subscriptions as long as the stream lives.
+    pub(crate) fn hold_permit(&mut self, subscribed: Option<Arc<OwnedSemaphorePermit>>) {
+        self.subscribed = subscribed;
+    }
+
     pub(crate) fn in_hand(&self) -> InHand {
         InHand(self.shared.clone())
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::Extensions;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::slots::{OpenRequest, Usage};
 use super::untaken::Untaken;
@@ -37,6 +37,17 @@ impl ConnectionInfo {
             return Err(ApiError::TooMuch { resource });
         }
         share.count(bytes).map(Some)
+    }
+
+    /// Counts a subscription on the request's connection, as [`Usage::count_subscription`].
+    pub(crate) fn count_subscription_in(
+        extensions: &Extensions,
+    ) -> Result<Option<Arc<OwnedSemaphorePermit>>, ApiError> {
+        let resource = Resource::SubscribingConnections;
+        let counted = Self::usage_in(extensions).map(|usage| usage.count_subscription());
+        counted
+            .map(|permit| permit.ok_or(ApiError::TooMuch { resource }))
+            .transpose()
     }
 
     /// Counts a request as open on its connection.

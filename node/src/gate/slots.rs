@@ -2,14 +2,14 @@
 //! closed to make room for the next.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use crate::limits;
@@ -20,6 +20,9 @@ pub(crate) struct ConnectionSlots {
     max: usize,
     taken: Mutex<Taken>,
     released: Notify,
+    /// One permit for each connection that may carry subscriptions. Such a connection is
+    /// never idle, so without a limit subscribers could lock writers and operators out.
+    subscribing: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
@@ -36,6 +39,8 @@ pub(crate) struct Usage {
     unwanted: AtomicBool,
     /// The task that serves the connection.
     task: AtomicWaker,
+    /// The port's permits for connections with subscriptions.
+    subscribing: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
@@ -45,6 +50,8 @@ struct Used {
     ever: bool,
     /// The last time a request began, was answered in part, or ended.
     last: Instant,
+    /// The permit that the connection's subscriptions share.
+    subscribed: Weak<OwnedSemaphorePermit>,
 }
 
 /// A connection's slot. Dropping it frees the slot.
@@ -65,6 +72,7 @@ impl ConnectionSlots {
             max,
             taken: Mutex::default(),
             released: Notify::new(),
+            subscribing: Arc::new(Semaphore::new(max.div_ceil(2))),
         })
     }
 
@@ -94,9 +102,11 @@ impl ConnectionSlots {
                 open_requests: 0,
                 ever: false,
                 last: Instant::now(),
+                subscribed: Weak::new(),
             }),
             unwanted: AtomicBool::new(false),
             task: AtomicWaker::new(),
+            subscribing: self.subscribing.clone(),
         });
         taken.by_number.insert(number, usage.clone());
         Some(ConnectionSlot {
@@ -165,6 +175,17 @@ impl Usage {
         now.ever = true;
         now.last = Instant::now();
         OpenRequest(self.clone())
+    }
+
+    /// Counts the connection among those with subscriptions until the returned permit is
+    /// dropped. Returns `None` if half of the port's slots are held by others of them.
+    pub(crate) fn count_subscription(&self) -> Option<Arc<OwnedSemaphorePermit>> {
+        let mut now = self.now.lock();
+        now.subscribed.upgrade().or_else(|| {
+            let permit = Arc::new(self.subscribing.clone().try_acquire_owned().ok()?);
+            now.subscribed = Arc::downgrade(&permit);
+            Some(permit)
+        })
     }
 
     /// Checks whether the connection has to close. If not, wakes the task of `context` once

@@ -417,13 +417,11 @@ pub const RAFT_TIMER_MIN_MS: u64 = 5;
 /// Deadline of a short question to another node, such as a hello.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pause before a snapshot that could not be written is tried again. It doubles with each
-/// further failure.
-pub const SNAPSHOT_RETRY_PAUSE_MIN: Duration = Duration::from_secs(10);
-/// The longest pause before a snapshot is tried again.
-pub const SNAPSHOT_RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
-/// Pause before the list of members is written to disk again, after that has failed.
-pub const MEMBERS_RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// Pause before a background job that has failed is tried again. It doubles with each further
+/// failure.
+pub const JOB_RETRY_PAUSE_MIN: Duration = Duration::from_secs(10);
+/// The longest pause before a background job is tried again.
+pub const JOB_RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Interval at which a follower compares its digest with the leader's.
 pub const DIGEST_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,8 +8,9 @@ use huntlog_raft::{GroupState, LogId, NodeId, PartitionId, Peers};
 
 use super::identity::{IdentityFault, NodeIdentity};
 use super::memory::PeerMemory;
-use crate::limits;
-use crate::partitions::Partitions;
+use crate::partition::Partition;
+use crate::partitions::{Partitions, Running};
+use crate::telemetry::Attempts;
 
 /// Error of a node that was removed from its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,24 +58,17 @@ pub async fn follow_members(
     peers: Arc<Peers>,
     memory: Arc<PeerMemory>,
     partitions: Arc<Partitions>,
+    mut attempts: Attempts,
 ) -> Result<(), FollowMembersError> {
     let own = identity.local();
     let all = partitions.all();
     // The memberships already handled, by partition.
-    let mut seen: BTreeMap<PartitionId, [Option<LogId>; 2]> = BTreeMap::new();
+    let mut seen: BTreeMap<PartitionId, MembershipIds> = BTreeMap::new();
     let mut known: BTreeMap<NodeId, String> = BTreeMap::new();
     loop {
-        let changes = all.values().map(|partition| {
-            let seen = seen.get(&partition.id()).copied().unwrap_or_default();
-            let changed = move |state: &GroupState| {
-                let now = state.membership_log_ids();
-                (now != seen).then_some(now)
-            };
-            let mut group = partition.group().watch();
-            async move { (partition, group.wait_for(changed).await) }.boxed()
-        });
-        let ((partition, now), ..) = future::select_all(changes).await;
-        let Ok(now) = now else { return Ok(()) };
+        let Some((partition, now)) = next_membership(&all, &seen).await else {
+            return Ok(());
+        };
         seen.insert(partition.id(), now);
         if partition
             .group()
@@ -108,12 +102,39 @@ pub async fn follow_members(
         match written {
             Ok(Err(fault)) if fault.is_unwritten() => {
                 tracing::warn!(%fault, "the members could not be written down; the next start asks those that were, unless it succeeds later");
-                tokio::time::sleep(limits::MEMBERS_RETRY_PAUSE).await;
+                // The pause can be long, and must not hide this node's removal.
+                tokio::select! {
+                    () = attempts.back_off() => {}
+                    _ = next_membership(&all, &seen) => {}
+                }
                 // Handle every membership again, changed or not.
                 seen.clear();
             }
-            Ok(result) => result?,
+            Ok(Ok(())) => attempts.note_success(),
+            Ok(Err(fault)) => return Err(fault.into()),
             Err(panic) => std::panic::resume_unwind(panic.into_panic()),
         }
     }
+}
+
+/// The log ids of a partition's newest and of its committed membership.
+type MembershipIds = [Option<LogId>; 2];
+
+/// Waits for a partition whose memberships are not those in `seen`. Returns `None` when Raft
+/// stops.
+async fn next_membership<'a>(
+    all: &'a Running,
+    seen: &BTreeMap<PartitionId, MembershipIds>,
+) -> Option<(&'a Arc<Partition>, MembershipIds)> {
+    let changes = all.values().map(|partition| {
+        let seen = seen.get(&partition.id()).copied().unwrap_or_default();
+        let changed = move |state: &GroupState| {
+            let now = state.membership_log_ids();
+            (now != seen).then_some(now)
+        };
+        let mut group = partition.group().watch();
+        async move { (partition, group.wait_for(changed).await) }.boxed()
+    });
+    let ((partition, now), ..) = future::select_all(changes).await;
+    Some((partition, now.ok()?))
 }

@@ -11,8 +11,8 @@ use super::error::NodeError;
 use super::scrub::{scrub, watch_segments};
 use super::tasks::Tasks;
 use super::watchers::{
-    become_ready, sample, watch_clock, watch_digests, watch_disk, watch_leader, watch_raft,
-    watch_snapshots, watch_tasks, watch_writes,
+    become_ready, sample, watch_clock, watch_digests, watch_disk, watch_jobs, watch_leader,
+    watch_raft, watch_tasks, watch_writes,
 };
 use crate::cluster::{
     MemberChanger, exchange_hellos, finish_forming, follow_members, form, raise_to_founding_level,
@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::gate::NodeContext;
 use crate::host::Host;
 use crate::partition::{LogClock, Partition, PartitionParts, Retention, SnapshotEvery};
-use crate::telemetry::TroubleKind;
+use crate::telemetry::{Job, TroubleKind};
 
 /// The parts of a node that is being brought up.
 pub(super) struct BringUp {
@@ -135,13 +135,19 @@ impl BringUp {
             metrics(),
         ));
         let memory = cluster.memory().clone();
-        tasks.spawn(follow_members(identity(), peers(), memory, partitions()));
+        tasks.spawn(follow_members(
+            identity(),
+            peers(),
+            memory,
+            partitions(),
+            metrics().attempts(Job::Members),
+        ));
         tasks.spawn(watch_clock(clock, health()));
         let budget = self.context.append_budget().clone();
         tasks.spawn(sample(budget, health(), metrics()));
         tasks.spawn(watch_disk(storage(), health()));
         tasks.spawn(watch_writes(storage(), partitions(), health(), metrics()));
-        tasks.spawn(watch_snapshots(partitions(), health()));
+        tasks.spawn(watch_jobs(partitions(), health(), metrics()));
         tasks.spawn(scrub(storage(), metrics()));
         tasks.spawn(watch_segments(storage(), health(), metrics()));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use huntlog_storage::Storage;
 
 use crate::limits;
-use crate::telemetry::{Health, Metrics, Warning};
+use crate::telemetry::{Health, Job, Metrics, Warning};
 
 /// Interval at which damaged segments are reported to readiness.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,6 +29,7 @@ pub(super) async fn scrub(storage: Storage, metrics: Arc<Metrics>) {
 /// the end.
 async fn scrub_once(storage: &Storage, metrics: &Metrics) -> bool {
     let mut scrub = storage.scrub();
+    let mut attempts = metrics.attempts(Job::Scrub);
     loop {
         let step = huntlog_raft::blocking::spawn_blocking(move || (scrub.step(), scrub)).await;
         let Ok((Ok(step), rest)) = step else {
@@ -36,6 +37,12 @@ async fn scrub_once(storage: &Storage, metrics: &Metrics) -> bool {
             return false;
         };
         scrub = rest;
+        if step.postponed {
+            tracing::warn!("the scrub has no file descriptor, and goes on later");
+            attempts.back_off().await;
+            continue;
+        }
+        attempts.note_success();
         metrics.storage.scrubbed_bytes.inc_by(step.bytes);
         if step.ended {
             metrics.storage.scrub_passes.inc();

@@ -11,7 +11,7 @@ use crate::cluster::{NodeIdentity, compare_digests, compare_with_leader};
 use crate::limits;
 use crate::partition::{AppendBudget, LogClock, Partition};
 use crate::partitions::Partitions;
-use crate::telemetry::{Health, Metrics, TroubleKind, Warning};
+use crate::telemetry::{Health, Job, Metrics, TroubleKind, Warning};
 use huntlog_raft::Peers;
 
 /// Interval at which gauges without change notifications are updated.
@@ -171,8 +171,8 @@ pub(super) async fn watch_clock(clock: Arc<LogClock>, health: Health) {
     }
 }
 
-/// Warns while a snapshot is due and could not be written.
-pub(super) async fn watch_snapshots(partitions: Arc<Partitions>, health: Health) {
+/// Warns while the last attempt of a background job has failed.
+pub(super) async fn watch_jobs(partitions: Arc<Partitions>, health: Health, metrics: Arc<Metrics>) {
     let mut rounds = tokio::time::interval(METRICS_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -191,6 +191,17 @@ pub(super) async fn watch_snapshots(partitions: Arc<Partitions>, health: Health)
                 ),
             ),
             None => health.calm(Warning::SnapshotFailed),
+        }
+        let mut others = Job::ALL.iter().filter(|job| **job != Job::Snapshot);
+        match others.find(|job| metrics.is_failing(**job)) {
+            Some(job) => health.warn(
+                Warning::JobFailed,
+                format!(
+                    "the background job `{}` has failed, and is tried again; the log has the cause",
+                    job.name()
+                ),
+            ),
+            None => health.calm(Warning::JobFailed),
         }
     }
 }

@@ -45,7 +45,7 @@ pub(crate) use write::{
 };
 
 use crate::limits;
-use crate::telemetry::{Metrics, PartitionMetrics};
+use crate::telemetry::{Job, Metrics, PartitionMetrics};
 use keep::Keeper;
 use lead::Contradictions;
 use read::{Asker, Histories, ReadIndex};
@@ -211,11 +211,17 @@ impl Partition {
             snapshots,
             retention: parts.retention,
         };
-        partition.spawn_tasks(parts.peers, parts.snapshot_every, keeper);
+        partition.spawn_tasks(parts.peers, parts.snapshot_every, keeper, &parts.metrics);
         Ok(partition)
     }
 
-    fn spawn_tasks(&self, peers: Arc<Peers>, snapshot_every: SnapshotEvery, keeper: Keeper) {
+    fn spawn_tasks(
+        &self,
+        peers: Arc<Peers>,
+        snapshot_every: SnapshotEvery,
+        keeper: Keeper,
+        metrics: &Metrics,
+    ) {
         let group = || self.group.clone();
         let replica = || self.replica.clone();
         let mut tasks = self.tasks.lock();
@@ -231,8 +237,13 @@ impl Partition {
         };
         tasks.spawn(self.read_index.clone().run(move || asker.clone().ask()));
         tasks.spawn(write::propose_ticks(group(), replica()));
-        tasks.spawn(keep::take_snapshots(group(), replica(), snapshot_every));
-        tasks.spawn(keeper.run());
+        tasks.spawn(keep::take_snapshots(
+            group(),
+            replica(),
+            snapshot_every,
+            metrics.attempts(Job::Snapshot),
+        ));
+        tasks.spawn(keeper.run(metrics.attempts(Job::Retention)));
         tasks.spawn(gauges::follow_group(
             group(),
             replica(),

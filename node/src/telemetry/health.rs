@@ -58,6 +58,8 @@ pub enum Warning {
     /// The last snapshot could not be written, so more and more log has to be replayed at
     /// the next start.
     SnapshotFailed,
+    /// The last attempt of another background job has failed.
+    JobFailed,
 }
 
 impl Warning {
@@ -70,6 +72,7 @@ impl Warning {
             Self::DiskHangs => "disk_hangs",
             Self::SegmentDamaged => "segment_damaged",
             Self::SnapshotFailed => "snapshot_failed",
+            Self::JobFailed => "job_failed",
         }
     }
 }

@@ -82,3 +82,17 @@ label! {
         Client = "client",
     }
 }
+
+label! {
+    /// A background job. It is tried again when it fails.
+    Job {
+        /// Writing a snapshot that is due.
+        Snapshot = "snapshot",
+        /// Deleting old history.
+        Retention = "retention",
+        /// Reading the sealed segments again.
+        Scrub = "scrub",
+        /// Writing the list of members for the next start.
+        Members = "members",
+    }
+}

@@ -17,7 +17,8 @@ use prometheus_client::{
 };
 
 use super::{
-    labels::{ForwardResult, ProposalResult, SnapshotKind},
+    attempts::Attempts,
+    labels::{ForwardResult, Job, ProposalResult, SnapshotKind},
     measures::{Seconds, Sizes},
     process::ProcessCollector,
     rpc::RpcMetrics,
@@ -60,6 +61,7 @@ macro_rules! metric_set {
     ) => {
         $(#[$doc])*
         #[derive(Clone, Debug)]
+        #[allow(unreachable_pub, reason = "not every set is used by other crates")]
         pub struct $set {
             $( #[doc = concat!($help, ".")] pub $field: $metric, )*
         }
@@ -156,6 +158,22 @@ metric_set! {
             "Times all sealed segments were read again";
         damaged_segments: Level = "storage_damaged_segments",
             "Segments found damaged since the node started, by the scrub or by readers";
+    }
+}
+
+/// The label of a job's metrics. Prometheus keeps the name `job` for itself.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct JobLabel {
+    task: Job,
+}
+
+metric_set! {
+    /// Metrics of one kind of background job.
+    JobMetrics of JobFamilies by JobLabel {
+        failures: Counter = "job_failures",
+            "Failed attempts of a background job";
+        failing: Level = "jobs_failing",
+            "Background jobs whose last attempt failed";
     }
 }
 
@@ -309,6 +327,7 @@ pub struct Metrics {
     pub storage: StorageMetrics,
     /// Requests, on both ports.
     pub rpc: RpcMetrics,
+    jobs: JobFamilies,
     proposers: ProposerFamilies,
     replicas: ReplicaFamilies,
     proposals: Family<ResultLabels<ProposalResult>, Counter>,
@@ -333,6 +352,7 @@ impl Metrics {
         let node = NodeMetrics::register(registry);
         let storage = StorageMetrics::register(registry);
         let rpc = RpcMetrics::register(registry);
+        let jobs = JobFamilies::register(registry);
         let proposers = ProposerFamilies::register(registry);
         let replicas = ReplicaFamilies::register(registry);
         let proposals = Family::default();
@@ -364,6 +384,7 @@ impl Metrics {
             node,
             storage,
             rpc,
+            jobs,
             proposers,
             replicas,
             proposals,
@@ -389,6 +410,17 @@ impl Metrics {
             snapshots: counters(&self.snapshots, partition, SnapshotKind::ALL),
             matched_log_index: self.matched_log_index.clone(),
         }
+    }
+
+    /// Returns a record of attempts for one task that does `job`.
+    pub fn attempts(&self, job: Job) -> Attempts {
+        let handles = self.jobs.handles(&JobLabel { task: job });
+        Attempts::new(handles.failures, handles.failing)
+    }
+
+    /// Whether the last attempt of a task that does `job` has failed.
+    pub fn is_failing(&self, job: Job) -> bool {
+        self.jobs.handles(&JobLabel { task: job }).failing.get() > 0
     }
 
     /// Encodes all metrics in the OpenMetrics text format, version 1.0.0.

@@ -1,8 +1,9 @@
 //! A node's telemetry: log lines, metrics and health.
 
 pub use self::{
+    attempts::Attempts,
     health::{Health, HealthState, Trouble, TroubleKind, Warning},
-    labels::{ForwardResult, ProposalResult, Side, SnapshotKind},
+    labels::{ForwardResult, Job, ProposalResult, Side, SnapshotKind},
     log_queue::LogQueue,
     logs::{LogError, init_logs},
     measures::{Seconds, Sizes},
@@ -12,6 +13,7 @@ pub use self::{
     rpc::{Method, RpcMetrics},
 };
 
+mod attempts;
 mod health;
 mod labels;
 mod log_queue;

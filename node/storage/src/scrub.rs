@@ -36,6 +36,9 @@ pub struct ScrubStep {
     pub bytes: u64,
     /// Whether the pass is complete.
     pub ended: bool,
+    /// Whether the next segment could not be opened for lack of file descriptors. The next
+    /// step tries again.
+    pub postponed: bool,
 }
 
 /// The segment being read.
@@ -84,6 +87,7 @@ impl Scrub {
         let mut step = ScrubStep {
             bytes: 0,
             ended: false,
+            postponed: false,
         };
         let mut segment = match self.segment.take() {
             Some(segment) => segment,
@@ -91,6 +95,10 @@ impl Scrub {
                 Ok(Some(segment)) => segment,
                 Ok(None) => {
                     step.ended = true;
+                    return Ok(step);
+                }
+                Err((_, error)) if lacks_descriptors(&error) => {
+                    step.postponed = true;
                     return Ok(step);
                 }
                 Err((number, error)) => {
@@ -149,11 +157,8 @@ impl Scrub {
 
     fn finish(&mut self, number: u64, verdict: io::Result<Verdict>) {
         self.done = number;
-        match &verdict {
-            Ok(Verdict::Whole) => return,
-            // This pass skips the segment; the next one reads it.
-            Err(error) if lacks_descriptors(error) => return,
-            _ => {}
+        if matches!(verdict, Ok(Verdict::Whole)) {
+            return;
         }
         let pipeline = &self.owner.pipeline;
         // Damage to a released segment does not matter, since its file is deleted. The lock

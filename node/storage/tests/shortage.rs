@@ -181,6 +181,22 @@ fn a_new_segment_waits_until_a_file_can_be_opened() {
 }
 
 #[test]
+fn a_scrub_skips_no_segment_for_lack_of_descriptors() {
+    let (files, index) = (SimFiles::new(1), SimIndex::new());
+    let storage = open(&files, &index);
+    identify(&storage);
+    let log = storage.partition(PartitionId(0));
+    for next in (0..).take_while(|_| segments(&files) < 2) {
+        append(&storage, &log, vec![entry(1, next, 100)]);
+    }
+    let mut scrub = storage.scrub();
+    files.fail_operation_after(0, EMFILE);
+    assert!(scrub.step().unwrap().postponed);
+    assert!(scrub.step().unwrap().bytes > 0);
+    assert!(storage.damaged_segments().is_empty());
+}
+
+#[test]
 fn segments_that_cannot_be_removed_stay_until_the_next_release_or_start() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&files, &index);

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use super::rederive;
 use crate::limits;
 use crate::partition::replica::Replica;
+use crate::telemetry::Attempts;
 use huntlog_raft::{Group, entry_data};
 
 /// Limits of the history; `None` means no limit. The oldest segment is deleted once either
@@ -87,7 +88,7 @@ pub(in crate::partition) struct Keeper {
 
 impl Keeper {
     /// Applies the retention periodically.
-    pub(in crate::partition) async fn run(self) {
+    pub(in crate::partition) async fn run(self, mut attempts: Attempts) {
         if self.retention.is_for_ever() {
             return;
         }
@@ -95,15 +96,22 @@ impl Keeper {
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             rounds.tick().await;
-            if let Err(Ending) = self.round().await {
-                // If storage or Raft has failed, it reports the cause itself.
-                tracing::debug!("the retention ends with its partition");
-                return;
+            match self.round().await {
+                Ok(()) => attempts.note_success(),
+                Err(RoundError::Unreadable(error)) => {
+                    tracing::warn!(%error, "the snapshots that history is to rest on cannot be read; nothing is given up for now");
+                    attempts.back_off().await;
+                }
+                Err(RoundError::Ending) => {
+                    // If storage or Raft has failed, it reports the cause itself.
+                    tracing::debug!("the retention ends with its partition");
+                    return;
+                }
             }
         }
     }
 
-    async fn round(&self) -> Result<(), Ending> {
+    async fn round(&self) -> Result<(), RoundError> {
         let Some(last) = self.last_to_go().await? else {
             return Ok(());
         };
@@ -134,13 +142,17 @@ impl Keeper {
             Base::Later => Ok(()),
             // The snapshot task retries a snapshot that could not be written.
             Base::Missing if self.replica.snapshot_failure().borrow().is_some() => Ok(()),
-            Base::Missing => self.group.take_snapshot().await.map_err(|_| Ending),
+            Base::Missing => self
+                .group
+                .take_snapshot()
+                .await
+                .map_err(|_| RoundError::Ending),
         }
     }
 
     /// Returns whether every byte of the snapshots is as it was written. A damaged one is
     /// set aside, and the next round chooses again.
-    async fn all_whole(&self, snapshots: Vec<SnapshotInfo>) -> Result<bool, Ending> {
+    async fn all_whole(&self, snapshots: Vec<SnapshotInfo>) -> Result<bool, RoundError> {
         let store = self.snapshots.clone();
         let read = huntlog_raft::blocking::spawn_blocking(move || {
             for info in snapshots {
@@ -150,16 +162,11 @@ impl Keeper {
             }
             Ok::<_, rederive::RederiveError>(true)
         });
-        match read.await.map_err(|_| Ending)? {
-            Ok(whole) => Ok(whole),
-            Err(error) => {
-                tracing::warn!(%error, "the snapshots that history is to rest on cannot be read; nothing is given up for now");
-                Ok(false)
-            }
-        }
+        let whole = read.await.map_err(|_| RoundError::Ending)?;
+        whole.map_err(RoundError::Unreadable)
     }
 
-    async fn last_to_go(&self) -> Result<Option<u64>, Ending> {
+    async fn last_to_go(&self) -> Result<Option<u64>, RoundError> {
         // While the clocks are too far ahead of the log, nothing counts as too old.
         let Ok(now_ms) = self.replica.now_ms() else {
             return Ok(None);
@@ -176,14 +183,17 @@ impl Keeper {
                 .collect();
             retention.last_to_go(&kept, open_bytes, now_ms, |index| stamp_of(log, index))
         });
-        found.await.map_err(|_| Ending)
+        found.await.map_err(|_| RoundError::Ending)
     }
 
     /// Purges the log and deletes the history through `base`, the index of a snapshot.
-    async fn give_up(&self, base: u64) -> Result<(), Ending> {
+    async fn give_up(&self, base: u64) -> Result<(), RoundError> {
         let log = self.replica.log();
         if log.last_purged().map(|id| id.index) < Some(base) {
-            self.group.purge(base).await.map_err(|_| Ending)?;
+            self.group
+                .purge(base)
+                .await
+                .map_err(|_| RoundError::Ending)?;
         }
         let first_kept = base + 1;
         let (done, released) = oneshot::channel();
@@ -196,7 +206,7 @@ impl Keeper {
         );
         match released.await {
             Ok(Ok(())) => {}
-            _ => return Err(Ending),
+            _ => return Err(RoundError::Ending),
         }
         tracing::info!(
             partition = log.id().0,
@@ -207,9 +217,14 @@ impl Keeper {
     }
 }
 
-/// The partition is stopping, so the retention task ends too.
+/// The reason why a round of the retention did not finish.
 #[derive(Debug)]
-struct Ending;
+enum RoundError {
+    /// A snapshot cannot be read at present.
+    Unreadable(rederive::RederiveError),
+    /// The partition is stopping, so the retention task ends too.
+    Ending,
+}
 
 /// Choice of the snapshot that the remaining history is based on.
 #[derive(Debug, PartialEq, Eq)]

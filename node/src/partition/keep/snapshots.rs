@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use huntlog_storage::SnapshotStore;
 
-use crate::limits;
 use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
+use crate::telemetry::Attempts;
 use huntlog_raft::Group;
 
 /// Interval at which the size of the log is compared with the snapshot policy.
@@ -39,29 +39,27 @@ pub(in crate::partition) async fn take_snapshots(
     group: Group,
     replica: Arc<Replica>,
     every: SnapshotEvery,
+    mut attempts: Attempts,
 ) {
     let mut last_taken = Instant::now();
-    let mut retry_pause = limits::SNAPSHOT_RETRY_PAUSE_MIN;
     let mut pause = tokio::time::interval(SNAPSHOT_CHECK_INTERVAL);
     pause.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         pause.tick().await;
         let bytes = replica.bytes_since_snapshot();
         let failed = replica.snapshot_failure().borrow().is_some();
+        if !failed {
+            // An operator may have taken the snapshot that this task could not.
+            attempts.note_success();
+        }
         let due =
             failed || bytes >= every.bytes || (bytes > 0 && last_taken.elapsed() >= every.interval);
         let Some(applied) = replica.machine().view().last_applied().filter(|_| due) else {
             continue;
         };
         match snapshot_through(&group, &replica, applied.index).await {
-            Ok(()) => {
-                last_taken = Instant::now();
-                retry_pause = limits::SNAPSHOT_RETRY_PAUSE_MIN;
-            }
-            Err(AdminError::Snapshot(_)) => {
-                tokio::time::sleep(retry_pause).await;
-                retry_pause = (2 * retry_pause).min(limits::SNAPSHOT_RETRY_PAUSE_MAX);
-            }
+            Ok(()) => last_taken = Instant::now(),
+            Err(AdminError::Snapshot(_)) => attempts.back_off().await,
             Err(_) => return,
         }
     }

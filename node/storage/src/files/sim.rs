@@ -159,7 +159,8 @@ impl SimFiles {
 
     /// Lets `after` more changing operations succeed, and fails the next one with an errno.
     /// Changing operations are a write (which may be done in part), a sync, the creation,
-    /// renaming, removal or resizing of a file, and the sync of a directory.
+    /// renaming, removal or resizing of a file, and the sync of a directory. With EMFILE,
+    /// opening a file fails too.
     pub fn fail_operation_after(&self, after: u64, errno: i32) {
         let mut disk = self.disk.lock();
         disk.fail_at = Some((disk.operations + after, errno));
@@ -511,8 +512,12 @@ impl Files for SimFiles {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        let disk = self.disk.lock();
+        let mut disk = self.disk.lock();
         disk.alive(disk.life)?;
+        let due = (disk.operations, rustix::io::Errno::MFILE.raw_os_error());
+        if let Some((_, errno)) = disk.fail_at.take_if(|planned| *planned == due) {
+            return Err(io::Error::from_raw_os_error(errno));
+        }
         let content = disk.names.get(name).ok_or_else(|| not_found(name))?;
         Ok(self.handle(&disk, content.clone()))
     }

@@ -31,17 +31,17 @@ pub(super) fn is_of_a_deposed_leader(panic: &Panic) -> bool {
         && last.node != panic.host
 }
 
-struct LogId {
+struct QuotedLogId {
     term: u64,
     node: u64,
     index: u64,
 }
 
 /// Parses a log id as openraft prints it, like `T4-N2.261`.
-fn log_id(text: &str) -> Option<LogId> {
+fn log_id(text: &str) -> Option<QuotedLogId> {
     let (leadership, index) = text.split_once('.')?;
     let (term, node) = leadership.strip_prefix('T')?.split_once("-N")?;
-    Some(LogId {
+    Some(QuotedLogId {
         term: term.parse().ok()?,
         node: node.parse().ok()?,
         index: index.parse().ok()?,

@@ -270,6 +270,7 @@ async fn messages_of_another_protocol_cluster_or_node_are_refused() {
 /// stop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn impossible_numbers_of_a_member_change_nothing() {
+    // The test speaks in the name of a member that is dead.
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
     load.progress(&cluster, 20).await;
@@ -313,6 +314,7 @@ async fn impossible_numbers_of_a_member_change_nothing() {
         assert!(status.message().contains("impossible"), "{status:?}");
     };
 
+    // Terms far beyond the present one.
     for far in [u64::MAX, u64::MAX - 1, 1 << 62, term + (1 << 33)] {
         let ask = VoteRequest {
             header: header.clone(),
@@ -348,6 +350,7 @@ async fn impossible_numbers_of_a_member_change_nothing() {
         impossible(installed.map(drop));
     }
 
+    // Entries that no leader could send.
     let next = term + 1;
     let entry = |id| Entry {
         log_id: Some(id),
@@ -383,6 +386,7 @@ async fn impossible_numbers_of_a_member_change_nothing() {
         impossible(peer.append_entries(append).await.map(drop));
     }
 
+    // Nothing has changed.
     let status = cluster.status(id).await.expect("it answers");
     assert_eq!(status.partitions[0].term, term, "nobody was impressed");
     assert_eq!(cluster.leader().await.expect("a leader"), leader);

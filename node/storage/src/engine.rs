@@ -11,7 +11,7 @@ use crate::mark::{HighWater, Mark};
 use crate::options::{BatchStats, Metrics};
 use crate::segment::{
     BatchBuilder, BatchHeader, DIR, FRAME_HEADER_BYTES, Footer, Frame, FrameKind, HEADER_BYTES,
-    Link, Position, Seed, file_name,
+    LastHeader, Position, Seed, file_name,
 };
 use crate::state::PartitionState;
 use bytes::BytesMut;
@@ -50,7 +50,7 @@ pub(crate) struct Start {
     /// End of the log so far; segment 0 if there is no log yet.
     pub previous: Position,
     /// The last batch of the log so far.
-    pub link: Link,
+    pub link: LastHeader,
     pub states: BTreeMap<PartitionId, PartitionState>,
     pub closed: VecDeque<ClosedSegment>,
     pub mark: Mark,
@@ -65,7 +65,7 @@ pub(crate) struct Engine {
     segment: OpenSegment,
     /// End of the segment before the open one.
     previous: Position,
-    link: Link,
+    link: LastHeader,
     synced_to: Position,
     states: BTreeMap<PartitionId, PartitionState>,
     closed: VecDeque<ClosedSegment>,
@@ -142,7 +142,7 @@ impl Engine {
         let end = header.end();
         self.segment.offset = end.offset;
         self.synced_to = end;
-        self.link = Link {
+        self.link = LastHeader {
             number: header.number,
             crc: header.crc,
         };
@@ -358,7 +358,7 @@ pub(crate) fn write_footer(
     file: &dyn File,
     seed: Seed,
     end: Position,
-    link: Link,
+    link: LastHeader,
     counts: &Footer,
 ) -> std::io::Result<()> {
     let mut builder = BatchBuilder::new(BytesMut::with_capacity(FRAME_HEADER_BYTES), seed, end);

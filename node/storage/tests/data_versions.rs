@@ -3,8 +3,6 @@
 //!
 //! A release that changes the format adds a directory here and keeps the old ones. These
 //! directories have no index, since opening rebuilds it.
-//! `cargo test -p huntlog-storage --test data_versions -- --ignored` replaces the directory
-//! of the current version.
 #![allow(
     clippy::unwrap_used,
     reason = "a test panics where it fails; the helpers it shares do too"
@@ -94,6 +92,16 @@ fn version_1_is_written_as_the_first_release_wrote_it() {
     let dir = write_directory();
     let mut compared = 0;
     for folder in ["", "segments", "snapshots"] {
+        for item in std::fs::read_dir(dir.path().join(folder)).unwrap() {
+            let name = item.unwrap().file_name();
+            let is_left_out = ["index", "lock", "removed", "reserve"]
+                .iter()
+                .any(|it| name == *it);
+            assert!(
+                is_left_out || fixture().join(folder).join(&name).exists(),
+                "{name:?} is new"
+            );
+        }
         for item in std::fs::read_dir(fixture().join(folder)).unwrap() {
             let theirs = item.unwrap().path();
             if theirs.is_file() {
@@ -105,16 +113,6 @@ fn version_1_is_written_as_the_first_release_wrote_it() {
         }
     }
     assert_eq!(compared, 6);
-}
-
-#[test]
-#[ignore = "writes the fixture"]
-fn write_the_fixture() {
-    let dir = write_directory();
-    if fixture().exists() {
-        std::fs::remove_dir_all(fixture()).unwrap();
-    }
-    copy_into(dir.path(), &fixture());
 }
 
 /// A directory's version rises when the caller raises it, and never falls. A release that

@@ -7,14 +7,14 @@
 /// The slots of sessions, from the least to the most recently used.
 #[derive(Debug)]
 pub(crate) struct Recency {
-    links: Vec<Link>,
+    links: Vec<Neighbours>,
     oldest: u32,
     latest: u32,
     free: Vec<u32>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Link {
+struct Neighbours {
     before: u32,
     after: u32,
 }
@@ -38,7 +38,7 @@ impl Recency {
     pub(crate) fn of(order: &[u32]) -> Self {
         let mut recency = Self {
             links: vec![
-                Link {
+                Neighbours {
                     before: NONE,
                     after: NONE,
                 };
@@ -56,7 +56,7 @@ impl Recency {
     /// Above 2^32 - 1 slots: the limit of sessions is far below.
     pub(crate) fn add(&mut self) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
-            self.links.push(Link {
+            self.links.push(Neighbours {
                 before: NONE,
                 after: NONE,
             });
@@ -86,7 +86,7 @@ impl Recency {
     }
 
     fn append(&mut self, slot: u32) {
-        self.links[slot as usize] = Link {
+        self.links[slot as usize] = Neighbours {
             before: self.latest,
             after: NONE,
         };
@@ -98,7 +98,7 @@ impl Recency {
     }
 
     fn unlink(&mut self, slot: u32) {
-        let Link { before, after } = self.links[slot as usize];
+        let Neighbours { before, after } = self.links[slot as usize];
         match before {
             NONE => self.oldest = after,
             before => self.links[before as usize].after = after,

@@ -29,7 +29,9 @@ use crate::index::IndexUpdates;
 use crate::mark::{self, Mark};
 use crate::options::TailCut;
 use crate::ranges::RangeSet;
-use crate::segment::{DIR, Footer, Frame, FrameKind, Link, Position, Seed, file_name, number_of};
+use crate::segment::{
+    DIR, Footer, Frame, FrameKind, LastHeader, Position, Seed, file_name, number_of,
+};
 use crate::state::PartitionState;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -57,7 +59,7 @@ pub(crate) struct Survey {
     /// Segment 0 if nothing stays.
     pub kept_end: Position,
     /// The last batch before `kept_end`.
-    link: Link,
+    link: LastHeader,
     pub cut: Option<TailCut>,
     /// The segments up to `kept_end`.
     pub closed: VecDeque<ClosedSegment>,
@@ -91,7 +93,7 @@ pub(crate) fn recover(
     let Listing { numbers, strays } = list_segments(context)?;
     for stray in strays {
         tracing::warn!(
-            file = %context.files.path(DIR).join(stray).display(),
+            stray = %context.files.path(DIR).join(stray).display(),
             "this file is no segment and is ignored; move it away"
         );
     }
@@ -102,7 +104,7 @@ pub(crate) fn recover(
             salt: context.salt,
             segment: numbers.last().map_or(1, |last| last + 1),
             previous: Position::default(),
-            link: Link { number: 0, crc: 0 },
+            link: LastHeader { number: 0, crc: 0 },
             states: BTreeMap::new(),
             closed: VecDeque::new(),
             mark,

@@ -5,7 +5,7 @@ use crate::engine::take_in;
 use crate::error::OpenError;
 use crate::index::{Index, IndexFault, IndexUpdates, IndexWriter};
 use crate::options::OpenStep;
-use crate::segment::{Footer, Frame, FrameKind, Link, Next, Position};
+use crate::segment::{Footer, Frame, FrameKind, LastHeader, Next, Position};
 use crate::state::PartitionState;
 use huntlog_ids::PartitionId;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub(crate) fn frames(
     number: u64,
     end: Option<u64>,
     visit: &mut dyn FnMut(Position, u64, &Frame),
-) -> Result<Option<Link>, OpenError> {
+) -> Result<Option<LastHeader>, OpenError> {
     let mut reader = context.reader(number)?;
     loop {
         let start = reader.position();
@@ -45,9 +45,13 @@ pub(crate) fn frames(
 }
 
 /// Finds the last batch before `end`.
-pub(super) fn link_at(context: &Context<'_>, number: u64, end: u64) -> Result<Link, OpenError> {
+pub(super) fn link_at(
+    context: &Context<'_>,
+    number: u64,
+    end: u64,
+) -> Result<LastHeader, OpenError> {
     let link = frames(context, number, Some(end), &mut |_, _, _| {})?;
-    Ok(link.unwrap_or(Link { number: 0, crc: 0 }))
+    Ok(link.unwrap_or(LastHeader { number: 0, crc: 0 }))
 }
 
 /// The reason the index was not brought up to date.

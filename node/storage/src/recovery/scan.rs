@@ -4,7 +4,7 @@ use super::chain::{Chain, Head};
 use super::context::{Context, States};
 use crate::error::OpenError;
 use crate::options::{OpenStep, TailCut};
-use crate::segment::{Frame, Link, Next, Position};
+use crate::segment::{Frame, LastHeader, Next, Position};
 
 pub(super) struct Scan {
     /// The partitions' states at the floor.
@@ -15,13 +15,13 @@ pub(super) struct Scan {
     /// Segment 0 if nothing stays.
     pub kept_end: Position,
     /// The last batch before `kept_end`.
-    pub link: Link,
+    pub link: LastHeader,
     pub cut: Option<TailCut>,
 }
 
 /// The link to the batch before a segment's first one.
-fn link_before(head: &Head) -> Link {
-    Link {
+fn link_before(head: &Head) -> LastHeader {
+    LastHeader {
         number: head.first_number - 1,
         crc: head.first_previous_crc,
     }
@@ -129,7 +129,7 @@ impl Scan {
                     }
                     if batch_end <= floor {
                         self.kept_end = batch_end;
-                        self.link = Link {
+                        self.link = LastHeader {
                             number: batch.header.number,
                             crc: batch.header.crc,
                         };

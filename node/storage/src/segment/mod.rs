@@ -20,7 +20,7 @@ mod reader;
 pub(crate) use batch::{BatchBuilder, BatchHeader, HEADER_BYTES};
 pub(crate) use footer::Footer;
 pub(crate) use frame::{FRAME_HEADER_BYTES, Frame, FrameKind, decode_frame};
-pub(crate) use reader::{Link, Next, SegmentReader, find_headers};
+pub(crate) use reader::{LastHeader, Next, SegmentReader, find_headers};
 
 use std::fmt;
 

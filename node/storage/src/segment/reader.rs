@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 /// The number and checksum of a batch, which the next batch's header must follow on from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Link {
+pub(crate) struct LastHeader {
     pub number: u64,
     pub crc: u32,
 }
 
 /// A batch as read: its frames with their offsets, and the first fault among them.
 #[derive(Debug)]
-pub(crate) struct Batch {
+pub(crate) struct WrittenBatch {
     pub header: BatchHeader,
     pub frames: Vec<Placed>,
     pub fault: Option<Fault>,
@@ -24,7 +24,7 @@ pub(crate) struct Batch {
 
 #[derive(Debug)]
 pub(crate) enum Next {
-    Batch(Batch),
+    Batch(WrittenBatch),
     /// No batch of the log starts here. `blank` says whether the segment seems to end here
     /// as it should: only zeros follow, or its footer.
     Stop {
@@ -39,7 +39,7 @@ pub(crate) struct SegmentReader {
     seed: Seed,
     size: u64,
     position: Position,
-    link: Option<Link>,
+    link: Option<LastHeader>,
 }
 
 impl SegmentReader {
@@ -60,7 +60,7 @@ impl SegmentReader {
     }
 
     /// The header that the next batch must continue; `None` before the first.
-    pub(crate) fn link(&self) -> Option<Link> {
+    pub(crate) fn link(&self) -> Option<LastHeader> {
         self.link
     }
 
@@ -106,12 +106,12 @@ impl SegmentReader {
         }
         if fault.is_none() {
             self.position = header.end();
-            self.link = Some(Link {
+            self.link = Some(LastHeader {
                 number: header.number,
                 crc: header.crc,
             });
         }
-        Ok(Next::Batch(Batch {
+        Ok(Next::Batch(WrittenBatch {
             header,
             frames,
             fault,

@@ -209,6 +209,7 @@ impl Model {
 
     fn event(&mut self, event: &Event) -> Result<Vec<String>, &'static str> {
         let offset = self.offset;
+        // The creation of a hunt.
         if let EventKind::HuntCreated(definition) = &event.kind {
             if self.hunts.contains_key(&event.hunt) {
                 return Err("HUNT_EXISTS");
@@ -228,6 +229,7 @@ impl Model {
             );
             return Ok(Vec::new());
         }
+        // Changes of the state of an existing hunt.
         let hunt = self.hunts.get_mut(&event.hunt).ok_or("HUNT_UNKNOWN")?;
         if matches!(hunt.state, Finished | Cancelled) {
             return Err("HUNT_OVER");
@@ -254,6 +256,7 @@ impl Model {
             hunt.state = next;
             return Ok(vec![effect]);
         }
+        // Events that do not need a running hunt.
         let running = hunt.state == Running;
         let known = hunt
             .players
@@ -311,6 +314,7 @@ impl Model {
             }
             _ => {}
         }
+        // Everything else is play, which needs a running hunt and an active player.
         if !running {
             return Err("HUNT_NOT_RUNNING");
         }
@@ -320,6 +324,7 @@ impl Model {
         }
         let others: Vec<_> = hunt.players.clone();
         let player = &mut hunt.players[known];
+        // The rules of each kind of play.
         match &event.kind {
             EventKind::ClueAttempted { clue, answer } => {
                 if clue == "nowhere" {

@@ -101,6 +101,10 @@ pub async fn follow_members(
             huntlog_raft::blocking::spawn_blocking(move || identity.keep_members(&members)).await;
         match written {
             Ok(Err(fault)) if fault.is_unwritten() => {
+                // Each partition's change is handled before the pause.
+                if next_membership(&all, &seen).now_or_never().is_some() {
+                    continue;
+                }
                 tracing::warn!(%fault, "the members could not be written down; the next start asks those that were, unless it succeeds later");
                 // The pause can be long, and must not hide this node's removal.
                 tokio::select! {

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 
-const FILES: [&str; 4] = [
+const FILES: [&str; 5] = [
     "huntlog/v1/event_service.proto",
     "huntlog/v1/hunt_service.proto",
     "huntlog/v1/admin_service.proto",
+    "huntlog/v1/debug_service.proto",
     "huntlog/peer/v1/peer.proto",
 ];
 

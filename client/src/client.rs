@@ -217,6 +217,46 @@ impl Client {
         .await
     }
 
+    /// Returns the health, the metrics and the configuration of the node that answers.
+    ///
+    /// # Errors
+    /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
+    pub async fn diagnostics(&self) -> Result<v1::GetDiagnosticsResponse, CallError> {
+        self.ask(
+            Repeat::Idempotent,
+            v1::GetDiagnosticsRequest {},
+            |attempt, request| async move { attempt.debug().get_diagnostics(request).await },
+        )
+        .await
+    }
+
+    /// Returns one page of the newest log lines of the node that answers.
+    ///
+    /// # Errors
+    /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
+    pub async fn log_lines(
+        &self,
+        request: v1::ListLogLinesRequest,
+    ) -> Result<v1::ListLogLinesResponse, CallError> {
+        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
+            attempt.debug().list_log_lines(request).await
+        })
+        .await
+    }
+
+    /// Returns a description of the computer of the node that answers.
+    ///
+    /// # Errors
+    /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
+    pub async fn describe_host(&self) -> Result<v1::DescribeHostResponse, CallError> {
+        self.ask(
+            Repeat::Idempotent,
+            v1::DescribeHostRequest {},
+            |attempt, request| async move { attempt.debug().describe_host(request).await },
+        )
+        .await
+    }
+
     /// Returns one page of the sessions.
     ///
     /// # Errors

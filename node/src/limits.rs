@@ -184,6 +184,10 @@ pub const DESCRIPTORS_MIN: usize = DESCRIPTORS_RESERVED + 48;
 /// the limit, a new connection replaces the one that has been idle for longest, or waits
 /// while all are in use.
 pub const CLIENT_CONNECTIONS_MAX: usize = 8192;
+/// Returns the maximum number of `connections` that may carry subscriptions.
+pub const fn subscribing_connections_max(connections: usize) -> usize {
+    connections.div_ceil(2)
+}
 /// Time after which a connection without open requests counts as idle. So a new connection
 /// has this time to send its first request.
 pub const CONNECTION_IDLE_MIN: Duration = Duration::from_millis(100);
@@ -504,7 +508,7 @@ const _: () = assert!(
 
 /// Maximum number of connections on the admin port. At the limit, the one that has been
 /// idle for longest is closed to make room for the next.
-pub const ADMIN_CONNECTIONS_MAX: usize = 64;
+pub const ADMIN_CONNECTIONS_MAX: usize = 256;
 /// Time without an answer after which an admin connection is closed.
 pub const ADMIN_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for open admin requests to end when the node stops.
@@ -519,6 +523,25 @@ pub const LOG_QUEUE_BYTES_MAX: usize = 4 * MIB;
 pub const LOG_LINE_OVERHEAD_BYTES: usize = 64;
 /// Time to write the waiting lines at the end of the process, and after a panic.
 pub const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+// --- The recent past, for diagnosis -----------------------------------------
+
+/// Maximum size of the newest log lines that are kept in memory.
+pub const LOG_RING_BYTES_MAX: usize = 4 * MIB;
+/// Maximum size of the newest lines about slow requests: about two thousand.
+pub const SLOW_RING_BYTES_MAX: usize = MIB;
+/// Size at which a line that is kept in memory is cut.
+pub const RING_LINE_BYTES_MAX: usize = 16 * KIB;
+/// Maximum number of slow requests logged in a second. Further ones are only counted.
+pub const SLOW_LINES_PER_SECOND_MAX: usize = 10;
+/// Interval at which the metrics are put aside, for the doctor to compare with.
+pub const EARLIER_METRICS_INTERVAL: Duration = Duration::from_mins(5);
+/// Maximum number of segments, and of snapshots, that a node's description lists.
+pub const DESCRIBED_FILES_MAX: usize = 4_096;
+
+const _: () = assert!(RING_LINE_BYTES_MAX <= PAGE_BYTES_MAX);
+// A file's name has 255 bytes at most.
+const _: () = assert!(2 * DESCRIBED_FILES_MAX * 280 + MIB <= ANSWER_BYTES_MAX);
 
 // --- The disk ---------------------------------------------------------------
 

@@ -129,7 +129,7 @@ fn run(arguments: &RunArgs) -> ExitStatus {
         config.node.id,
         &config.cluster.name,
     ));
-    let logs = match init_logs(&config.log, &metrics.node) {
+    let logs = match init_logs(&config.log, &metrics) {
         Ok(logs) => logs,
         Err(error) => {
             complain([error]);
@@ -137,7 +137,7 @@ fn run(arguments: &RunArgs) -> ExitStatus {
         }
     };
     for warning in &loaded.warnings {
-        tracing::warn!("{warning}");
+        tracing::warn!(%warning, "the configuration may be wrong");
     }
     let status = runtime.block_on(run_node(config, metrics, signals, &logs));
     // A disk that hangs must not keep a failed process from ending.

@@ -12,6 +12,7 @@ use crate::command::args::{
     ClusterCommand, EventCommand, HuntCommand, LeaderCommand, MemberCommand, NodeCommand,
     PlayerCommand, SessionCommand,
 };
+use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
 use crate::load::args::{PlayArguments, ReplayArguments};
 use crate::load::bench::args::BenchCommand;
@@ -33,7 +34,7 @@ pub(crate) struct Arguments {
     )]
     pub endpoints: Vec<String>,
     /// Time limit of a request, retries included, such as 500ms or 2m [default: 10s; replay
-    /// and play: 5m; member promote and member replace: 30m].
+    /// and play: 5m; member promote and member replace: 30m; doctor, top and debug: 2s].
     #[arg(long, global = true, value_parser = parse_duration, value_name = "DURATION")]
     pub timeout: Option<Duration>,
     /// Format of the results.
@@ -91,6 +92,13 @@ pub(crate) enum Command {
         #[arg(long)]
         node: Option<String>,
     },
+    /// Examine every node, and say what is wrong and what to do.
+    Doctor(DoctorArguments),
+    /// Show rate, latency, lag, disk and health of every node, again and again.
+    Top(TopArguments),
+    /// Fetch a node's last log lines or slow requests, or a bundle of all nodes.
+    #[command(subcommand)]
+    Debug(DebugCommand),
     /// Replay a recorded hunt and compare every outcome with its verdict.
     Replay(ReplayArguments),
     /// Play a generated hunt and check every outcome that can be predicted.
@@ -141,6 +149,16 @@ pub(crate) fn stray_variables(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_commands_of_the_runbooks_exist() {
+        for condition in huntlog_conditions::Condition::ALL {
+            let command = condition.row().command_for("1", "host:7650", "/data");
+            if command.starts_with("huntctl") {
+                Arguments::try_parse_from(command.split(' ')).expect(&command);
+            }
+        }
+    }
 
     #[test]
     fn the_definition_is_consistent() {

@@ -15,7 +15,8 @@ Exit codes:
   1  another error
   2  wrong usage or input; nothing was sent
   3  refused by the cluster, or a check failed
-  4  the cluster is unavailable, or it is unknown whether a write was applied";
+  4  the cluster is unavailable, or it is unknown whether a write was applied
+  5  doctor: there are findings";
 
 /// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +33,9 @@ pub(crate) enum Failure {
     /// No node answered, or it is unknown whether a write was applied.
     #[error("{0}")]
     Unavailable(String),
+    /// The doctor has found something.
+    #[error("{0}")]
+    Findings(String),
     /// An operation on a local file or pipe failed.
     #[error("{context}: {source}")]
     Io {
@@ -52,6 +56,7 @@ impl Failure {
             Self::Usage(_) => 2,
             Self::Refused(_) | Self::Conflict(_) => 3,
             Self::Unavailable(_) => 4,
+            Self::Findings(_) => 5,
             // The reader of the output, such as `head`, has seen enough and closed the
             // pipe.
             Self::Io { source, .. } if source.kind() == io::ErrorKind::BrokenPipe => 0,
@@ -83,6 +88,7 @@ impl Failure {
             Self::Refused(why) => Self::Refused(format!("{context}: {why}")),
             Self::Conflict(why) => Self::Conflict(format!("{context}: {why}")),
             Self::Unavailable(why) => Self::Unavailable(format!("{context}: {why}")),
+            Self::Findings(why) => Self::Findings(format!("{context}: {why}")),
             Self::Other(why) => Self::Other(format!("{context}: {why}")),
             Self::Io {
                 context: inner,

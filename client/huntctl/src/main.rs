@@ -2,7 +2,9 @@
 
 mod args;
 mod command;
+mod diagnose;
 mod document;
+mod exposition;
 mod failure;
 mod input;
 mod load;
@@ -22,6 +24,7 @@ use tracing_subscriber::EnvFilter;
 
 use args::{Arguments, Command};
 use command::args::{ClusterCommand, MemberCommand, NodeCommand};
+use diagnose::{Sampler, debug, doctor, top};
 use failure::Failure;
 use load::{bench, play, replay, verify};
 
@@ -40,6 +43,9 @@ const RUN_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The default time limit of commands that wait until a new node has caught up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(30);
+
+/// The default time that each node has in a diagnosis, where no answer is a result too.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time to wait for one answer to a change of the members or of the feature level. The
 /// leader may answer late, because it waits for disks, and for nodes that may be dead.
@@ -87,6 +93,7 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Member(MemberCommand::Promote { .. } | MemberCommand::Replace { .. }) => {
             CATCH_UP_TIMEOUT
         }
+        Command::Doctor(_) | Command::Top(_) | Command::Debug(_) => DIAGNOSIS_TIMEOUT,
         _ => TIMEOUT,
     };
     let mut options = ClientOptions {
@@ -114,6 +121,7 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         return interruptible(work).await;
     }
     let client = Client::connect(&arguments.endpoints, options.clone())?;
+    let sampler = || Sampler::new(client.known_nodes(), options.clone());
     match arguments.command {
         Command::Event(command) => command::event::run(&client, format, command).await,
         Command::Hunt(command) => command::hunt::run(&client, format, command).await,
@@ -138,6 +146,9 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
             let node = node.unwrap_or_else(|| arguments.endpoints[0].clone());
             command::snapshot::run(&node, &options, format).await
         }
+        Command::Doctor(doctor) => doctor::run(sampler(), format, doctor).await,
+        Command::Top(top) => top::run(sampler(), format, top).await,
+        Command::Debug(command) => interruptible(debug::run(sampler(), format, command)).await,
         Command::Replay(replay) => interruptible(replay::run(&client, format, replay)).await,
         Command::Play(play) => interruptible(play::run(&client, format, play)).await,
         Command::Completions { .. } | Command::Manual { .. } | Command::Bench(_) => {

@@ -80,6 +80,27 @@ pub(crate) fn table(
     write(&table.trim_fmt())
 }
 
+/// Prints JSON objects as a table. Each column has a heading, as in [`table`], and a key, whose
+/// unit decides how a number is shown.
+pub(crate) fn table_of_json(columns: &[(&str, &str)], rows: &[Value]) -> Result<(), Failure> {
+    let cell = |key: &str, value: &Value| match value.as_f64() {
+        Some(ms) if key.ends_with("_ms") => format!("{ms:.1}"),
+        Some(rate) if key.ends_with("_per_second") => format!("{rate:.0}"),
+        Some(bytes) if key.ends_with("_bytes") && bytes >= 1e9 => format!("{:.1} GB", bytes / 1e9),
+        Some(bytes) if key.ends_with("_bytes") => format!("{:.0} MB", bytes / 1e6),
+        Some(_) => value.to_string(),
+        None => value.as_str().unwrap_or("-").to_owned(),
+    };
+    let headings: Vec<&str> = columns.iter().map(|(heading, _)| *heading).collect();
+    let cells = |row: &Value| {
+        columns
+            .iter()
+            .map(|(_, key)| cell(key, &row[key]))
+            .collect()
+    };
+    table(&headings, rows.iter().map(cells))
+}
+
 /// Formats a boolean for a column.
 pub(crate) fn yes_or_no(is: bool) -> String {
     if is { "yes" } else { "no" }.to_owned()

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use huntlog_proto::CLUSTER_ID_HEADER;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
+use huntlog_proto::v1::debug_service_client::DebugServiceClient;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
 use tonic::Request;
@@ -52,6 +53,10 @@ impl Attempt {
     pub(crate) fn admin(&self) -> AdminServiceClient<Channel> {
         AdminServiceClient::new(self.channel.clone())
             .max_decoding_message_size(limits::MESSAGE_BYTES)
+    }
+
+    pub(crate) fn debug(&self) -> DebugServiceClient<Channel> {
+        DebugServiceClient::new(self.channel.clone())
     }
 }
 

@@ -120,6 +120,7 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
         log: LogConfig {
             level: "info".parse().expect("a level"),
             format: LogFormat::Human,
+            slow_request_ms: 500,
         },
     }
 }
@@ -259,7 +260,9 @@ impl Counted {
             let Some((name, value)) = line.rsplit_once(' ') else {
                 continue;
             };
-            let count = if name.starts_with("huntlog_snapshots_total") {
+            let count = if name.starts_with("huntlog_snapshots_total")
+                && !name.contains("\"failed\"")
+            {
                 if name.contains("\"installed\"") {
                     &mut counted.snapshots_installed
                 } else {

@@ -20,7 +20,7 @@ use crate::members::ask;
 use crate::support::{ended, get};
 
 /// The path of libfaketime, which shifts a process's clock, if it is installed.
-fn libfaketime() -> Option<PathBuf> {
+pub(crate) fn libfaketime() -> Option<PathBuf> {
     std::fs::read_dir("/usr/lib")
         .ok()?
         .flatten()

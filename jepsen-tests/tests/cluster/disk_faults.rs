@@ -30,7 +30,7 @@ const FAILED: i32 = 1;
 const LACKING: i32 = 3;
 
 #[expect(clippy::print_stdout, reason = "a test that is skipped says why")]
-fn is_possible(reason: Option<&str>) -> bool {
+pub(crate) fn is_possible(reason: Option<&str>) -> bool {
     if let Some(reason) = reason {
         println!("skipped: {reason}");
     }

@@ -47,7 +47,7 @@ struct Block {
     shown: String,
 }
 
-fn repository() -> PathBuf {
+pub(crate) fn repository() -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     tests.parent().expect("it is in the repository").to_owned()
 }
@@ -214,7 +214,14 @@ async fn the_readme_s_commands_work() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_operators_commands_work() {
-    for page in ["install", "run", "members", "repair", "exit-statuses"] {
+    for page in [
+        "install",
+        "run",
+        "monitoring",
+        "members",
+        "repair",
+        "exit-statuses",
+    ] {
         check(&format!("cluster-configs/operating/{page}.md")).await;
     }
 }

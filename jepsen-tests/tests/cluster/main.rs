@@ -11,6 +11,7 @@ mod expansive;
 mod failover;
 mod hostile;
 mod members;
+mod monitoring;
 mod paused_nodes;
 mod power_loss;
 mod python_client;

@@ -25,7 +25,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// Writes a script that starts a node by the shell command `how`, which uses `"$node"`
 /// and `"$@"`.
-fn started_by(dir: &Path, how: &str) -> PathBuf {
+pub(crate) fn started_by(dir: &Path, how: &str) -> PathBuf {
     let node = binary("huntlog-node").expect("it is built");
     let script = dir.join("start-node");
     let text = format!("#!/bin/sh\nnode='{}'\n{how}\n", node.display());

@@ -125,7 +125,7 @@ async fn write_the_fixture() {
 }
 
 /// Makes a cluster of one node on the fixture's directory without starting it.
-fn on_fixture(version: u32) -> Cluster {
+pub(crate) fn on_fixture(version: u32) -> Cluster {
     let mut cluster = Cluster::prepare(1, "").expect("files");
     let dir = cluster.node(1).spec().dir.clone();
     tar(&["-xf"], &fixture(version, "data.tar.gz"), &dir);

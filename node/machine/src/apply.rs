@@ -32,12 +32,15 @@ pub(crate) struct Scratch {
     pub(crate) names: UnlockedNames,
     /// The hunts of a command, as indexes into the entry's hunts.
     hunts: Vec<usize>,
+    /// The reason of each rejected event of the entry.
+    pub(crate) rejected: Vec<RejectReason>,
 }
 
 impl Scratch {
     /// Clears the buffers for the next entry.
     pub(crate) fn clear(&mut self, limits: &Limits) {
         self.record.clear();
+        self.rejected.clear();
         self.names.clear(limits.unlocked_bytes_per_entry);
     }
 }
@@ -368,7 +371,10 @@ impl<'e> Application<'_, 'e> {
                     touched.changed = true;
                     scratch.runs.accepted(&scratch.effects);
                 }
-                Err(reason) => scratch.runs.rejected(reason),
+                Err(reason) => {
+                    scratch.runs.rejected(reason);
+                    scratch.rejected.push(reason);
+                }
             }
         }
 

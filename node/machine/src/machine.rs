@@ -200,6 +200,12 @@ impl Machine {
         }
     }
 
+    /// Returns the reason of each event that the last entry has rejected, for metrics.
+    #[must_use]
+    pub fn last_rejected(&self) -> &[crate::RejectReason] {
+        &self.scratch.rejected
+    }
+
     /// Closes the record and advances the position.
     fn finish(&mut self, log_id: LogId, first_offset: u64, results: Vec<CommandResult>) -> Applied {
         let view = &mut self.view;

@@ -197,7 +197,7 @@ impl StateMachine {
         // Unlock the state for its readers: storing the record can block on the index.
         drop(machine);
         if level > level_before {
-            tracing::info!(%log_id, level, "the feature level was raised");
+            tracing::info!(%log_id, feature_level = level, "the feature level was raised");
             // The record already has the new level. Mark the data directory first, so that
             // a release that does not read the level refuses the directory.
             let release = release_of(level).unwrap_or_default();

@@ -84,8 +84,6 @@ impl AdminServer {
 }
 
 async fn exposition(State(sources): State<Sources>) -> impl IntoResponse {
-    let ready = sources.health.state().is_ready();
-    sources.metrics.node.ready.set(u64::from(ready));
     let content_type = [(header::CONTENT_TYPE, Metrics::CONTENT_TYPE)];
-    (content_type, sources.metrics.encode())
+    (content_type, sources.metrics.scrape(&sources.health).await)
 }

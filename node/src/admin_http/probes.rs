@@ -28,7 +28,7 @@ struct Readiness {
 
 #[derive(Serialize)]
 struct Reason {
-    /// The stable code, for scripts.
+    /// The id of the condition, and of its runbook.
     code: &'static str,
     /// The partition concerned; left out if the reason concerns the whole node.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,26 +39,21 @@ struct Reason {
 
 impl From<HealthState> for Readiness {
     fn from(state: HealthState) -> Self {
-        let ready = state.is_ready();
-        let failure = state.failure.map(|message| Reason {
-            code: "failed",
-            partition: None,
-            message,
-        });
-        let troubles = state.troubles.into_iter().map(|(trouble, message)| Reason {
-            code: trouble.kind.code(),
-            partition: trouble.partition,
-            message,
-        });
-        let warnings = state.warnings.into_iter().map(|(warning, message)| Reason {
-            code: warning.code(),
-            partition: None,
-            message,
-        });
+        let listed = |warnings: bool| {
+            let reports = state.reports();
+            reports
+                .filter(|(condition, ..)| state.warnings.contains_key(condition) == warnings)
+                .map(|(condition, partition, message)| Reason {
+                    code: condition.row().id,
+                    partition,
+                    message: message.clone(),
+                })
+                .collect()
+        };
         Self {
-            ready,
-            reasons: failure.into_iter().chain(troubles).collect(),
-            warnings: warnings.collect(),
+            ready: state.is_ready(),
+            reasons: listed(false),
+            warnings: listed(true),
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::telemetry::{TroubleKind, Warning};
+use crate::telemetry::Condition;
 
 struct Served {
     address: SocketAddr,
@@ -84,7 +84,7 @@ async fn get(address: SocketAddr, path: &str) -> Answer {
 async fn readyz_names_every_reason_until_there_is_none() {
     let node = serve().await;
     node.health.report(
-        TroubleKind::NoLeader,
+        Condition::NoLeader,
         Some(PartitionId(0)),
         "an election is on",
     );
@@ -103,9 +103,9 @@ async fn readyz_names_every_reason_until_there_is_none() {
     );
 
     node.health
-        .resolve(TroubleKind::NoLeader, Some(PartitionId(0)));
-    node.health.resolve(TroubleKind::Starting, None);
-    node.health.warn(Warning::ClockSkew, "1.4 s ahead");
+        .resolve(Condition::NoLeader, Some(PartitionId(0)));
+    node.health.resolve(Condition::Starting, None);
+    node.health.warn(Condition::ClockSkew, "1.4 s ahead");
     let answer = get(node.address, "/readyz").await;
     assert_eq!(answer.status, 200);
     assert_eq!(
@@ -125,7 +125,7 @@ async fn livez_is_about_failure_only() {
     assert_eq!(answer.status, 200, "starting is alive");
     assert_eq!(answer.json(), serde_json::json!({"live": true}));
 
-    node.health.resolve(TroubleKind::Starting, None);
+    node.health.resolve(Condition::Starting, None);
     node.health.fail("fsync failed");
     let answer = get(node.address, "/livez").await;
     assert_eq!(answer.status, 503);
@@ -150,7 +150,7 @@ async fn metrics_are_open_metrics_text() {
     assert!(answer.body.contains("huntlog_ready 0\n"));
     assert!(answer.body.ends_with("# EOF\n"));
 
-    node.health.resolve(TroubleKind::Starting, None);
+    node.health.resolve(Condition::Starting, None);
     let answer = get(node.address, "/metrics").await;
     assert!(answer.body.contains("huntlog_ready 1\n"));
 }

@@ -217,7 +217,7 @@ impl Resource {
                 "this node has {} subscribers, its limit",
                 limits::SUBSCRIBERS_MAX
             ),
-            Self::SubscribingConnections => "subscribers hold half of the connections that this node can have, their limit; one connection can carry many subscriptions".to_owned(),
+            Self::SubscribingConnections => "subscribers hold half of the connections that this node can have, their limit; one connection can carry many subscriptions, and a higher limit of open files allows more connections".to_owned(),
             Self::Answers => format!(
                 "clients have not read their answers, of which this connection may hold {} MiB and this node {} MiB",
                 limits::UNTAKEN_BYTES_PER_CONNECTION_MAX >> 20,

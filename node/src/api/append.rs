@@ -3,16 +3,51 @@
 use huntlog_machine::{BatchResult, CommandResult, RELEASE_0_3};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
+use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use crate::answers::ApiError;
-use crate::gate::Call;
+use crate::gate::{Call, NodeContext};
+use crate::limits;
 use crate::partition::{Committed, Partition, WriteError, WriteResult};
+use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::wire::{
     FieldFault, InvalidRequest, NamedCommand, append_response, batch_command, is_settled,
     settled_batch_command,
 };
+
+/// Begins the trace of a request that has just arrived.
+pub(super) fn begin_trace(
+    context: &NodeContext,
+    method: Method,
+    request: &v1::AppendRequest,
+    forwarded: bool,
+) -> Box<AppendTrace> {
+    let mut trace = context.metrics().slow.trace_append(method);
+    trace.partition = PartitionId(request.partition);
+    trace.forwarded = forwarded;
+    if let Some(batch) = &request.batch {
+        // An overlong session id is refused, and the answer and the log have only its beginning.
+        let end = batch.session.floor_char_boundary(limits::ID_BYTES_MAX);
+        batch.session[..end].clone_into(&mut trace.session);
+        trace.sequence = batch.sequence;
+        trace.bytes = batch.encoded_len();
+    }
+    trace
+}
+
+/// Counts `error` if it refuses a batch for lack of room before the proposer sees it.
+pub(super) fn count_overload(context: &NodeContext, partition: PartitionId, error: &ApiError) {
+    if matches!(error, ApiError::TooMuch { .. })
+        && let Ok(partition) = context.partitions().get(partition)
+    {
+        partition
+            .metrics()
+            .proposal(ProposalResult::Overloaded)
+            .inc();
+    }
+}
 
 /// Builds the command of a batch that this node is to propose.
 pub(super) fn batch_to_propose(

@@ -12,7 +12,9 @@ use prost::Message as _;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::append::{batch_answer, batch_to_propose, committed, missing_batch};
+use super::append::{
+    batch_answer, batch_to_propose, begin_trace, committed, count_overload, missing_batch,
+};
 use super::append_stream::AppendStream;
 use super::forward_read::forward_read;
 use super::reading::{Begun, start_read, start_subscribe};
@@ -23,6 +25,7 @@ use crate::gate::{
 };
 use crate::limits;
 use crate::partition::Partition;
+use crate::telemetry::{AppendTrace, Method};
 use crate::wire::{level_needed, open_session_command, open_session_response};
 
 /// The `EventService` of a node.
@@ -123,14 +126,20 @@ impl EventService for EventApi {
         let call = Call::new(request.metadata());
         let connection = request.extensions().get::<ConnectionInfo>().cloned();
         let request = request.into_inner();
+        let mut trace = begin_trace(&self.context, Method::APPEND, &request, call.forwarded);
+        let id = trace.partition;
+        let refused = |error| {
+            count_overload(&self.context, id, &error);
+            refused(error)
+        };
         let untaken = self.context.untaken();
         let _counted = connection
-            .map(|connection| connection.count_append(untaken, request.encoded_len()))
+            .map(|connection| connection.count_append(untaken, trace.bytes))
             .transpose()
             .map_err(refused)?;
         let (partition, route) = self.route(PartitionId(request.partition), &call)?;
         match route {
-            Route::Local => append_here(&partition, &call, request)
+            Route::Local => append_here(&partition, &call, request, trace)
                 .await
                 .map(Response::new)
                 .map_err(refused),
@@ -139,11 +148,9 @@ impl EventService for EventApi {
                 let needed = request.batch.as_ref().map_or(FIRST_LEVEL, level_needed);
                 let understood = partition.check_leaders_level(leader.id, needed);
                 understood.map_err(|error| refused(error.into()))?;
-                let _room = self
-                    .context
-                    .reserve_append(request.encoded_len())
-                    .map_err(refused)?;
-                forward_unary(
+                let _room = self.context.reserve_append(trace.bytes).map_err(refused)?;
+                trace.forward_to(leader.id);
+                let answer = forward_unary(
                     self.context.peers(),
                     partition.metrics(),
                     &leader,
@@ -158,7 +165,9 @@ impl EventService for EventApi {
                             .await
                     },
                 )
-                .await
+                .await;
+                trace.note_answer(answer.is_ok());
+                answer
             }
         }
     }
@@ -208,8 +217,9 @@ impl EventService for EventApi {
         request: Request<v1::SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let call = Call::new(request.metadata());
-        let subscribed = ConnectionInfo::count_subscription_in(request.extensions())
-            .map_err(|error| error.into_status(Operation::Read))?;
+        let subscribed =
+            ConnectionInfo::count_subscription_in(request.extensions(), self.context.metrics())
+                .map_err(|error| error.into_status(Operation::Read))?;
         let begun = start_subscribe(&self.context, request.into_inner(), call).await;
         let ask =
             async |mut client: EventServiceClient<_>, request| client.subscribe(request).await;
@@ -247,9 +257,10 @@ async fn append_here(
     partition: &Partition,
     call: &Call,
     request: v1::AppendRequest,
+    trace: Box<AppendTrace>,
 ) -> Result<v1::AppendResponse, ApiError> {
     let named = batch_to_propose(partition, request.batch.ok_or_else(missing_batch)?)?;
-    let receiver = partition.submit(named.command)?;
+    let receiver = partition.submit_traced(named.command, Some(trace))?;
     let committed = committed(receiver, call).await?;
     batch_answer(
         PartitionId(request.partition),

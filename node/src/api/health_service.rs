@@ -99,7 +99,7 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::telemetry::TroubleKind;
+    use crate::telemetry::Condition;
 
     const SERVICES: [&str; 1] = ["a.Service"];
 
@@ -125,9 +125,9 @@ mod tests {
         };
         assert_eq!(next().await, Some(ServingStatus::NotServing));
         // A new reason for the same status is not sent.
-        health.report(TroubleKind::NoLeader, Some(PartitionId(0)), "none");
-        health.resolve(TroubleKind::Starting, None);
-        health.resolve(TroubleKind::NoLeader, Some(PartitionId(0)));
+        health.report(Condition::NoLeader, Some(PartitionId(0)), "none");
+        health.resolve(Condition::Starting, None);
+        health.resolve(Condition::NoLeader, Some(PartitionId(0)));
         assert_eq!(next().await, Some(ServingStatus::Serving));
         for service in ["", "a.Service"] {
             let answer = api.check(of(service)).await.expect("known").into_inner();

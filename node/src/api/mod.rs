@@ -7,6 +7,7 @@
 mod admin_service;
 mod append;
 mod append_stream;
+mod debug_service;
 mod event_service;
 mod forward_read;
 mod health_service;
@@ -16,6 +17,7 @@ mod page_sender;
 mod reading;
 
 pub(crate) use admin_service::AdminApi;
+pub(crate) use debug_service::DebugApi;
 pub(crate) use event_service::EventApi;
 pub(crate) use health_service::HealthApi;
 pub(crate) use hunt_service::HuntApi;

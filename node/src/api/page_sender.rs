@@ -1,6 +1,8 @@
 //! Reading of the log for one client: first the history, then events as they are applied,
 //! in messages of bounded size.
 
+use std::sync::atomic::Ordering;
+
 use huntlog_machine::DecodeError;
 use huntlog_machine::history::CommittedEvent;
 use huntlog_proto::encoded::{Events, Page, PageHead};
@@ -127,6 +129,7 @@ impl PageSender {
     /// away.
     pub(super) async fn follow(&mut self, replica: &Replica) -> Result<(), Interruption> {
         let mut marks = replica.tail().watch();
+        let position = replica.track_subscriber(self.reader.next_offset());
         loop {
             let end = *marks.borrow_and_update();
             loop {
@@ -135,6 +138,7 @@ impl PageSender {
                 if self.batch.is_full() || (reached && anything) || self.is_progress_due() {
                     self.flush().await?;
                 }
+                position.store(self.reader.next_offset(), Ordering::Relaxed);
                 if reached {
                     break;
                 }

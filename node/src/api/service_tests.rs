@@ -26,12 +26,13 @@ use tonic_types::{ErrorInfo, StatusExt as _};
 
 use super::*;
 use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
-use crate::gate::{Acceptor, NodeContext, RpcLayer, http2_connections};
+use crate::config::{Config, Sources};
+use crate::gate::{Acceptor, NodeContext, RequestsLayer, RpcLayer, http2_connections};
 use crate::limits;
 use crate::partition::{LogClock, Partition, PartitionParts, SnapshotEvery};
 use crate::partitions::Partitions;
-use crate::telemetry::Metrics;
-use crate::telemetry::{Health, TroubleKind};
+use crate::telemetry::{Condition, Health};
+use crate::telemetry::{Metrics, RpcPort};
 
 #[path = "read_budget_tests.rs"]
 mod read_budget;
@@ -122,7 +123,7 @@ impl Cluster {
             tokio::task::yield_now().await;
         }
         context.serve();
-        health.resolve(TroubleKind::Starting, None);
+        health.resolve(Condition::Starting, None);
         let channel = serve(&context, &changer).await.connect_lazy();
         Self {
             context,
@@ -192,12 +193,27 @@ impl Cluster {
 async fn serve(context: &Arc<NodeContext>, changer: &Arc<MemberChanger>) -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
+    let sample = Config::load(&Sources {
+        file: concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../cluster-configs/three-node/node1.toml"
+        )
+        .into(),
+        environment: Vec::new(),
+        flags: Vec::new(),
+    });
+    let debug = DebugApi::new(context.clone(), sample.expect("it is sound").config);
     let server = Server::builder()
+        .layer(RequestsLayer::new(
+            RpcPort::Client,
+            context.metrics().clone(),
+        ))
         .layer(RpcLayer::new(context.clone()))
         .add_service(
             EventServiceServer::new(EventApi::new(context.clone()))
                 .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX),
         )
+        .add_service(v1::debug_service_server::DebugServiceServer::new(debug))
         .add_service(HuntServiceServer::new(HuntApi::new(context.clone())))
         .add_service(AdminServiceServer::new(AdminApi::new(
             context.clone(),

@@ -272,6 +272,7 @@ pub async fn exchange_hellos(
 ) -> Result<Infallible, RemovedFromCluster> {
     let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut contacts = BTreeMap::new();
     loop {
         rounds.tick().await;
         let own = identity.local();
@@ -293,6 +294,10 @@ pub async fn exchange_hellos(
                     let asked = Instant::now();
                     let answer = greet_member(&own, &peers, *id, node).await.ok()?;
                     clock.observe(*id, answer.clock_unix_ms, asked.elapsed());
+                    metrics
+                        .peer(*id)
+                        .round_trip_seconds
+                        .observe(asked.elapsed());
                     for partition in all.values() {
                         partition.lead().note_drained(*id, answer.draining);
                     }
@@ -307,11 +312,47 @@ pub async fn exchange_hellos(
         if answers.iter().flatten().any(|answer| answer.asker_removed) {
             return Err(RemovedFromCluster::of(&identity));
         }
+        let answered = answers
+            .iter()
+            .flatten()
+            .map(|answer| NodeId(answer.node_id));
+        let reached: BTreeSet<NodeId> = answered.chain([own.node_id]).collect();
+        for partition in all.values() {
+            let voters = partition.group().state().voters();
+            let up = voters.iter().filter(|id| reached.contains(id)).count();
+            // A learner may reach voters that do not reach each other.
+            if voters.contains(&own.node_id) {
+                partition.metrics().set_voters_reached(up, voters.len());
+            }
+        }
+        let others = members.into_keys().filter(|id| *id != own.node_id);
+        record_contacts(&mut contacts, &others.collect(), &reached, &metrics);
         #[expect(
             clippy::cast_precision_loss,
             reason = "a skew of 2^53 ms is not told finer"
         )]
         let ahead_seconds = clock.skew().ahead_ms as f64 / 1_000.0;
         metrics.node.clock_skew_seconds.set(ahead_seconds);
+    }
+}
+
+/// Updates the time of the last contact with each of the `others`, and its gauge.
+fn record_contacts(
+    contacts: &mut BTreeMap<NodeId, Instant>,
+    others: &BTreeSet<NodeId>,
+    reached: &BTreeSet<NodeId>,
+    metrics: &Metrics,
+) {
+    for (removed, _) in contacts.extract_if(.., |id, _| !others.contains(id)) {
+        metrics.forget_peer(removed);
+    }
+    let now = Instant::now();
+    for id in others {
+        let last = contacts.entry(*id).or_insert(now);
+        if reached.contains(id) {
+            *last = now;
+        }
+        let silence = (now - *last).as_secs_f64();
+        metrics.peer(*id).last_contact_seconds.set(silence);
     }
 }

@@ -66,6 +66,16 @@ macro_rules! keys {
             $(#[doc = $about] pub $section: $Section,)+
         }
 
+        impl Config {
+            /// Returns every key with its value in force.
+            pub fn values(&self) -> Vec<(&'static str, serde_json::Value)> {
+                vec![$($((
+                    concat!(stringify!($section), ".", stringify!($key)),
+                    serde_json::to_value(&self.$section.$key).unwrap_or_default(),
+                )),+),+]
+            }
+        }
+
         $(#[doc = $about]
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct $Section {
@@ -176,6 +186,9 @@ keys! {
             parsed("error, warn, info, debug, trace, or a filter such as info,openraft=debug");
         /// human, json, or auto: human when standard error is a terminal, otherwise json.
         format: LogFormat = Ok(LogFormat::Auto), text("one of auto, human, json", log_format);
+        /// A request that takes this many milliseconds is logged as a warning, with the time of
+        /// each stage; 0 logs none.
+        slow_request_ms: u64 = Ok(500), number(0, 3_600_000);
     }
 }
 

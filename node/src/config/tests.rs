@@ -126,7 +126,9 @@ fn an_unknown_key_is_shown_with_what_is_meant() {
     );
     assert_eq!(
         plus("[log]\ncolour = true\n").faults(),
-        ["node.toml:13:1: error: there is no key log.colour; there are log.level, log.format"]
+        [
+            "node.toml:13:1: error: there is no key log.colour; there are log.level, log.format, log.slow_request_ms"
+        ]
     );
     assert_eq!(
         plus("[log]\ndata_dir = \"x\"\n").faults(),
@@ -349,6 +351,7 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
         "1073741824",
         "debug",
         "json",
+        "250",
     ];
     let mut by_variable = Setting::new("");
     let mut by_flag = Setting::new("");

@@ -12,7 +12,7 @@ use crate::answers::{ApiError, Resource};
 use crate::limits;
 use crate::partition::{AppendBudget, Partition};
 use crate::partitions::{Absent, Partitions};
-use crate::telemetry::{Health, Metrics, Trouble, TroubleKind};
+use crate::telemetry::{Condition, Health, Metrics, Trouble};
 
 /// The service state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl NodeContext {
             }
             starting
         });
-        self.health.resolve(TroubleKind::Starting, None);
+        self.health.resolve(Condition::Starting, None);
     }
 
     /// Stops accepting new work: writes are refused, subscriptions end with the offset to
@@ -104,7 +104,7 @@ impl NodeContext {
     pub(crate) fn stop(&self) {
         self.service.send_replace(Service::Stopping);
         self.health
-            .report(TroubleKind::Draining, None, "the node is stopping");
+            .report(Condition::Draining, None, "the node is stopping");
     }
 
     /// Takes the node out of service until [`Self::return_to_service`]: subscriptions end,
@@ -112,7 +112,7 @@ impl NodeContext {
     pub(crate) fn leave_service(&self) -> Result<(), ApiError> {
         self.change_service(Service::Drained)?;
         let told = "an operator has drained this node; use another one";
-        self.health.report(TroubleKind::Draining, None, told);
+        self.health.report(Condition::Draining, None, told);
         Ok(())
     }
 
@@ -129,7 +129,7 @@ impl NodeContext {
             Service::Stopping => return Err(ApiError::Stopping),
             Service::Starting | Service::Serving => {}
         }
-        self.health.resolve(TroubleKind::Draining, None);
+        self.health.resolve(Condition::Draining, None);
         Ok(())
     }
 
@@ -217,7 +217,7 @@ impl NodeContext {
     /// Returns the reason why this node serves nothing yet.
     fn why_starting(&self) -> ApiError {
         let forming = Trouble {
-            kind: TroubleKind::Forming,
+            kind: Condition::Forming,
             partition: None,
         };
         match self.health.state().troubles.remove(&forming) {

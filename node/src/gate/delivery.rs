@@ -13,6 +13,7 @@ use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tonic::Status;
 
+use super::slots::Subscribed;
 use crate::answers::{ApiError, Operation};
 use crate::limits;
 
@@ -248,12 +249,12 @@ pub(crate) struct DeliveryStream {
     /// The offset after the last message that the transport has taken.
     next_offset: u64,
     ended: bool,
-    subscribed: Option<Arc<OwnedSemaphorePermit>>,
+    subscribed: Option<Arc<Subscribed>>,
 }
 
 impl DeliveryStream {
     /// Keeps the connection's permit for subscriptions as long as the stream lives.
-    pub(crate) fn hold_permit(&mut self, subscribed: Option<Arc<OwnedSemaphorePermit>>) {
+    pub(crate) fn hold_permit(&mut self, subscribed: Option<Arc<Subscribed>>) {
         self.subscribed = subscribed;
     }
 

@@ -4,7 +4,7 @@
 use std::error::Error as _;
 
 use huntlog_proto::{CLUSTER_ID_HEADER, ERROR_DOMAIN};
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
@@ -88,7 +88,8 @@ pub(crate) async fn forward_unary<Q, A, F>(
 where
     F: Future<Output = Result<Response<A>, Status>>,
 {
-    let counted = |result| metrics.forward(result).inc();
+    let began = Instant::now();
+    let counted = |result| metrics.count_forward(result, began.elapsed());
     let channel = leader
         .channel(peers, Purpose::Forward)
         .map_err(|error| error.into_status(Operation::Write))?;

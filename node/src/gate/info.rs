@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use http::Extensions;
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::watch;
 
-use super::slots::{OpenRequest, Usage};
+use super::slots::{OpenRequest, Subscribed, Usage};
 use super::untaken::Untaken;
 use super::{ConnectionShare, CountedAppend};
 use crate::answers::{ApiError, Resource};
+use crate::telemetry::Metrics;
 
 /// The connection of a request. It is in the extensions of every request on the client and
 /// peer ports.
@@ -42,9 +43,12 @@ impl ConnectionInfo {
     /// Counts a subscription on the request's connection, as [`Usage::count_subscription`].
     pub(crate) fn count_subscription_in(
         extensions: &Extensions,
-    ) -> Result<Option<Arc<OwnedSemaphorePermit>>, ApiError> {
+        metrics: &Arc<Metrics>,
+    ) -> Result<Option<Arc<Subscribed>>, ApiError> {
         let resource = Resource::SubscribingConnections;
-        let counted = Self::usage_in(extensions).map(|usage| usage.count_subscription());
+        // Only connections of the client port have a share.
+        let client = extensions.get::<Self>().filter(|it| it.share.is_some());
+        let counted = client.map(|it| it.usage.count_subscription(metrics));
         counted
             .map(|permit| permit.ok_or(ApiError::TooMuch { resource }))
             .transpose()

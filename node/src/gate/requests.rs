@@ -1,30 +1,77 @@
-//! A layer around the services of a port. It counts the open requests of each connection,
-//! so that only idle connections are closed to make room.
+//! A layer around the services of a port. It counts requests by method and outcome, and the
+//! open ones of each connection, so that only idle connections are closed to make room.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use pin_project_lite::pin_project;
+use tonic::{Code, Status};
 use tower::{Layer, Service};
 
 use super::ConnectionInfo;
 use super::slots::OpenRequest;
+use crate::telemetry::{Method, Metrics, RpcPort};
 
-/// The layer that counts the open requests of each connection.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct RequestsLayer;
-
-/// A service whose open requests are counted.
+/// The layer that counts the requests of one port.
 #[derive(Debug, Clone)]
-pub(crate) struct CountedRequests<S>(S);
+pub(crate) struct RequestsLayer {
+    port: RpcPort,
+    metrics: Arc<Metrics>,
+}
+
+impl RequestsLayer {
+    pub(crate) fn new(port: RpcPort, metrics: Arc<Metrics>) -> Self {
+        Self { port, metrics }
+    }
+}
+
+/// A service whose requests are counted.
+#[derive(Debug, Clone)]
+pub(crate) struct CountedRequests<S>(S, RequestsLayer);
 
 impl<S> Layer<S> for RequestsLayer {
     type Service = CountedRequests<S>;
 
     fn layer(&self, inner: S) -> CountedRequests<S> {
-        CountedRequests(inner)
+        CountedRequests(inner, self.clone())
+    }
+}
+
+/// A request in progress, counted as cancelled if it is dropped without an outcome.
+struct Count {
+    layer: RequestsLayer,
+    method: Method,
+    arrived: Instant,
+    outcome: Option<Code>,
+    /// The request's place on its connection, unknown in tests without connections.
+    open: Option<OpenRequest>,
+}
+
+impl Count {
+    /// Records the outcome. Only the first one seen counts.
+    fn record_outcome(&mut self, headers: &HeaderMap) {
+        let status = headers.get(Status::GRPC_STATUS);
+        let code = status.map(|status| Code::from_bytes(status.as_bytes()));
+        self.outcome = self.outcome.or(code);
+    }
+}
+
+impl Drop for Count {
+    fn drop(&mut self) {
+        let RequestsLayer { port, metrics } = &self.layer;
+        let code = self.outcome.unwrap_or(Code::Cancelled);
+        let took = self.arrived.elapsed();
+        metrics.rpc.observe(*port, self.method, code.into(), took);
+        // Appends have traces of their own.
+        let is_exempt =
+            self.method.appends() || self.method.is_stream() || self.method.is_administrative();
+        if *port == RpcPort::Client && !is_exempt {
+            metrics.slow.note_request(self.method, code, took);
+        }
     }
 }
 
@@ -41,10 +88,19 @@ where
     }
 
     fn call(&mut self, request: Request<Q>) -> Self::Future {
-        let open = ConnectionInfo::open_in(request.extensions());
+        let layer = self.1.clone();
+        let method = Method::from_path(request.uri().path());
+        layer.metrics.rpc.note_arrival(layer.port, method);
+        let count = Count {
+            layer,
+            method,
+            arrived: Instant::now(),
+            outcome: None,
+            open: ConnectionInfo::open_in(request.extensions()),
+        };
         OpenCall {
             inner: self.0.call(request),
-            open,
+            count: Some(count),
         }
     }
 }
@@ -54,7 +110,7 @@ pin_project! {
     pub(crate) struct OpenCall<F> {
         #[pin]
         inner: F,
-        open: Option<OpenRequest>,
+        count: Option<Count>,
     }
 }
 
@@ -67,8 +123,10 @@ where
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
         let response = ready!(this.inner.poll(context))?;
-        let open = this.open.take();
-        Poll::Ready(Ok(response.map(|inner| OpenBody { inner, open })))
+        let mut count = this.count.take().expect("a future ends once");
+        // An answer without a body carries its status in these headers.
+        count.record_outcome(response.headers());
+        Poll::Ready(Ok(response.map(|inner| OpenBody { inner, count })))
     }
 }
 
@@ -77,11 +135,11 @@ pin_project! {
     pub(crate) struct OpenBody<A> {
         #[pin]
         inner: A,
-        open: Option<OpenRequest>,
+        count: Count,
     }
 }
 
-impl<A: Body> Body for OpenBody<A> {
+impl<A: Body<Error = Status>> Body for OpenBody<A> {
     type Data = A::Data;
     type Error = A::Error;
 
@@ -91,7 +149,15 @@ impl<A: Body> Body for OpenBody<A> {
     ) -> Poll<Option<Result<Frame<A::Data>, A::Error>>> {
         let this = self.project();
         let frame = ready!(this.inner.poll_frame(context));
-        if let Some(open) = this.open {
+        match frame
+            .as_ref()
+            .map(|frame| frame.as_ref().map(Frame::trailers_ref))
+        {
+            Some(Ok(Some(trailers))) => this.count.record_outcome(trailers),
+            Some(Err(status)) => this.count.outcome = Some(status.code()),
+            _ => {}
+        }
+        if let Some(open) = &this.count.open {
             open.answered();
         }
         Poll::Ready(frame)

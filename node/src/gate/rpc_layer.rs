@@ -1,11 +1,10 @@
-//! A layer around all services. It counts requests by method and outcome, counts the bytes
-//! of large answers that clients have not received, adds details to the transport's
-//! refusals, and refuses requests for another cluster.
+//! A layer around the services of the client port. It counts the bytes of large answers that
+//! clients have not received, adds details to the transport's refusals, and refuses requests
+//! for another cluster.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
@@ -22,7 +21,7 @@ use super::untaken::Untaken;
 use super::{ConnectionInfo, Usage};
 use crate::answers::{ApiError, Operation, Resource};
 use crate::limits;
-use crate::telemetry::{Method, Metrics, Side};
+use crate::telemetry::Method;
 use crate::wire::{FieldFault, InvalidRequest};
 use huntlog_raft::{LocalIdentity, Peers};
 
@@ -30,19 +29,17 @@ const GRPC_STATUS: &str = "grpc-status";
 const GRPC_MESSAGE: &str = "grpc-message";
 const GRPC_DETAILS: &str = "grpc-status-details-bin";
 
-/// The layer that counts requests.
+/// The layer that guards the requests and answers of clients.
 #[derive(Clone)]
 pub(crate) struct RpcLayer {
-    metrics: Arc<Metrics>,
     peers: Arc<Peers>,
     untaken: Untaken,
 }
 
 impl RpcLayer {
-    /// Creates a layer that counts into the metrics of `context`.
+    /// Creates the layer for the node of `context`.
     pub(crate) fn new(context: Arc<NodeContext>) -> Self {
         Self {
-            metrics: context.metrics().clone(),
             peers: context.peers().clone(),
             untaken: context.untaken().clone(),
         }
@@ -50,55 +47,47 @@ impl RpcLayer {
 }
 
 impl<S> Layer<S> for RpcLayer {
-    type Service = RpcCounter<S>;
+    type Service = GuardedService<S>;
 
-    fn layer(&self, inner: S) -> RpcCounter<S> {
-        RpcCounter {
+    fn layer(&self, inner: S) -> GuardedService<S> {
+        GuardedService {
             inner,
-            metrics: self.metrics.clone(),
             peers: self.peers.clone(),
             untaken: self.untaken.clone(),
         }
     }
 }
 
-/// A service whose requests are counted.
+/// A service behind an [`RpcLayer`].
 #[derive(Clone)]
-pub(crate) struct RpcCounter<S> {
+pub(crate) struct GuardedService<S> {
     inner: S,
-    metrics: Arc<Metrics>,
     peers: Arc<Peers>,
     untaken: Untaken,
 }
 
-impl<S> Service<Request<Body>> for RpcCounter<S>
+impl<S> Service<Request<Body>> for GuardedService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>>,
 {
     type Response = Response<CountedBody>;
     type Error = S::Error;
-    type Future = CountedCall<S::Future>;
+    type Future = GuardedCall<S::Future>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let count = Count {
-            metrics: self.metrics.clone(),
-            method: Method::from_path(request.uri().path()),
-            arrived: Instant::now(),
-            outcome: None,
-        };
         let way = ConnectionInfo::usage_in(request.extensions()).map(|connection| AnswerPath {
             connection,
             untaken: self.untaken.clone(),
-            appends: count.method.appends(),
+            appends: Method::from_path(request.uri().path()).appends(),
             pages: None,
         });
         let own = self.peers.identity();
         let refused = wrong_cluster(&own, request.headers());
-        CountedCall {
+        GuardedCall {
             // A refused request goes no further.
             inner: match refused {
                 Some(_) => None,
@@ -106,7 +95,6 @@ where
             },
             refused,
             cluster: HeaderValue::try_from(own.cluster_id).ok(),
-            count: Some(count),
             way,
         }
     }
@@ -124,50 +112,18 @@ fn wrong_cluster(own: &LocalIdentity, headers: &HeaderMap) -> Option<ApiError> {
     })
 }
 
-/// A request in progress, counted as cancelled if it is dropped without an outcome.
-struct Count {
-    metrics: Arc<Metrics>,
-    method: Method,
-    arrived: Instant,
-    outcome: Option<Code>,
-}
-
-impl Count {
-    /// Records the outcome. Only the first one seen counts.
-    fn record_outcome(&mut self, headers: &HeaderMap) {
-        if self.outcome.is_none()
-            && let Some(status) = headers.get(GRPC_STATUS)
-        {
-            self.outcome = Some(Code::from_bytes(status.as_bytes()));
-        }
-    }
-}
-
-impl Drop for Count {
-    fn drop(&mut self) {
-        let code = self.outcome.unwrap_or(Code::Cancelled);
-        self.metrics.rpc.observe(
-            Side::Server,
-            self.method,
-            code.into(),
-            self.arrived.elapsed(),
-        );
-    }
-}
-
 pin_project! {
     /// A request being answered.
-    pub(crate) struct CountedCall<F> {
+    pub(crate) struct GuardedCall<F> {
         #[pin]
         inner: Option<F>,
         refused: Option<ApiError>,
         cluster: Option<HeaderValue>,
-        count: Option<Count>,
         way: Option<AnswerPath>,
     }
 }
 
-impl<F, E> Future for CountedCall<F>
+impl<F, E> Future for GuardedCall<F>
 where
     F: Future<Output = Result<Response<Body>, E>>,
 {
@@ -185,17 +141,12 @@ where
         if let Some(cluster) = this.cluster.take().filter(|id| !id.is_empty()) {
             response.headers_mut().insert(CLUSTER_ID_HEADER, cluster);
         }
-        // An answer without a body carries its status in these headers.
-        if let Some(count) = this.count {
-            count.record_outcome(response.headers());
-        }
         shorten_message(response.headers_mut());
-        let count = this.count.take();
         let mut way = this.way.take();
         if let Some(way) = &mut way {
             way.pages = response.extensions_mut().remove();
         }
-        Poll::Ready(Ok(response.map(|inner| CountedBody { inner, count, way })))
+        Poll::Ready(Ok(response.map(|inner| CountedBody { inner, way })))
     }
 }
 
@@ -312,10 +263,9 @@ impl AnswerPath {
     }
 }
 
-/// An answer whose outcome is counted.
+/// An answer whose bytes are counted until the client has them.
 pub(crate) struct CountedBody {
     inner: Body,
-    count: Option<Count>,
     /// The path to the client, unknown in tests without connections.
     way: Option<AnswerPath>,
 }
@@ -363,19 +313,6 @@ impl http_body::Body for CountedBody {
         let this = self.get_mut();
         let frame = ready!(Pin::new(&mut this.inner).poll_frame(cx));
         let frame = frame.map(|frame| frame.map(|frame| this.sent(frame)));
-        match &frame {
-            Some(Ok(frame)) => {
-                if let (Some(trailers), Some(count)) = (frame.trailers_ref(), &mut this.count) {
-                    count.record_outcome(trailers);
-                }
-            }
-            Some(Err(status)) => {
-                if let Some(count) = &mut this.count {
-                    count.outcome = Some(status.code());
-                }
-            }
-            None => {}
-        }
         Poll::Ready(frame)
     }
 

@@ -4,7 +4,13 @@ use std::future::{Ready, ready};
 use huntlog_raft::NodeId;
 use tonic_types::StatusExt as _;
 
+use tower::layer::util::Stack;
+
 use super::*;
+use crate::gate::requests::{OpenBody, RequestsLayer};
+use crate::telemetry::{Metrics, RpcPort};
+
+type Layers = Stack<RpcLayer, RequestsLayer>;
 
 /// A service that gives every request the same status, in a header or a trailer.
 #[derive(Clone)]
@@ -55,10 +61,9 @@ impl http_body::Body for Trailers {
     }
 }
 
-fn layer() -> (RpcLayer, Arc<Metrics>) {
+fn layer() -> (Layers, Arc<Metrics>) {
     let metrics = Arc::new(Metrics::new("test", 1, "test"));
     let layer = RpcLayer {
-        metrics: metrics.clone(),
         peers: Arc::new(Peers::new(
             LocalIdentity {
                 cluster_name: "test".to_owned(),
@@ -71,7 +76,8 @@ fn layer() -> (RpcLayer, Arc<Metrics>) {
         )),
         untaken: Untaken::default(),
     };
-    (layer, metrics)
+    let counting = RequestsLayer::new(RpcPort::Client, metrics.clone());
+    (Stack::new(layer, counting), metrics)
 }
 
 fn request() -> Request<Body> {
@@ -91,12 +97,12 @@ fn counted(metrics: &Metrics, code: &str) -> bool {
     })
 }
 
-async fn call(canned: Canned, layer: &RpcLayer) -> Response<CountedBody> {
+async fn call(canned: Canned, layer: &Layers) -> Response<OpenBody<CountedBody>> {
     let answered = layer.layer(canned).call(request()).await;
     answered.unwrap_or_else(|never| match never {})
 }
 
-async fn read_to_end(response: Response<CountedBody>) {
+async fn read_to_end(response: Response<OpenBody<CountedBody>>) {
     let mut body = response.into_body();
     let mut next = async || {
         std::future::poll_fn(|cx| http_body::Body::poll_frame(Pin::new(&mut body), cx)).await

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use crate::limits;
+use crate::telemetry::Metrics;
 
 /// A port's slots and the connections that hold them.
 #[derive(Debug)]
@@ -51,7 +52,7 @@ struct Used {
     /// The last time a request began, was answered in part, or ended.
     last: Instant,
     /// The permit that the connection's subscriptions share.
-    subscribed: Weak<OwnedSemaphorePermit>,
+    subscribed: Weak<Subscribed>,
 }
 
 /// A connection's slot. Dropping it frees the slot.
@@ -60,6 +61,19 @@ pub(crate) struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
     number: u64,
     pub(crate) usage: Arc<Usage>,
+}
+
+/// A connection's permit to carry subscriptions.
+#[derive(Debug)]
+pub(crate) struct Subscribed {
+    _permit: OwnedSemaphorePermit,
+    metrics: Arc<Metrics>,
+}
+
+impl Drop for Subscribed {
+    fn drop(&mut self) {
+        self.metrics.node.subscribing_connections.dec();
+    }
 }
 
 /// A request that has not ended yet.
@@ -72,7 +86,7 @@ impl ConnectionSlots {
             max,
             taken: Mutex::default(),
             released: Notify::new(),
-            subscribing: Arc::new(Semaphore::new(max.div_ceil(2))),
+            subscribing: Arc::new(Semaphore::new(limits::subscribing_connections_max(max))),
         })
     }
 
@@ -179,10 +193,14 @@ impl Usage {
 
     /// Counts the connection among those with subscriptions until the returned permit is
     /// dropped. Returns `None` if half of the port's slots are held by others of them.
-    pub(crate) fn count_subscription(&self) -> Option<Arc<OwnedSemaphorePermit>> {
+    pub(crate) fn count_subscription(&self, metrics: &Arc<Metrics>) -> Option<Arc<Subscribed>> {
         let mut now = self.now.lock();
         now.subscribed.upgrade().or_else(|| {
-            let permit = Arc::new(self.subscribing.clone().try_acquire_owned().ok()?);
+            let permit = Arc::new(Subscribed {
+                _permit: self.subscribing.clone().try_acquire_owned().ok()?,
+                metrics: metrics.clone(),
+            });
+            metrics.node.subscribing_connections.inc();
             now.subscribed = Arc::downgrade(&permit);
             Some(permit)
         })

@@ -5,11 +5,13 @@
 //! code of a node unchanged.
 
 mod data_dir;
+mod facts;
 mod ports;
 
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -22,6 +24,7 @@ use tokio::net::TcpListener;
 use crate::config::{ListenConfig, NodeConfig};
 
 pub use data_dir::DataDirError;
+pub(crate) use facts::describe_host;
 pub use ports::{BindError, Port};
 
 /// A listening port.
@@ -78,6 +81,21 @@ pub trait Host: Send + Sync + 'static {
         usize::MAX
     }
 
+    /// Returns the memory that the process may use, if that is known.
+    fn memory_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the type of the file system that holds a directory, such as `ext4`.
+    fn file_system(&self, _dir: &Path) -> Option<String> {
+        None
+    }
+
+    /// Returns the reason why an open data directory can no longer be used, if there is one.
+    fn data_dir_fault(&self, _dir: &Path) -> Option<String> {
+        None
+    }
+
     /// Returns the limits of this cluster's state machines. They must be the same on all
     /// its nodes, and must never change.
     fn machine_limits(&self) -> Limits {
@@ -114,6 +132,18 @@ pub trait Host: Send + Sync + 'static {
 pub struct Computer;
 
 impl Host for Computer {
+    fn data_dir_fault(&self, dir: &Path) -> Option<String> {
+        facts::data_dir_fault(dir)
+    }
+
+    fn memory_bytes(&self) -> Option<u64> {
+        facts::memory_bytes()
+    }
+
+    fn file_system(&self, dir: &Path) -> Option<String> {
+        facts::mount_of(dir).map(|mount| mount.fs_type)
+    }
+
     /// Raises the process's limit on open files as far as allowed, and returns it.
     fn descriptors(&self) -> usize {
         let limit = getrlimit(Resource::Nofile);

@@ -11,8 +11,8 @@ use super::error::NodeError;
 use super::scrub::{scrub, watch_segments};
 use super::tasks::Tasks;
 use super::watchers::{
-    become_ready, sample, watch_clock, watch_digests, watch_disk, watch_jobs, watch_leader,
-    watch_raft, watch_tasks, watch_writes,
+    become_ready, keep_earlier_metrics, measure_log, sample, watch_clock, watch_digests,
+    watch_host, watch_jobs, watch_leader, watch_raft, watch_tasks, watch_writes,
 };
 use crate::cluster::{
     MemberChanger, exchange_hellos, finish_forming, follow_members, form, raise_to_founding_level,
@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::gate::NodeContext;
 use crate::host::Host;
 use crate::partition::{LogClock, Partition, PartitionParts, Retention, SnapshotEvery};
-use crate::telemetry::{Job, TroubleKind};
+use crate::telemetry::{Condition, Job};
 
 /// The parts of a node that is being brought up.
 pub(super) struct BringUp {
@@ -64,11 +64,14 @@ impl BringUp {
                 "waiting for the initial members of the cluster"
             };
             tracing::info!("{waiting}");
-            health.report(TroubleKind::Forming, None, waiting);
+            health.report(Condition::Forming, None, waiting);
         }
         let (adopted, otherwise) = (cluster.adopted(), cluster.known_otherwise());
         form(identity, peers, &initial, adopted, otherwise).await?;
-        health.resolve(TroubleKind::Forming, None);
+        health.resolve(Condition::Forming, None);
+        self.context
+            .metrics()
+            .set_cluster_id(identity.local().cluster_id);
         if formed_before {
             refuse_stale_directory(identity, peers, &initial, &self.storage).await?;
         }
@@ -83,7 +86,7 @@ impl BringUp {
         let health = self.context.health();
         for id in partitions.all().keys() {
             health.report(
-                TroubleKind::CatchingUp,
+                Condition::CatchingUp,
                 Some(*id),
                 "what was committed before the start is not all applied yet",
             );
@@ -145,7 +148,20 @@ impl BringUp {
         tasks.spawn(watch_clock(clock, health()));
         let budget = self.context.append_budget().clone();
         tasks.spawn(sample(budget, health(), metrics()));
-        tasks.spawn(watch_disk(storage(), health()));
+        tasks.spawn(keep_earlier_metrics(metrics()));
+        // All partitions share the segments.
+        tasks.spawn(measure_log(
+            self.storage.partition(PartitionId(0)),
+            metrics(),
+        ));
+        let data_dir = self.config.node.data_dir.clone();
+        tasks.spawn(watch_host(
+            self.host.clone(),
+            data_dir,
+            storage(),
+            health(),
+            metrics(),
+        ));
         tasks.spawn(watch_writes(storage(), partitions(), health(), metrics()));
         tasks.spawn(watch_jobs(partitions(), health(), metrics()));
         tasks.spawn(scrub(storage(), metrics()));

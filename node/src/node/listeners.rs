@@ -10,6 +10,7 @@ use huntlog_proto::FILE_DESCRIPTOR_SET;
 use huntlog_proto::encoded::event_service_server::EventServiceServer;
 use huntlog_proto::peer::peer_service_server::PeerServiceServer;
 use huntlog_proto::v1::admin_service_server::AdminServiceServer;
+use huntlog_proto::v1::debug_service_server::DebugServiceServer;
 use huntlog_proto::v1::hunt_service_server::HuntServiceServer;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -19,7 +20,7 @@ use tonic_health::pb::health_server::HealthServer;
 
 use super::error::NodeError;
 use super::tasks::Tasks;
-use crate::api::{AdminApi, EventApi, HealthApi, HuntApi};
+use crate::api::{AdminApi, DebugApi, EventApi, HealthApi, HuntApi};
 use crate::cluster::MemberChanger;
 use crate::gate::{
     Acceptor, Capacity, ForwardGuard, NodeContext, RequestsLayer, RpcLayer, http2_connections,
@@ -27,12 +28,14 @@ use crate::gate::{
 use crate::host::Listen;
 use crate::limits;
 use crate::peer_port::PeerServer;
+use crate::telemetry::RpcPort;
 
 /// The services of the client port.
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     "huntlog.v1.EventService",
     "huntlog.v1.HuntService",
     "huntlog.v1.AdminService",
+    "huntlog.v1.DebugService",
     "grpc.health.v1.Health",
     "grpc.reflection.v1.ServerReflection",
     "grpc.reflection.v1alpha.ServerReflection",
@@ -47,8 +50,8 @@ pub(crate) struct GrpcServers {
 impl GrpcServers {
     /// Serves both ports until `stop` is cancelled.
     pub(crate) fn start(
-        client_port: Box<dyn Listen>,
-        peer_port: Box<dyn Listen>,
+        [client_port, peer_port]: [Box<dyn Listen>; 2],
+        debug: DebugApi,
         capacity: Capacity,
         context: Arc<NodeContext>,
         changer: Arc<MemberChanger>,
@@ -59,6 +62,7 @@ impl GrpcServers {
         let health = HealthApi::new(context.health().clone(), &SERVICES, stop.clone());
         let question = limits::QUESTION_BYTES_MAX;
         let public = public_routes(&context, &changer)
+            .add_service(DebugServiceServer::new(debug).max_decoding_message_size(question))
             .add_service(HealthServer::new(health).max_decoding_message_size(question))
             .add_service(reflection().build_v1()?.max_decoding_message_size(question))
             // The version that Python's grpcio-reflection and older grpcurls speak.
@@ -76,7 +80,10 @@ impl GrpcServers {
             .http2_keepalive_timeout(Some(limits::CLIENT_KEEPALIVE_TIMEOUT))
             .http2_max_pending_accept_reset_streams(Some(limits::RESETS_PENDING_MAX))
             .http2_max_local_error_reset_streams(Some(limits::RESETS_OF_ERRORS_MAX))
-            .layer(RequestsLayer)
+            .layer(RequestsLayer::new(
+                RpcPort::Client,
+                context.metrics().clone(),
+            ))
             .layer(RpcLayer::new(context.clone()))
             .add_routes(public);
         let incoming = http2_connections(
@@ -101,7 +108,7 @@ impl GrpcServers {
             .http2_max_header_list_size(limits::CLIENT_HEADERS_BYTES_MAX)
             .http2_keepalive_interval(Some(limits::PEER_KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(limits::PEER_KEEPALIVE_TIMEOUT))
-            .layer(RequestsLayer)
+            .layer(RequestsLayer::new(RpcPort::Peer, context.metrics().clone()))
             .add_routes(peers);
         let incoming = http2_connections(Acceptor::new(peer_port, capacity.peers));
         tasks.spawn(serve(

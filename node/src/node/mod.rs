@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use huntlog_machine::Limits;
 use huntlog_storage::{FatalError, Storage};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::admin_http::AdminServer;
+use crate::api::DebugApi;
 use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
 use crate::config::Config;
 use crate::gate::{Capacity, NodeContext};
@@ -76,6 +78,8 @@ impl Node {
             admin = capacity.admin,
             "places for connections, by the limit of open files"
         );
+        expose_limits(&metrics, &config, &host.machine_limits(), capacity);
+        metrics.slow.set_threshold_ms(config.log.slow_request_ms);
         // Bind all ports, and answer probes first.
         let health = Health::starting();
         let client_port = host.bind(&config.listen, Port::Client).await?;
@@ -111,8 +115,8 @@ impl Node {
         let cluster = Arc::new(ClusterState::new(identity, peers, partitions));
         let changer = Arc::new(MemberChanger::new(cluster.clone()));
         let servers = GrpcServers::start(
-            client_port,
-            peer_port,
+            [client_port, peer_port],
+            DebugApi::new(context.clone(), config.clone()),
             capacity,
             context.clone(),
             changer.clone(),
@@ -175,6 +179,23 @@ impl Node {
             Ok(Ok(())) => tracing::info!("stopped"),
             Ok(Err(error)) => tracing::error!(%error, "the storage did not close cleanly"),
             Err(error) => tracing::error!(%error, "closing the storage panicked"),
+        }
+    }
+}
+
+/// Exposes the limits and the numeric settings, so that alerts need no constants for them.
+fn expose_limits(metrics: &Metrics, config: &Config, machine: &Limits, capacity: Capacity) {
+    metrics.set_limit("sessions", machine.max_sessions.into());
+    metrics.set_limit("hunts", machine.hunts_max.into());
+    metrics.set_limit("subscribers", limits::SUBSCRIBERS_MAX as u64);
+    metrics.set_limit("reads", limits::READS_MAX as u64);
+    metrics.set_limit("client_connections", capacity.clients as u64);
+    let subscribing = limits::subscribing_connections_max(capacity.clients);
+    metrics.set_limit("subscribing_connections", subscribing as u64);
+    metrics.set_limit("in_flight_bytes", limits::IN_FLIGHT_BYTES_MAX as u64);
+    for (key, value) in config.values() {
+        if let Some(number) = value.as_u64() {
+            metrics.set_setting(key, number);
         }
     }
 }

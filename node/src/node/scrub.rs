@@ -2,12 +2,12 @@
 //! needed, and while another node still has it.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use huntlog_storage::Storage;
 
 use crate::limits;
-use crate::telemetry::{Health, Job, Metrics, Warning};
+use crate::telemetry::{Condition, Health, Job, Metrics};
 
 /// Interval at which damaged segments are reported to readiness.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,23 +58,31 @@ fn pace(bytes: u64) -> Duration {
     Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / limits::SCRUB_BYTES_PER_SECOND)
 }
 
-/// Warns while there are damaged segments, found by a scrub or by a reader.
+/// Warns while there are damaged segments, found by a scrub or by a reader, and measures
+/// how long the scrub has been idle.
 pub(super) async fn watch_segments(storage: Storage, health: Health, metrics: Arc<Metrics>) {
     let mut rounds = tokio::time::interval(REPORT_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut last_progress = (0, Instant::now());
     loop {
         rounds.tick().await;
+        let progress = metrics.storage.scrubbed_bytes.get() + metrics.storage.scrub_passes.get();
+        if progress != last_progress.0 {
+            last_progress = (progress, Instant::now());
+        }
+        let idle_seconds = last_progress.1.elapsed().as_secs_f64();
+        metrics.storage.scrub_idle_seconds.set(idle_seconds);
         let damaged = storage.damaged_segments();
         metrics.storage.damaged_segments.set(damaged.len() as u64);
         match damaged.first_key_value() {
-            None => health.calm(Warning::SegmentDamaged),
+            None => health.calm(Condition::SegmentDamaged),
             Some((_, first)) if damaged.len() == 1 => {
-                health.warn(Warning::SegmentDamaged, first.as_str());
+                health.warn(Condition::SegmentDamaged, first.as_str());
             }
             Some((_, first)) => {
                 let others = damaged.len() - 1;
                 let message = format!("{first}; and {others} more segments are damaged");
-                health.warn(Warning::SegmentDamaged, message);
+                health.warn(Condition::SegmentDamaged, message);
             }
         }
     }

@@ -73,6 +73,7 @@ struct StorageObserver {
 impl huntlog_storage::Metrics for StorageObserver {
     fn batch_synced(&self, stats: &BatchStats) {
         let storage = &self.metrics.storage;
+        self.metrics.slow.note_sync(stats.sync);
         storage.sync_seconds.observe(stats.sync);
         storage
             .sync_bytes

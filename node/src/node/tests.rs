@@ -240,7 +240,7 @@ pub(super) fn batch(session: &str, epoch: u64, sequence: u64) -> EncodedCommand 
 /// state.
 pub(super) fn diverged(like: &Machine) -> Machine {
     let last = like.view().last_applied().expect("something is applied");
-    let mut other = Machine::new(PartitionId(0), huntlog_machine::Limits::default());
+    let mut other = Machine::new(PartitionId(0), Limits::default());
     for index in 0..=last.index {
         let id = LogId { index, ..last };
         other.apply_blank(id).expect("the next one");

@@ -1,24 +1,30 @@
 //! Watchers of a running node. Each returns an error once the node cannot go on, or reports
 //! to readiness and metrics.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use huntlog_storage::Storage;
+use huntlog_storage::{PartitionLog, Storage};
 
 use super::error::NodeError;
 use crate::cluster::{NodeIdentity, compare_digests, compare_with_leader};
+use crate::host::Host;
 use crate::limits;
 use crate::partition::{AppendBudget, LogClock, Partition};
 use crate::partitions::Partitions;
-use crate::telemetry::{Health, Job, Metrics, TroubleKind, Warning};
+use crate::telemetry::{Condition, Health, Job, Metrics};
 use huntlog_raft::Peers;
+use huntlog_raft::blocking::spawn_blocking;
 
 /// Interval at which gauges without change notifications are updated.
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which the free disk space is checked.
-const DISK_INTERVAL: Duration = Duration::from_secs(5);
+const DISK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval at which the segments are counted, which holds the log writer up for a moment.
+const LOG_SIZE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Waits until the node is ready: the leader has confirmed a read index after the start,
 /// and this node has applied up to it. In a new cluster, also waits a while for the feature
@@ -45,12 +51,12 @@ pub(super) async fn become_ready(
                     end_offset = mark.end_offset,
                     "ready"
                 );
-                health.resolve(TroubleKind::CatchingUp, Some(partition.id()));
+                health.resolve(Condition::CatchingUp, Some(partition.id()));
                 return Ok(());
             }
             Err(error) => {
                 health.report(
-                    TroubleKind::CatchingUp,
+                    Condition::CatchingUp,
                     Some(partition.id()),
                     error.to_string(),
                 );
@@ -70,8 +76,8 @@ pub(super) async fn watch_raft(
     let mut group = partition.group().watch();
     loop {
         match group.state().leader {
-            Some(_) => health.resolve(TroubleKind::NoLeader, Some(id)),
-            None => health.report(TroubleKind::NoLeader, Some(id), "no leader is known"),
+            Some(_) => health.resolve(Condition::NoLeader, Some(id)),
+            None => health.report(Condition::NoLeader, Some(id), "no leader is known"),
         }
         if group.changed().await.is_err() {
             break;
@@ -112,9 +118,9 @@ pub(super) async fn watch_leader(partition: Arc<Partition>, health: Health) {
                         "the leader has not been heard of for a while, and no other is elected"
                     }
                 };
-                health.report(TroubleKind::LeaderSilent, Some(partition.id()), message);
+                health.report(Condition::LeaderSilent, Some(partition.id()), message);
             }
-            Some(false) => health.resolve(TroubleKind::LeaderSilent, Some(partition.id())),
+            Some(false) => health.resolve(Condition::LeaderSilent, Some(partition.id())),
             None => {}
         }
     }
@@ -150,19 +156,19 @@ pub(super) async fn watch_clock(clock: Arc<LogClock>, health: Health) {
         let skew = clock.skew();
         if u128::from(skew.ahead_ms.unsigned_abs()) > limits::CLOCK_SKEW_MAX.as_millis() {
             health.warn(
-                Warning::ClockSkew,
+                Condition::ClockSkew,
                 format!(
                     "this node's clock is {} ms ahead of the voters' median; set it right",
                     skew.ahead_ms
                 ),
             );
         } else {
-            health.calm(Warning::ClockSkew);
+            health.calm(Condition::ClockSkew);
         }
         match clock.too_far_ahead() {
-            None => health.calm(Warning::TimeJump),
+            None => health.calm(Condition::TimeJump),
             Some((partition, jump)) => health.warn(
-                Warning::TimeJump,
+                Condition::TimeJump,
                 format!(
                     "{jump}, so that nothing is written to partition {partition}: set the clocks right, or accept the time with `huntctl cluster accept-time`"
                 ),
@@ -185,23 +191,23 @@ pub(super) async fn watch_jobs(partitions: Arc<Partitions>, health: Health, metr
         });
         match failures.find_map(|failure| failure) {
             Some((partition, reason)) => health.warn(
-                Warning::SnapshotFailed,
+                Condition::SnapshotFailed,
                 format!(
                     "no snapshot of partition {partition} could be written: {reason}; the last one stays, and it is tried again"
                 ),
             ),
-            None => health.calm(Warning::SnapshotFailed),
+            None => health.calm(Condition::SnapshotFailed),
         }
         let mut others = Job::ALL.iter().filter(|job| **job != Job::Snapshot);
         match others.find(|job| metrics.is_failing(**job)) {
             Some(job) => health.warn(
-                Warning::JobFailed,
+                Condition::JobFailed,
                 format!(
                     "the background job `{}` has failed, and is tried again; the log has the cause",
                     job.name()
                 ),
             ),
-            None => health.calm(Warning::JobFailed),
+            None => health.calm(Condition::JobFailed),
         }
     }
 }
@@ -214,6 +220,32 @@ pub(super) async fn sample(budget: AppendBudget, health: Health, metrics: Arc<Me
         rounds.tick().await;
         metrics.node.in_flight_bytes.set(budget.used_bytes() as u64);
         metrics.node.ready.set(u64::from(health.state().is_ready()));
+    }
+}
+
+/// Puts the metrics aside every few minutes, for the doctor to compare with.
+pub(super) async fn keep_earlier_metrics(metrics: Arc<Metrics>) {
+    loop {
+        tokio::time::sleep(limits::EARLIER_METRICS_INTERVAL).await;
+        metrics.recent.keep_metrics(metrics.encode());
+    }
+}
+
+/// Measures the log on disk. The writer counts what it adds; this notices what was deleted.
+pub(super) async fn measure_log(log: PartitionLog, metrics: Arc<Metrics>) {
+    loop {
+        tokio::time::sleep(LOG_SIZE_INTERVAL).await;
+        let (log, gauges) = (log.clone(), metrics.storage.clone());
+        // The list of segments is locked while the writer syncs.
+        let measured = spawn_blocking(move || {
+            let (closed, open_bytes) = log.segments();
+            let closed_bytes: u64 = closed.iter().map(|segment| segment.bytes).sum();
+            gauges.segments.set(closed.len() as u64 + 1);
+            gauges.segment_bytes.set(closed_bytes + open_bytes);
+        });
+        if measured.await.is_err() {
+            return;
+        }
     }
 }
 
@@ -231,17 +263,20 @@ pub(super) async fn watch_writes(
     loop {
         rounds.tick().await;
         let age = storage.write_age();
-        metrics.storage.write_age_seconds.set(age.as_secs_f64());
+        metrics
+            .storage
+            .oldest_unsynced_seconds
+            .set(age.as_secs_f64());
         let hangs = age > limits::WRITE_AGE_MAX;
         match (std::mem::replace(&mut hung, hangs), hangs) {
             (false, true) => {
                 let message = "the data directory's disk does not take what the log writes; nothing is lost, but this node falls behind: check the disk";
                 tracing::warn!("{message}");
-                health.warn(Warning::DiskHangs, message);
+                health.warn(Condition::DiskHangs, message);
             }
             (true, false) => {
                 tracing::info!("the data directory's disk takes writes again");
-                health.calm(Warning::DiskHangs);
+                health.calm(Condition::DiskHangs);
             }
             _ => {}
         }
@@ -262,19 +297,44 @@ pub(super) async fn watch_writes(
     }
 }
 
-/// Warns while the disk is nearly full. The node stops once it is full.
-pub(super) async fn watch_disk(storage: Storage, health: Health) {
+/// Measures the disk and the limit of memory. Warns while the data directory cannot be used, or
+/// its disk is nearly full: the node stops once it is full.
+pub(super) async fn watch_host(
+    host: Arc<dyn Host>,
+    data_dir: PathBuf,
+    storage: Storage,
+    health: Health,
+    metrics: Arc<Metrics>,
+) {
+    let (asked, dir) = (host.clone(), data_dir.clone());
+    let file_system = spawn_blocking(move || asked.file_system(&dir)).await;
+    let file_system = file_system.ok().flatten().unwrap_or_default();
+    let look = move || {
+        (
+            host.memory_bytes(),
+            host.data_dir_fault(&data_dir),
+            storage.disk_space(),
+        )
+    };
     let mut rounds = tokio::time::interval(DISK_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut low = false;
     loop {
         rounds.tick().await;
-        let storage = storage.clone();
-        let asked = huntlog_raft::blocking::spawn_blocking(move || storage.disk_space()).await;
-        let Ok(Ok(space)) = asked else {
-            // A failing disk is noticed when the log is written.
+        let Ok((memory_bytes, fault, space)) = spawn_blocking(look.clone()).await else {
             continue;
         };
+        if let Some(bytes) = memory_bytes {
+            metrics.set_limit("memory_bytes", bytes);
+        }
+        match fault {
+            Some(fault) => health.warn(Condition::DataDirUnusable, fault),
+            None => health.calm(Condition::DataDirUnusable),
+        }
+        let Ok(space) = space else { continue };
+        let gauges = metrics.disk(&file_system);
+        gauges.free_bytes.set(space.free_bytes);
+        gauges.size_bytes.set(space.total_bytes);
         let was_low = low;
         low = space.free_bytes < limits::DISK_FREE_BYTES_WARNING;
         if low {
@@ -285,9 +345,9 @@ pub(super) async fn watch_disk(storage: Storage, health: Health) {
             if !was_low {
                 tracing::warn!("{message}");
             }
-            health.warn(Warning::DiskNearlyFull, message);
+            health.warn(Condition::DiskNearlyFull, message);
         } else {
-            health.calm(Warning::DiskNearlyFull);
+            health.calm(Condition::DiskNearlyFull);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::replica::Replica;
 use crate::telemetry::PartitionMetrics;
@@ -17,6 +17,7 @@ pub(super) async fn follow_group(group: Group, replica: Arc<Replica>, metrics: P
     let mut leader = None;
     let mut last_leader = None;
     let mut peers = BTreeSet::new();
+    let mut snapshot = (None, Instant::now());
     let mut sample = tokio::time::interval(METRICS_INTERVAL);
     sample.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -26,13 +27,22 @@ pub(super) async fn follow_group(group: Group, replica: Arc<Replica>, metrics: P
         if state.leader != leader {
             leader = state.leader;
             if leader.is_some() && leader != last_leader {
-                metrics.replica.leader_changes.inc();
+                // The first leader that a node sees after its start is no change.
+                metrics
+                    .replica
+                    .leader_changes
+                    .inc_by(last_leader.is_some().into());
                 last_leader = leader;
             }
             let id = leader.map(|leader| leader.0);
             tracing::info!(term = state.vote.term, leader = id, "the leader changed");
         }
         let progress = group.progress();
+        if snapshot.0 != progress.snapshot_log_index {
+            snapshot = (progress.snapshot_log_index, Instant::now());
+        }
+        let age_seconds = snapshot.1.elapsed().as_secs_f64();
+        metrics.replica.snapshot_age_seconds.set(age_seconds);
         record(&state, &progress, &replica, &metrics);
         record_peers(&progress, &mut peers, &metrics);
         tokio::select! {
@@ -72,6 +82,12 @@ fn record(state: &GroupState, progress: &Progress, replica: &Replica, metrics: &
         .set(mark.next_index.saturating_sub(1));
     gauges.end_offset.set(mark.end_offset);
     gauges.feature_level.set(replica.level().into());
+    gauges
+        .snapshot_pending_bytes
+        .set(replica.bytes_since_snapshot());
+    gauges
+        .subscriber_lag_events_max
+        .set(replica.subscriber_lag());
     let counters = replica.machine().counters();
     gauges.sessions.set(counters.sessions);
     gauges.hunts.set(counters.hunts);

@@ -45,7 +45,7 @@ pub(crate) use write::{
 };
 
 use crate::limits;
-use crate::telemetry::{Job, Metrics, PartitionMetrics};
+use crate::telemetry::{AppendTrace, Job, Metrics, PartitionMetrics};
 use keep::Keeper;
 use lead::Contradictions;
 use read::{Asker, Histories, ReadIndex};
@@ -285,8 +285,17 @@ impl Partition {
         &self,
         command: EncodedCommand,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
+        self.submit_traced(command, None)
+    }
+
+    /// Proposes `command` as [`Self::submit`] does, and records its stages in `trace`.
+    pub(crate) fn submit_traced(
+        &self,
+        command: EncodedCommand,
+        trace: Option<Box<AppendTrace>>,
+    ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
         self.check_level(command.level())?;
-        self.proposer.submit(command)
+        self.proposer.submit(command, trace)
     }
 
     /// Returns the feature level in force, as far as this node has applied the log.

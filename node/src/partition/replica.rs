@@ -2,13 +2,13 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use huntlog_machine::{ApplyError, DigestCheck, Machine};
 use huntlog_planted::{Bug, is_planted};
 use huntlog_storage::PartitionLog;
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 use super::read::{AppliedMark, Tail};
@@ -39,6 +39,8 @@ pub struct Replica {
     /// The budget, in bytes, for entries that readers keep in memory from one message to
     /// the next.
     entries_kept: Arc<Semaphore>,
+    /// The next offset of each subscriber.
+    subscribers: Mutex<Vec<Weak<AtomicU64>>>,
 }
 
 impl Replica {
@@ -67,6 +69,7 @@ impl Replica {
             snapshot_failure: watch::Sender::new(None),
             disk_reads: Arc::new(Semaphore::new(limits::DISK_READS_MAX)),
             entries_kept: Arc::new(Semaphore::new(limits::ENTRIES_KEPT_BYTES_MAX)),
+            subscribers: Mutex::default(),
         }
     }
 
@@ -106,6 +109,29 @@ impl Replica {
     pub(super) fn room_to_keep(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let bytes = u32::try_from(bytes).ok()?;
         self.entries_kept.clone().try_acquire_many_owned(bytes).ok()
+    }
+
+    /// Returns the cell in which a subscriber keeps its next offset. The subscriber counts
+    /// towards [`Self::subscriber_lag`] until it drops the cell.
+    pub(crate) fn track_subscriber(&self, next_offset: u64) -> Arc<AtomicU64> {
+        let cell = Arc::new(AtomicU64::new(next_offset));
+        let mut all = self.subscribers.lock();
+        if all.len() >= 2 * limits::SUBSCRIBERS_MAX {
+            all.retain(|cell| cell.strong_count() > 0);
+        }
+        all.push(Arc::downgrade(&cell));
+        cell
+    }
+
+    /// Returns the number of applied events that the slowest subscriber has not come to.
+    pub(super) fn subscriber_lag(&self) -> u64 {
+        let end = self.tail.mark().end_offset;
+        let all = self.subscribers.lock();
+        let offsets = all
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|cell| cell.load(Ordering::Relaxed));
+        offsets.min().map_or(0, |next| end.saturating_sub(next))
     }
 
     /// Returns the digest of the applied state. The next entry carries it, so that other
@@ -258,6 +284,9 @@ impl ApplyObserver for Replica {
         let metrics = &self.metrics.replica;
         metrics.apply_seconds.observe(took);
         metrics.events_accepted.inc_by(entry.accepted);
+        for reason in machine.last_rejected() {
+            self.metrics.rejected(*reason).inc();
+        }
         self.tail.push(entry, mark_of(machine));
     }
 
@@ -295,7 +324,7 @@ impl ApplyObserver for Replica {
     }
 
     fn snapshot_failed(&self, error: &io::Error) {
-        self.metrics.replica.snapshot_failures.inc();
+        self.metrics.snapshot(SnapshotKind::Failed).inc();
         tracing::warn!(%error, "a snapshot could not be written; the last one stays, and it is tried again later");
         self.snapshot_failure.send_replace(Some(error.to_string()));
     }

@@ -5,83 +5,15 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use huntlog_conditions::{Condition, Readiness};
 use huntlog_raft::PartitionId;
 use tokio::sync::watch;
-
-/// A reason why a node does not serve for now. Each is reported by one part of the node,
-/// for the whole node or for one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum TroubleKind {
-    /// The parts are being set up, and storage is being opened and checked.
-    Starting,
-    /// The node belongs to no cluster yet: it forms one, or waits to be added.
-    Forming,
-    /// No leader is known, so nothing can be read or written.
-    NoLeader,
-    /// The known leader has not been heard from for a while. If this node is the leader, no
-    /// quorum answers it.
-    LeaderSilent,
-    /// The entries committed when the node started are not all applied yet.
-    CatchingUp,
-    /// The node is stopping, or an operator has drained it; use another one.
-    Draining,
-}
-
-impl TroubleKind {
-    /// Returns a stable code, for scripts.
-    pub fn code(self) -> &'static str {
-        match self {
-            Self::Starting => "starting",
-            Self::Forming => "forming",
-            Self::NoLeader => "no_leader",
-            Self::LeaderSilent => "leader_silent",
-            Self::CatchingUp => "catching_up",
-            Self::Draining => "draining",
-        }
-    }
-}
-
-/// A problem that an operator should know of, although the node serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Warning {
-    /// The node's clock is further from the voters' median than
-    /// [`CLOCK_SKEW_MAX`](crate::limits::CLOCK_SKEW_MAX).
-    ClockSkew,
-    /// The clocks are too far ahead of the log's time, so nothing is written.
-    TimeJump,
-    /// The disk is nearly full.
-    DiskNearlyFull,
-    /// Writes to the disk do not complete.
-    DiskHangs,
-    /// A segment of the log is damaged; its contents are read from other nodes.
-    SegmentDamaged,
-    /// The last snapshot could not be written, so more and more log has to be replayed at
-    /// the next start.
-    SnapshotFailed,
-    /// The last attempt of another background job has failed.
-    JobFailed,
-}
-
-impl Warning {
-    /// Returns a stable code, for scripts.
-    pub fn code(self) -> &'static str {
-        match self {
-            Self::ClockSkew => "clock_skew",
-            Self::TimeJump => "time_jump",
-            Self::DiskNearlyFull => "disk_nearly_full",
-            Self::DiskHangs => "disk_hangs",
-            Self::SegmentDamaged => "segment_damaged",
-            Self::SnapshotFailed => "snapshot_failed",
-            Self::JobFailed => "job_failed",
-        }
-    }
-}
 
 /// A reason not to be ready, for one partition or for the whole node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Trouble {
     /// The kind of trouble.
-    pub kind: TroubleKind,
+    pub kind: Condition,
     /// The partition concerned; `None` means the whole node.
     pub partition: Option<PartitionId>,
 }
@@ -94,13 +26,28 @@ pub struct HealthState {
     /// The reasons why the node does not serve for now.
     pub troubles: BTreeMap<Trouble, String>,
     /// The warnings, which do not keep the node from serving.
-    pub warnings: BTreeMap<Warning, String>,
+    pub warnings: BTreeMap<Condition, String>,
 }
 
 impl HealthState {
     /// Returns false once the node has failed for good: the process has to be restarted.
     pub fn is_live(&self) -> bool {
         self.failure.is_none()
+    }
+
+    /// Returns every report, with its partition and its message: the failure first, the
+    /// warnings last.
+    pub fn reports(&self) -> impl Iterator<Item = (Condition, Option<PartitionId>, &String)> {
+        let failure = self
+            .failure
+            .iter()
+            .map(|text| (Condition::Failed, None, text));
+        let troubles = self
+            .troubles
+            .iter()
+            .map(|(it, text)| (it.kind, it.partition, text));
+        let warnings = self.warnings.iter().map(|(it, text)| (*it, None, text));
+        failure.chain(troubles).chain(warnings)
     }
 
     /// Whether the node serves.
@@ -117,41 +64,43 @@ pub struct Health {
 
 impl Health {
     /// Creates the health of a starting node, which is not ready until
-    /// [`TroubleKind::Starting`] is withdrawn.
+    /// [`Condition::Starting`] is withdrawn.
     pub fn starting() -> Self {
         let health = Self {
             state: Arc::new(watch::Sender::new(HealthState::default())),
         };
-        health.report(TroubleKind::Starting, None, "the node is starting");
+        health.report(Condition::Starting, None, "the node is starting");
         health
     }
 
     /// Reports trouble, or changes the message of trouble already reported.
     pub fn report(
         &self,
-        kind: TroubleKind,
+        kind: Condition,
         partition: Option<PartitionId>,
         message: impl Into<String>,
     ) {
+        debug_assert_eq!(kind.row().readiness, Some(Readiness::Reason));
         let trouble = Trouble { kind, partition };
         let message = message.into();
         self.change(|state| state.troubles.insert(trouble, message.clone()) != Some(message));
     }
 
     /// Withdraws trouble that is over.
-    pub fn resolve(&self, kind: TroubleKind, partition: Option<PartitionId>) {
+    pub fn resolve(&self, kind: Condition, partition: Option<PartitionId>) {
         let trouble = Trouble { kind, partition };
         self.change(|state| state.troubles.remove(&trouble).is_some());
     }
 
     /// Reports a warning, or changes its message.
-    pub fn warn(&self, warning: Warning, message: impl Into<String>) {
+    pub fn warn(&self, warning: Condition, message: impl Into<String>) {
+        debug_assert_eq!(warning.row().readiness, Some(Readiness::Warning));
         let message = message.into();
         self.change(|state| state.warnings.insert(warning, message.clone()) != Some(message));
     }
 
     /// Withdraws a warning.
-    pub fn calm(&self, warning: Warning) {
+    pub fn calm(&self, warning: Condition) {
         self.change(|state| state.warnings.remove(&warning).is_some());
     }
 
@@ -192,20 +141,20 @@ mod tests {
         let mut watch = health.watch();
         assert!(!watch.borrow_and_update().is_ready());
 
-        health.report(TroubleKind::Starting, None, "the node is starting");
-        health.resolve(TroubleKind::NoLeader, Some(PartitionId(0)));
+        health.report(Condition::Starting, None, "the node is starting");
+        health.resolve(Condition::NoLeader, Some(PartitionId(0)));
         assert!(!watch.has_changed().expect("the sender lives"));
 
         health.report(
-            TroubleKind::NoLeader,
+            Condition::NoLeader,
             Some(PartitionId(0)),
             "an election is on",
         );
-        health.resolve(TroubleKind::Starting, None);
+        health.resolve(Condition::Starting, None);
         watch.changed().await.expect("the sender lives");
         assert!(!watch.borrow_and_update().is_ready());
 
-        health.resolve(TroubleKind::NoLeader, Some(PartitionId(0)));
+        health.resolve(Condition::NoLeader, Some(PartitionId(0)));
         watch.changed().await.expect("the sender lives");
         assert!(watch.borrow_and_update().is_ready());
     }
@@ -213,7 +162,7 @@ mod tests {
     #[test]
     fn the_first_failure_stays() {
         let health = Health::starting();
-        health.resolve(TroubleKind::Starting, None);
+        health.resolve(Condition::Starting, None);
         health.fail("fsync failed");
         health.fail("raft stopped");
         let state = health.state();
@@ -224,20 +173,20 @@ mod tests {
     #[test]
     fn a_partition_in_trouble_makes_the_node_unready() {
         let health = Health::starting();
-        health.resolve(TroubleKind::Starting, None);
+        health.resolve(Condition::Starting, None);
         health.report(
-            TroubleKind::CatchingUp,
+            Condition::CatchingUp,
             Some(PartitionId(0)),
             "applied 5 of 9",
         );
         health.report(
-            TroubleKind::CatchingUp,
+            Condition::CatchingUp,
             Some(PartitionId(1)),
             "applied 1 of 9",
         );
-        health.resolve(TroubleKind::CatchingUp, Some(PartitionId(0)));
+        health.resolve(Condition::CatchingUp, Some(PartitionId(0)));
         assert!(!health.state().is_ready());
-        health.resolve(TroubleKind::CatchingUp, Some(PartitionId(1)));
+        health.resolve(Condition::CatchingUp, Some(PartitionId(1)));
         assert!(health.state().is_ready());
     }
 }

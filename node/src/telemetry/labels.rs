@@ -66,20 +66,20 @@ label! {
     SnapshotKind {
         /// Taken by this node.
         Built = "built",
-        /// Received from the leader and installed.
+        /// Received from the leader, or restored at a start.
         Installed = "installed",
-        /// Building, receiving or installing it failed.
+        /// This node could not write it.
         Failed = "failed",
     }
 }
 
 label! {
-    /// The side of a request that this node is on.
-    Side {
-        /// This node answers the request.
-        Server = "server",
-        /// This node sends the request to a peer.
+    /// The gRPC port on which a request arrived.
+    RpcPort {
+        /// The port for clients.
         Client = "client",
+        /// The port for Raft's messages, and for requests that other nodes forward.
+        Peer = "peer",
     }
 }
 

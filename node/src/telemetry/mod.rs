@@ -1,16 +1,19 @@
-//! A node's telemetry: log lines, metrics and health.
+//! A node's telemetry: log lines, metrics, health and slow requests.
+
+pub use huntlog_conditions::Condition;
 
 pub use self::{
     attempts::Attempts,
-    health::{Health, HealthState, Trouble, TroubleKind, Warning},
-    labels::{ForwardResult, Job, ProposalResult, Side, SnapshotKind},
+    health::{Health, HealthState, Trouble},
+    labels::{ForwardResult, Job, ProposalResult, RpcPort, SnapshotKind},
     log_queue::LogQueue,
     logs::{LogError, init_logs},
     measures::{Seconds, Sizes},
-    metrics::{
-        Metrics, NodeMetrics, PartitionMetrics, ProposerMetrics, ReplicaMetrics, StorageMetrics,
-    },
+    metrics::{DiskMetrics, Metrics, NodeMetrics, PeerMetrics, StorageMetrics},
+    partition_metrics::{PartitionMetrics, ProposerMetrics, ReplicaMetrics},
+    recent::{LineRing, Recent},
     rpc::{Method, RpcMetrics},
+    slow::{AppendTrace, SlowLog, Stage},
 };
 
 mod attempts;
@@ -19,8 +22,12 @@ mod labels;
 mod log_queue;
 mod logs;
 mod measures;
+mod metric_set;
 mod metrics;
+mod partition_metrics;
 mod process;
+mod recent;
 mod rpc;
+mod slow;
 #[cfg(test)]
 mod tests;

@@ -10,9 +10,22 @@ use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{counter::ConstCounter, gauge::ConstGauge},
 };
+use rustix::process::{Resource, getrlimit};
 
 #[derive(Debug)]
-pub(super) struct ProcessCollector;
+pub(super) struct ProcessCollector {
+    /// The time of the boot, since 1970. It is read once: it moves with each step of the
+    /// clock, which would look like a restart.
+    booted_seconds: u64,
+}
+
+impl ProcessCollector {
+    pub(super) fn new() -> Self {
+        Self {
+            booted_seconds: procfs::boot_time_secs().unwrap_or_default(),
+        }
+    }
+}
 
 impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
@@ -24,12 +37,12 @@ impl Collector for ProcessCollector {
             let encoder = encoder.encode_descriptor(name, help, None, metric.metric_type())?;
             metric.encode(encoder)
         };
+        // Time, memory and threads.
         if let Ok(stat) = process.stat() {
             let ticks = stat.utime + stat.stime;
             let seconds = ticks as f64 / procfs::ticks_per_second() as f64;
-            let started = procfs::boot_time_secs().map_or(0.0, |boot| {
-                boot as f64 + stat.starttime as f64 / procfs::ticks_per_second() as f64
-            });
+            let started = self.booted_seconds as f64
+                + stat.starttime as f64 / procfs::ticks_per_second() as f64;
             put(
                 "process_cpu_seconds",
                 "CPU time used, user and system.",
@@ -65,6 +78,7 @@ impl Collector for ProcessCollector {
                 &ConstGauge::new(peak_kib * 1024),
             )?;
         }
+        // Descriptors.
         if let Ok(open) = process.fd_count() {
             put(
                 "process_open_fds",
@@ -72,6 +86,14 @@ impl Collector for ProcessCollector {
                 &ConstGauge::new(open as u64),
             )?;
         }
+        if let Some(max) = getrlimit(Resource::Nofile).current {
+            put(
+                "process_max_fds",
+                "The limit of open file descriptors.",
+                &ConstGauge::new(max),
+            )?;
+        }
+        // The disk.
         if let Ok(io) = process.io() {
             put(
                 "process_disk_read_bytes",

@@ -8,7 +8,7 @@ use prometheus_client::{
     registry::{Registry, Unit},
 };
 
-use super::{labels::Side, measures::Seconds};
+use super::{labels::RpcPort, measures::Seconds, metric_set::Level};
 
 /// A gRPC method, as a metric label. Paths come from the network, so only known methods get
 /// a label of their own. All others share the label `other`.
@@ -16,7 +16,7 @@ use super::{labels::Side, measures::Seconds};
 pub struct Method(&'static str);
 
 /// The methods of our own services, and of health and reflection; sorted.
-const METHODS: [&str; 36] = [
+const METHODS: [&str; 39] = [
     "grpc.health.v1.Health/Check",
     "grpc.health.v1.Health/List",
     "grpc.health.v1.Health/Watch",
@@ -44,6 +44,9 @@ const METHODS: [&str; 36] = [
     "huntlog.v1.AdminService/RemoveMember",
     "huntlog.v1.AdminService/TakeSnapshot",
     "huntlog.v1.AdminService/TransferLeader",
+    "huntlog.v1.DebugService/DescribeHost",
+    "huntlog.v1.DebugService/GetDiagnostics",
+    "huntlog.v1.DebugService/ListLogLines",
     "huntlog.v1.EventService/Append",
     "huntlog.v1.EventService/AppendStream",
     "huntlog.v1.EventService/OpenSession",
@@ -56,11 +59,34 @@ const METHODS: [&str; 36] = [
 ];
 
 impl Method {
+    /// The unary append.
+    pub const APPEND: Self = Self("huntlog.v1.EventService/Append");
+    /// The stream of appends.
+    pub const APPEND_STREAM: Self = Self("huntlog.v1.EventService/AppendStream");
+
+    /// Whether the requests or the answers are a stream, whose life says nothing about speed.
+    pub fn is_stream(self) -> bool {
+        let streams = [
+            "/AppendStream",
+            "/InstallSnapshot",
+            "/Read",
+            "/ServerReflectionInfo",
+            "/Subscribe",
+            "/Watch",
+        ];
+        streams.iter().any(|name| self.0.ends_with(name))
+    }
+
     /// Finds the method of a request's path, such as `/huntlog.v1.EventService/Append`.
     pub fn from_path(path: &str) -> Self {
         let path = path.strip_prefix('/').unwrap_or(path);
         let known = METHODS.binary_search(&path).ok();
         Self(known.map_or("other", |index| METHODS[index]))
+    }
+
+    /// Whether the method is for operators. Snapshots and changes of members take long.
+    pub fn is_administrative(self) -> bool {
+        self.0.starts_with("huntlog.v1.AdminService/")
     }
 
     /// Whether the method appends events.
@@ -97,14 +123,14 @@ const CODES: [&str; 17] = [
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct OutcomeLabels {
-    side: Side,
+    port: RpcPort,
     method: &'static str,
     code: &'static str,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct MethodLabels {
-    side: Side,
+    port: RpcPort,
     method: &'static str,
 }
 
@@ -113,6 +139,7 @@ struct MethodLabels {
 pub struct RpcMetrics {
     outcomes: Family<OutcomeLabels, Counter>,
     seconds: Family<MethodLabels, Seconds>,
+    streams: Family<MethodLabels, Level>,
 }
 
 impl RpcMetrics {
@@ -120,6 +147,7 @@ impl RpcMetrics {
         let metrics = Self {
             outcomes: Family::default(),
             seconds: Family::default(),
+            streams: Family::default(),
         };
         registry.register(
             "rpc",
@@ -128,28 +156,49 @@ impl RpcMetrics {
         );
         registry.register_with_unit(
             "rpc",
-            "From a request's arrival to the end of its answer; for a stream, its life",
+            "From a unary request's arrival to the end of its answer",
             Unit::Seconds,
             metrics.seconds.clone(),
         );
+        registry.register("streams", "Open streams", metrics.streams.clone());
+        // A node without streams shows 0, not nothing.
+        let (port, method) = (RpcPort::Client, Method::APPEND_STREAM.0);
         metrics
+            .streams
+            .get_or_create(&MethodLabels { port, method })
+            .set(0);
+        metrics
+    }
+
+    /// Counts a stream as open until [`Self::observe`] counts its end.
+    pub fn note_arrival(&self, port: RpcPort, method: Method) {
+        if method.is_stream() {
+            let method = method.0;
+            self.streams
+                .get_or_create(&MethodLabels { port, method })
+                .inc();
+        }
     }
 
     /// Counts a request that ended with the gRPC status `code` (a `tonic::Code` as its
     /// number).
-    pub fn observe(&self, side: Side, method: Method, code: i32, elapsed: Duration) {
+    pub fn observe(&self, port: RpcPort, method: Method, code: i32, elapsed: Duration) {
         let code = usize::try_from(code).ok().and_then(|code| CODES.get(code));
         let labels = OutcomeLabels {
-            side,
+            port,
             method: method.0,
             code: code.unwrap_or(&"UNKNOWN"),
         };
         self.outcomes.get_or_create(&labels).inc();
         let labels = MethodLabels {
-            side,
+            port,
             method: method.0,
         };
-        self.seconds.get_or_create(&labels).observe(elapsed);
+        if method.is_stream() {
+            self.streams.get_or_create(&labels).dec();
+        } else {
+            self.seconds.get_or_create(&labels).observe(elapsed);
+        }
     }
 }
 
@@ -175,6 +224,9 @@ mod tests {
                         service.name(),
                         method.name()
                     ));
+                    let known = Method::from_path(&methods[methods.len() - 1]);
+                    let streams = method.client_streaming() || method.server_streaming();
+                    assert_eq!(known.is_stream(), streams, "{known:?}");
                 }
             }
         }

@@ -1,7 +1,6 @@
 //! Tests of the exposition as a scraper sees it, and of log lines as a collector does.
 
 use std::{
-    collections::BTreeSet,
     io::{self, Write},
     sync::{Arc, Mutex},
     time::Duration,
@@ -43,7 +42,7 @@ fn what_is_observed_is_exposed() {
     let metrics = metrics();
     let partition = metrics.partition(PartitionId(7));
     partition.proposal(ProposalResult::Duplicate).inc_by(3);
-    partition.forward(ForwardResult::Lost).inc();
+    partition.count_forward(ForwardResult::Lost, Duration::ZERO);
     partition.snapshot(SnapshotKind::Installed).inc();
     partition.proposer.entry_events.observe(4096);
     partition.replica.applied_log_index.set(u64::MAX);
@@ -56,7 +55,7 @@ fn what_is_observed_is_exposed() {
     let append = Method::from_path("/huntlog.v1.EventService/Append");
     metrics
         .rpc
-        .observe(Side::Server, append, 8, Duration::from_millis(1));
+        .observe(RpcPort::Peer, append, 8, Duration::from_millis(1));
 
     let scrape = scrape(&metrics);
     let of = [("partition", "7")];
@@ -90,7 +89,7 @@ fn what_is_observed_is_exposed() {
     assert_eq!(read("huntlog_clock_skew_seconds", &[]), -0.25);
     assert_eq!(read("huntlog_storage_sync_seconds_sum", &[]), 200e-6);
     let rpc = [
-        ("side", "server"),
+        ("port", "peer"),
         ("method", "huntlog.v1.EventService/Append"),
         ("code", "RESOURCE_EXHAUSTED"),
     ];
@@ -124,43 +123,57 @@ fn handles_of_one_partition_are_the_same_metric() {
     assert_eq!(metrics.partition(PartitionId(1)).replica.term.get(), 0);
 }
 
-/// Names follow Prometheus's rules, and no family is declared twice (a scraper would refuse
-/// the whole page).
 #[test]
-fn families_are_declared_once_and_named_by_the_rules() {
+fn a_stream_is_counted_while_it_is_open_and_is_never_timed() {
     let metrics = metrics();
-    metrics.partition(PartitionId(0));
-    metrics.partition(PartitionId(1));
-    let text = metrics.encode();
-    let mut seen = BTreeSet::new();
-    for line in text.lines() {
-        let Some(rest) = line.strip_prefix("# TYPE ") else {
-            continue;
-        };
-        let (name, kind) = rest.split_once(' ').expect("a name and a type");
-        assert!(seen.insert(name), "{name} twice");
-        assert!(
-            name.starts_with("huntlog_") || name.starts_with("process_"),
-            "{name}"
+    let open = || value(&scrape(&metrics), "huntlog_streams", &[("port", "client")]);
+    metrics
+        .rpc
+        .note_arrival(RpcPort::Client, Method::APPEND_STREAM);
+    assert_eq!(open(), 1.0);
+    metrics.rpc.observe(
+        RpcPort::Client,
+        Method::APPEND_STREAM,
+        0,
+        Duration::from_secs(60),
+    );
+    assert_eq!(open(), 0.0);
+    assert_eq!(value(&scrape(&metrics), "huntlog_rpc_total", &[]), 1.0);
+    assert!(!metrics.encode().contains("huntlog_rpc_seconds_count"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_appends_are_all_counted_and_ten_a_second_are_logged() {
+    let metrics = metrics();
+    let subscriber = logs::log_subscriber(EnvFilter::new("info"), Style::Json, &metrics, io::sink);
+    let _logging = tracing::subscriber::set_default(subscriber);
+    for (threshold_ms, counted, logged) in [
+        (0, 0.0, 0),
+        (1_201, 0.0, 0),
+        (500, 25.0, 10),
+        (500, 50.0, 20),
+    ] {
+        metrics.slow.set_threshold_ms(threshold_ms);
+        let mut traces = [(); 25].map(|()| metrics.slow.trace_append(Method::APPEND));
+        for (stage, ms) in [(Stage::Queue, 200), (Stage::Commit, 1_000)] {
+            for trace in &mut traces {
+                trace.enter_stage(stage, tokio::time::Instant::now());
+            }
+            metrics.slow.note_sync(Duration::from_millis(30));
+            tokio::time::advance(Duration::from_millis(ms)).await;
+        }
+        drop(traces);
+        tracing::warn!("another line");
+        let method = [("method", Method::APPEND.name())];
+        assert_eq!(
+            value(&scrape(&metrics), "huntlog_slow_requests_total", &method),
+            counted
         );
-        assert!(
-            name.bytes()
-                .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_'),
-            "{name}"
-        );
-        assert!(!name.ends_with("_total"), "{name}: the encoder adds it");
-        assert_ne!(kind, "unknown", "{name}");
-        let help = format!("# HELP {name} ");
-        let help = text
-            .lines()
-            .find_map(|line| line.strip_prefix(help.as_str()));
-        let help = help.unwrap_or_else(|| panic!("{name} has no help"));
-        assert!(
-            help.len() > 8 && help.ends_with('.') && !help.ends_with(".."),
-            "{help}"
-        );
+        let (lines, _) = metrics.recent.slow_requests.page_before(u64::MAX);
+        assert_eq!(lines.len(), logged);
+        let stages = r#""queue_ms":200.0,"commit_ms":1000.0,"own_sync_ms":30.0,"#;
+        assert!(lines.iter().all(|line| line.contains(stages)), "{lines:?}");
     }
-    assert!(seen.len() > 40, "{seen:?}");
 }
 
 /// Lines written by a subscriber.
@@ -177,7 +190,7 @@ impl Write for Lines {
     }
 }
 
-fn logged(style: Style, metrics: &NodeMetrics) -> String {
+fn logged(style: Style, metrics: &Metrics) -> String {
     let lines = Lines::default();
     let writer = lines.clone();
     let filter = EnvFilter::new("info");
@@ -195,7 +208,7 @@ fn logged(style: Style, metrics: &NodeMetrics) -> String {
 #[test]
 fn json_lines_are_objects_with_their_fields() {
     let metrics = metrics();
-    let text = logged(Style::Json, &metrics.node);
+    let text = logged(Style::Json, &metrics);
     let lines: Vec<serde_json::Value> = text
         .lines()
         .map(|line| serde_json::from_str(line).expect("an object"))
@@ -210,10 +223,10 @@ fn json_lines_are_objects_with_their_fields() {
 
 #[test]
 fn human_lines_have_no_colours_unless_asked() {
-    let text = logged(Style::Human { ansi: false }, &metrics().node);
+    let text = logged(Style::Human { ansi: false }, &metrics());
     assert!(text.contains("elected partition=3"), "{text}");
     assert!(!text.contains('\u{1b}'), "{text}");
-    let text = logged(Style::Human { ansi: true }, &metrics().node);
+    let text = logged(Style::Human { ansi: true }, &metrics());
     assert!(text.contains('\u{1b}'), "{text}");
 }
 

@@ -169,11 +169,11 @@ fn status_row(partition: u32, report: &NodeReport) -> Vec<String> {
     ]
 }
 
-fn role(partition: &proto::PartitionStatus) -> String {
+pub(crate) fn role(partition: &proto::PartitionStatus) -> String {
     short_name(partition.role().as_str_name(), "ROLE_")
 }
 
-fn node_json(report: &NodeReport) -> Value {
+pub(crate) fn node_json(report: &NodeReport) -> Value {
     let node = match &report.status {
         Ok(node) => node,
         Err(error) => return json!({"address": report.address, "error": error.to_string()}),

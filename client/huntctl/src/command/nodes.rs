@@ -49,13 +49,23 @@ pub(crate) async fn survey(
         timeout: options.timeout.min(Duration::from_secs(1)),
         ..options.clone()
     };
+    let wanted = client.known_nodes().into_iter().collect();
+    survey_from(wanted, client.partition(), &options).await
+}
+
+/// Asks the nodes at the `wanted` addresses, and every member of `partition` that the answers
+/// name.
+pub(crate) async fn survey_from(
+    mut wanted: BTreeSet<String>,
+    partition: u32,
+    options: &ClientOptions,
+) -> Result<Vec<NodeReport>, Failure> {
     let mut asked = BTreeSet::new();
     let mut reports = Vec::new();
-    let mut wanted: BTreeSet<String> = client.known_nodes().into_iter().collect();
     while !wanted.is_empty() {
         let clients = wanted
             .iter()
-            .map(|address| Ok((address.clone(), only(address, &options)?)))
+            .map(|address| Ok((address.clone(), only(address, options)?)))
             .collect::<Result<Vec<_>, Failure>>()?;
         let answers = clients
             .into_iter()
@@ -66,7 +76,7 @@ pub(crate) async fn survey(
         asked.append(&mut wanted);
         for report in join_all(answers).await {
             for member in report
-                .partition(client.partition())
+                .partition(partition)
                 .into_iter()
                 .flat_map(|p| &p.members)
             {

@@ -14,6 +14,7 @@ use huntlog_raft::{PartitionId, Purpose};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
@@ -44,8 +45,9 @@ struct LeaderStream {
     answers: StreamState,
     /// Completes once another node leads and `leader` has had time for its last answers.
     deposed: BoxFuture<'static, ()>,
-    /// The room reserved for each batch that the leader owes an answer to.
-    owed: VecDeque<OwnedSemaphorePermit>,
+    /// The room reserved for each batch that the leader owes an answer to, and the time at
+    /// which the batch was sent.
+    owed: VecDeque<(OwnedSemaphorePermit, Instant)>,
 }
 
 enum StreamState {
@@ -90,7 +92,7 @@ impl LeaderStreams {
         };
         match requests.try_send(request) {
             Ok(()) => {
-                link.owed.push_back(room);
+                link.owed.push_back((room, Instant::now()));
                 Ok(link.number)
             }
             // Not expected: the channel has room for all batches that can be in flight.
@@ -163,11 +165,8 @@ impl LeaderStreams {
     ) -> Poll<Result<WireResult, ApiError>> {
         let link = self.link(number);
         let answer = ready!(link.poll_answer(session, sequence, cx));
-        link.owed.pop_front();
-        match &answer {
-            Ok(_) => link.metrics.forward(ForwardResult::Answered).inc(),
-            Err(error) => link.metrics.forward(forward_result(error)).inc(),
-        };
+        let failure = answer.as_ref().err();
+        link.settle_oldest(failure.map_or(ForwardResult::Answered, forward_result));
         Poll::Ready(answer)
     }
 
@@ -175,8 +174,7 @@ impl LeaderStreams {
     /// link, so its other unanswered batches fail as well.
     pub(super) fn give_up(&mut self, number: u64) {
         let link = self.link(number);
-        link.owed.pop_front();
-        link.metrics.forward(ForwardResult::Lost).inc();
+        link.settle_oldest(ForwardResult::Lost);
         link.break_off(true, "the leader did not answer in time".to_owned());
     }
 
@@ -189,6 +187,13 @@ impl LeaderStreams {
 }
 
 impl LeaderStream {
+    /// Counts the oldest batch that the leader owes an answer to, and frees its room.
+    fn settle_oldest(&mut self, result: ForwardResult) {
+        if let Some((_, sent)) = self.owed.pop_front() {
+            self.metrics.count_forward(result, sent.elapsed());
+        }
+    }
+
     fn takes_more(&self) -> bool {
         self.requests
             .as_ref()

@@ -15,17 +15,19 @@ use std::task::{Context, Poll, ready};
 use futures::{Stream, StreamExt as _};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
-use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Status, Streaming};
 
-use super::append::{batch_answer, batch_to_propose, missing_batch, received_result};
+use super::append::{
+    batch_answer, batch_to_propose, begin_trace, count_overload, missing_batch, received_result,
+};
 use crate::answers::{ApiError, Operation};
 use crate::gate::{ConnectionInfo, CountedAppend, NodeContext, Route, Service, named_fault};
 use crate::limits;
 use crate::partition::WriteResult;
+use crate::telemetry::{AppendTrace, Method};
 use crate::wire::{level_needed, session_id};
 use link::LeaderStreams;
 
@@ -82,7 +84,7 @@ enum Pending {
         receiver: oneshot::Receiver<WriteResult>,
     },
     /// The leader, over the link with this number.
-    Forwarded { link: u64 },
+    Forwarded { link: u64, trace: Box<AppendTrace> },
 }
 
 /// The result of polling for requests.
@@ -146,18 +148,18 @@ where
     }
 
     fn take(&mut self, request: v1::AppendRequest) {
-        let partition = request.partition;
+        let trace = begin_trace(
+            &self.context,
+            Method::APPEND_STREAM,
+            &request,
+            self.forwarded,
+        );
         let batch = request.batch;
-        let (session, epoch, sequence) = batch.as_ref().map_or_else(Default::default, |batch| {
-            // An overlong session id is refused, and the answer has only its beginning.
-            let end = batch.session.floor_char_boundary(limits::ID_BYTES_MAX);
-            (batch.session[..end].to_owned(), batch.epoch, batch.sequence)
-        });
         let mut taken = InFlight {
-            partition: PartitionId(partition),
-            session,
-            epoch,
-            sequence,
+            partition: trace.partition,
+            session: trace.session.clone(),
+            epoch: batch.as_ref().map_or(0, |batch| batch.epoch),
+            sequence: trace.sequence,
             bytes: 0,
             due: Instant::now() + limits::REQUEST_DEADLINE_DEFAULT,
             pending: Pending::Failed(Box::default()),
@@ -165,14 +167,12 @@ where
         };
         let counted = batch
             .as_ref()
-            .zip(self.connection.as_ref())
-            .map(|(batch, connection)| {
-                connection.count_append(self.context.untaken(), batch.encoded_len())
-            })
+            .and(self.connection.as_ref())
+            .map(|connection| connection.count_append(self.context.untaken(), trace.bytes))
             .transpose()
             .map(Option::flatten);
         let proposed = counted.and_then(|counted| {
-            let (pending, bytes) = self.propose(PartitionId(partition), batch)?;
+            let (pending, bytes) = self.propose(batch, trace)?;
             Ok((pending, bytes, counted))
         });
         match proposed {
@@ -184,7 +184,10 @@ where
                 taken.pending = pending;
                 taken.bytes = bytes;
             }
-            Err(error) => taken.pending = Pending::Failed(Box::new(error.into_failure())),
+            Err(error) => {
+                count_overload(&self.context, taken.partition, &error);
+                taken.pending = Pending::Failed(Box::new(error.into_failure()));
+            }
         }
         taken.bytes = taken.bytes.max(limits::IN_FLIGHT_BYTES_PER_APPEND_MIN);
         self.in_flight_bytes += taken.bytes;
@@ -194,16 +197,17 @@ where
     /// Hands a batch to this node's proposer, or forwards it to the leader.
     fn propose(
         &mut self,
-        partition: PartitionId,
         batch: Option<v1::Batch>,
+        mut trace: Box<AppendTrace>,
     ) -> Result<(Pending, usize), ApiError> {
+        let partition = trace.partition;
         let served = self.context.to_write(partition)?;
         let batch = batch.ok_or_else(missing_batch)?;
         match Route::of(&served, self.forwarded)? {
             Route::Local => {
                 let named = batch_to_propose(&served, batch)?;
                 let bytes = named.command.bytes().len();
-                let receiver = served.submit(named.command)?;
+                let receiver = served.submit_traced(named.command, Some(trace))?;
                 let pending = Pending::Local {
                     session: named.session,
                     receiver,
@@ -214,7 +218,7 @@ where
                 session_id(&batch.session)?;
                 let needed = level_needed(&batch);
                 served.check_leaders_level(leader.id, needed)?;
-                let bytes = batch.encoded_len();
+                let bytes = trace.bytes;
                 let room = self.context.reserve_append(bytes)?;
                 let request = v1::AppendRequest {
                     partition: partition.0,
@@ -229,7 +233,8 @@ where
                     request,
                     room,
                 )?;
-                Ok((Pending::Forwarded { link }, bytes))
+                trace.forward_to(id);
+                Ok((Pending::Forwarded { link, trace }, bytes))
             }
         }
     }
@@ -251,12 +256,13 @@ where
                     })
                     .map_or_else(|error| Wire::Failure(error.into_failure()), Wire::Appended)
             }
-            Pending::Forwarded { link } => {
+            Pending::Forwarded { link, trace } => {
                 let answered =
                     ready!(
                         self.links
                             .poll_answer(*link, &oldest.session, oldest.sequence, cx)
                     );
+                trace.note_answer(matches!(answered, Ok(Wire::Appended(_))));
                 answered.unwrap_or_else(|error| Wire::Failure(error.into_failure()))
             }
         };
@@ -295,7 +301,7 @@ where
                 continue;
             }
             if let Some(InFlight {
-                pending: Pending::Forwarded { link },
+                pending: Pending::Forwarded { link, .. },
                 ..
             }) = self.in_flight.front()
             {

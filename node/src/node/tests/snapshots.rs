@@ -12,7 +12,7 @@ use tonic_types::StatusExt as _;
 
 use super::*;
 use crate::partition::AdminError;
-use crate::telemetry::Warning;
+use crate::telemetry::Condition;
 
 const HUNT: &str = "h";
 
@@ -468,7 +468,7 @@ async fn a_snapshot_that_cannot_be_written_ends_nothing_and_is_taken_later() {
     );
     failure.borrow_and_update();
     let mut health = nodes.running[&NodeId(1)].health.watch();
-    let warned = health.wait_for(|state| state.warnings.contains_key(&Warning::SnapshotFailed));
+    let warned = health.wait_for(|state| state.warnings.contains_key(&Condition::SnapshotFailed));
     let warned = tokio::time::timeout(PATIENCE, warned).await;
     assert!(warned.expect("in time").expect("it runs").is_live());
     // The node also retries by itself, and then pauses.

@@ -97,7 +97,7 @@ impl Lead {
         if held.is_none() {
             tracing::warn!(
                 partition = self.partition.0,
-                target = target.0,
+                successor = target.0,
                 "appends in flight take long; another node may be elected instead of the one named"
             );
         }

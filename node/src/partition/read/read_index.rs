@@ -158,7 +158,7 @@ impl Asker {
         let response = response.map_err(|status| {
             tracing::debug!(
                 leader = leader.0,
-                message = status.message(),
+                reason = status.message(),
                 "no read index"
             );
             ReadIndexError::Leader(obstacle(leader, &status))

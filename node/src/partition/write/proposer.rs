@@ -19,7 +19,7 @@ use crate::limits;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::read::fill_outcomes_from_log;
 use crate::partition::replica::Replica;
-use crate::telemetry::{PartitionMetrics, ProposalResult};
+use crate::telemetry::{AppendTrace, PartitionMetrics, ProposalResult, Stage};
 use huntlog_raft::{Answered, Group, MemberNode, NodeId, Proposal, Unanswered};
 
 /// The number of entries that can be in flight at a time.
@@ -27,7 +27,7 @@ use huntlog_raft::{Answered, Group, MemberNode, NodeId, Proposal, Unanswered};
 const ALL_PLACES: u32 = limits::ENTRIES_IN_FLIGHT_MAX as u32;
 
 /// A command that is committed and applied.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Committed {
     /// The state machine's result.
     pub result: CommandResult,
@@ -35,6 +35,8 @@ pub struct Committed {
     pub log_index: u64,
     /// The log's time of that entry, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The trace of a client's batch, which ends once the caller is done with this result.
+    trace: Option<Box<AppendTrace>>,
 }
 
 /// The reason why a command has no result.
@@ -96,12 +98,36 @@ struct Submission {
     /// Held until the answer is given.
     budget: OwnedSemaphorePermit,
     submitted: Instant,
+    trace: Option<Box<AppendTrace>>,
 }
 
 impl Submission {
-    fn answer(self, committed: Committed, metrics: &PartitionMetrics) {
-        let took = self.submitted.elapsed();
-        metrics.proposer.append_seconds.observe(took);
+    fn enter_stage(&mut self, stage: Stage, now: Instant) {
+        if let Some(trace) = &mut self.trace {
+            trace.enter_stage(stage, now);
+        }
+    }
+
+    fn count_result(
+        &mut self,
+        result: ProposalResult,
+        log_index: Option<u64>,
+        metrics: &PartitionMetrics,
+    ) {
+        metrics.proposal(result).inc();
+        if let Some(trace) = &mut self.trace {
+            (trace.outcome, trace.log_index) = (result.name(), log_index);
+        }
+    }
+
+    fn answer(mut self, mut committed: Committed, metrics: &PartitionMetrics) {
+        let now = Instant::now();
+        metrics
+            .proposer
+            .append_seconds
+            .observe(now - self.submitted);
+        self.enter_stage(Stage::Answer, now);
+        committed.trace = self.trace;
         // The caller may have gone away.
         let _ = self.answer.send(Ok(committed));
         drop(self.budget);
@@ -176,6 +202,7 @@ impl Proposer {
     pub(crate) fn submit(
         &self,
         command: EncodedCommand,
+        trace: Option<Box<AppendTrace>>,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
         let Some(budget) = self.shared.budget.reserve(command.bytes().len()) else {
             let overloaded = self.shared.metrics.proposal(ProposalResult::Overloaded);
@@ -185,16 +212,20 @@ impl Proposer {
             });
         };
         let (answer, receiver) = oneshot::channel();
+        let submitted = Instant::now();
+        let mut submission = Submission {
+            command,
+            answer,
+            budget,
+            submitted,
+            trace,
+        };
+        submission.enter_stage(Stage::Queue, submitted);
         let mut queue = self.shared.queue.lock();
         if queue.closed {
             return Err(WriteError::Stopping);
         }
-        queue.waiting.push_back(Submission {
-            command,
-            answer,
-            budget,
-            submitted: Instant::now(),
-        });
+        queue.waiting.push_back(submission);
         drop(queue);
         self.shared.wake.notify_one();
         Ok(receiver)
@@ -346,7 +377,7 @@ impl Proposer {
         &self,
         parts: &ProposerParts,
         number: u64,
-        batch: Vec<Submission>,
+        mut batch: Vec<Submission>,
         place: OwnedSemaphorePermit,
     ) {
         let replica = &parts.replica;
@@ -369,6 +400,9 @@ impl Proposer {
             .observe(usize::try_from(builder.events()).unwrap_or(usize::MAX));
         metrics.entry_batches.observe(batch.len());
         let since = Instant::now();
+        for submission in &mut batch {
+            submission.enter_stage(Stage::Commit, since);
+        }
         let proposed = Proposed { since, batch };
         self.shared.proposed.lock().insert(number, proposed);
         self.shared.has_proposed.notify_one();
@@ -394,8 +428,17 @@ struct ProposedEntry {
 
 impl Proposal for ProposedEntry {
     fn committed(&mut self) {
-        let took = self.since.elapsed();
-        self.shared.metrics.proposer.commit_seconds.observe(took);
+        let now = Instant::now();
+        self.shared
+            .metrics
+            .proposer
+            .commit_seconds
+            .observe(now - self.since);
+        if let Some(proposed) = self.shared.proposed.lock().get_mut(&self.number) {
+            for submission in &mut proposed.batch {
+                submission.enter_stage(Stage::Apply, now);
+            }
+        }
     }
 
     fn ended(self, answered: Result<Answered, Unanswered>) {
@@ -441,10 +484,11 @@ fn answer(
         result,
         log_index,
         time_ms,
+        trace: None,
     };
     let mut to_look_up = Vec::new();
-    for (submission, result) in batch.into_iter().zip(applied.results) {
-        metrics.proposal(kind_of(&result)).inc();
+    for (mut submission, result) in batch.into_iter().zip(applied.results) {
+        submission.count_result(kind_of(&result), Some(log_index), metrics);
         match result {
             CommandResult::Batch(dropped @ BatchResult::DuplicateDropped { .. }) => {
                 to_look_up.push((submission, dropped));
@@ -489,8 +533,8 @@ fn refuse(
     } else {
         ProposalResult::Unknown
     };
-    for submission in batch {
-        metrics.proposal(result).inc();
+    for mut submission in batch {
+        submission.count_result(result, None, metrics);
         let _ = submission.answer.send(Err(error.clone()));
     }
 }

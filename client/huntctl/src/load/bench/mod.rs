@@ -10,7 +10,6 @@ pub(crate) mod args;
 mod assertion;
 mod check;
 mod disk;
-mod exposition;
 mod failover;
 mod figures;
 mod history;

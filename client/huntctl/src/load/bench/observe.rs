@@ -4,8 +4,8 @@ use futures::future::{join_all, try_join_all};
 use procfs::process::Process;
 use serde::Serialize;
 
-use super::exposition::Exposition;
 use super::figures::Figures;
+use crate::exposition::Exposition;
 use crate::failure::Failure;
 use crate::output;
 

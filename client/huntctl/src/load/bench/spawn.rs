@@ -13,8 +13,8 @@ use huntlog_client::{Client, ClientOptions};
 use tempfile::TempDir;
 
 use super::args::CommonArguments;
-use super::exposition::is_ready;
 use crate::command::nodes::only;
+use crate::exposition::is_ready;
 use crate::failure::Failure;
 
 /// The longest wait until nodes are ready, and until they agree on a leader.

@@ -1,6 +1,6 @@
 //! A node's /metrics: fetched, parsed, and subtracted.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -12,19 +12,16 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The maximum size of an answer, in bytes.
 const ANSWER_BYTES_MAX: u64 = 4 << 20;
 
-/// A node's metrics at one moment, summed up over their labels.
+/// A node's metrics at one moment.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Exposition {
-    values: HashMap<String, f64>,
-    /// For each histogram, the number of observations at or below each upper bound. The
-    /// keys are the bits of the bounds, because floats cannot be keys. Positive floats sort
-    /// as their bits do.
-    buckets: HashMap<String, BTreeMap<u64, f64>>,
+pub(crate) struct Exposition {
+    /// The values by name and labels, as in `partition="0",peer="2"`.
+    values: BTreeMap<(String, String), f64>,
 }
 
 impl Exposition {
     /// Fetches the metrics of the node whose admin port is at `address`.
-    pub(super) async fn fetch(address: &str) -> Result<Self, String> {
+    pub(crate) async fn fetch(address: &str) -> Result<Self, String> {
         match tokio::time::timeout(PATIENCE, get(address, "/metrics")).await {
             Ok(Ok((200, text))) => Ok(Self::parse(&text)),
             Ok(Ok((status, _))) => Err(format!("{address} answers {status}")),
@@ -33,84 +30,86 @@ impl Exposition {
         }
     }
 
-    fn parse(text: &str) -> Self {
-        let mut exposition = Self::default();
-        for line in text.lines().filter(|line| !line.starts_with('#')) {
-            let Some((series, value)) = line.rsplit_once(' ') else {
-                continue;
-            };
-            let Ok(value) = value.parse::<f64>() else {
-                continue;
-            };
+    /// Parses the text format, and passes over lines that are no samples.
+    pub(crate) fn parse(text: &str) -> Self {
+        let lines = text.lines().filter(|line| !line.starts_with('#'));
+        let values = lines.filter_map(|line| {
+            let (series, value) = line.rsplit_once(' ')?;
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-            let Some(histogram) = name.strip_suffix("_bucket") else {
-                *exposition.values.entry(name.to_owned()).or_default() += value;
-                continue;
-            };
-            let bound = labels.split("le=\"").nth(1);
-            let bound = bound.and_then(|rest| rest.split('"').next()?.parse::<f64>().ok());
-            if let Some(bound) = bound {
-                let buckets = exposition.buckets.entry(histogram.to_owned()).or_default();
-                *buckets.entry(bound.to_bits()).or_default() += value;
-            }
+            let labels = labels.trim_end_matches('}');
+            Some(((name.to_owned(), labels.to_owned()), value.parse().ok()?))
+        });
+        Self {
+            values: values.collect(),
         }
-        exposition
     }
 
-    /// Returns a gauge, a counter, or a histogram's sum or count; 0 when there is none.
-    pub(super) fn value(&self, name: &str) -> f64 {
-        self.values.get(name).copied().unwrap_or_default()
+    /// Returns each series of a metric: the value of its `label`, or "", and its own value.
+    pub(crate) fn by_label(&self, name: &str, label: &str) -> Vec<(&str, f64)> {
+        let from = self.values.range((name.to_owned(), String::new())..);
+        from.take_while(|((found, _), _)| found == name)
+            .map(|((_, labels), value)| (label_value(labels, label).unwrap_or_default(), *value))
+            .collect()
+    }
+
+    /// Returns the series in which `label` has this value.
+    pub(crate) fn with_label(&self, label: &str, value: &str) -> Self {
+        let all = self.values.iter();
+        let chosen = all.filter(|((_, labels), _)| label_value(labels, label) == Some(value));
+        Self {
+            values: chosen
+                .map(|(series, value)| (series.clone(), *value))
+                .collect(),
+        }
+    }
+
+    /// Returns a gauge, a counter, or a histogram's sum or count, summed up over its labels.
+    pub(crate) fn sum(&self, name: &str) -> Option<f64> {
+        let values = self.by_label(name, "").into_iter().map(|(_, value)| value);
+        values.reduce(|sum, value| sum + value)
+    }
+
+    /// Returns [`Self::sum`], or 0 when there is no series.
+    pub(crate) fn value(&self, name: &str) -> f64 {
+        self.sum(name).unwrap_or_default()
     }
 
     /// Returns the increase since `before`.
-    pub(super) fn since(&self, before: &Self) -> Self {
-        let less = |value: &f64, before: Option<&f64>| value - before.copied().unwrap_or_default();
-        let values = self.values.iter();
-        let buckets = self.buckets.iter();
-        Self {
-            values: values
-                .map(|(name, value)| (name.clone(), less(value, before.values.get(name))))
-                .collect(),
-            buckets: buckets
-                .map(|(name, bounds)| {
-                    let before = before.buckets.get(name);
-                    let bounds = bounds.iter().map(|(bound, count)| {
-                        let before = before.and_then(|bounds| bounds.get(bound));
-                        (*bound, less(count, before))
-                    });
-                    (name.clone(), bounds.collect())
-                })
-                .collect(),
+    pub(crate) fn since(&self, before: &Self) -> Self {
+        let mut added = self.clone();
+        for (series, value) in &mut added.values {
+            *value -= before.values.get(series).unwrap_or(&0.0);
         }
+        added
     }
 
     /// Adds the metrics of another node.
-    pub(super) fn add(&mut self, other: &Self) {
-        for (name, value) in &other.values {
-            *self.values.entry(name.clone()).or_default() += value;
-        }
-        for (name, bounds) in &other.buckets {
-            let buckets = self.buckets.entry(name.clone()).or_default();
-            for (bound, count) in bounds {
-                *buckets.entry(*bound).or_default() += count;
-            }
+    pub(crate) fn add(&mut self, other: &Self) {
+        for (series, value) in &other.values {
+            *self.values.entry(series.clone()).or_default() += value;
         }
     }
 
     /// Returns the mean of a histogram's observations.
-    pub(super) fn mean(&self, histogram: &str) -> Option<f64> {
+    pub(crate) fn mean(&self, histogram: &str) -> Option<f64> {
         let count = self.value(&format!("{histogram}_count"));
         (count > 0.0).then(|| self.value(&format!("{histogram}_sum")) / count)
     }
 
     /// Estimates a quantile from the buckets, as if observations were spread evenly
     /// within each.
-    pub(super) fn quantile(&self, histogram: &str, quantile: f64) -> Option<f64> {
-        let buckets = self.buckets.get(histogram)?;
+    pub(crate) fn quantile(&self, histogram: &str, quantile: f64) -> Option<f64> {
+        // Floats cannot be keys, but positive ones sort as their bits do.
+        let mut buckets = BTreeMap::<u64, f64>::new();
+        for (bound, count) in self.by_label(&format!("{histogram}_bucket"), "le") {
+            *buckets
+                .entry(bound.parse::<f64>().ok()?.to_bits())
+                .or_default() += count;
+        }
         let total = *buckets.values().next_back()?;
         let wanted = total * quantile;
         let (mut bound_below, mut count_below) = (0.0, 0.0);
-        for (bound, count) in buckets {
+        for (bound, count) in &buckets {
             let bound = f64::from_bits(*bound);
             if *count >= wanted && total > 0.0 {
                 if bound.is_infinite() {
@@ -125,8 +124,18 @@ impl Exposition {
     }
 }
 
+/// Finds a label's value. The values of a node's labels hold neither commas nor quotes.
+fn label_value<'a>(labels: &'a str, label: &str) -> Option<&'a str> {
+    let mut pairs = labels.split(',');
+    pairs.find_map(|pair| {
+        pair.strip_prefix(label)?
+            .strip_prefix("=\"")?
+            .strip_suffix('"')
+    })
+}
+
 /// Returns whether the node whose admin port is at `address` reports that it is ready.
-pub(super) async fn is_ready(address: &str) -> bool {
+pub(crate) async fn is_ready(address: &str) -> bool {
     let asked = tokio::time::timeout(PATIENCE, get(address, "/readyz")).await;
     matches!(asked, Ok(Ok((200, _))))
 }
@@ -150,7 +159,7 @@ async fn get(address: &str, path: &str) -> std::io::Result<(u16, String)> {
 mod tests {
     use super::*;
 
-    const BEFORE: &str = "# TYPE a counter\na_total 5.0\n# EOF\n";
+    const BEFORE: &str = "# TYPE a counter\na_total{partition=\"0\"} 5.0\n# EOF\n";
     const AFTER: &str = "\
 a_total{partition=\"0\"} 7.0
 a_total{partition=\"1\"} 2.5

@@ -1,0 +1,203 @@
+//! `huntctl debug bundle`. A bundle is made when things are broken, so each part may fail alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use flate2::{Compression, write::GzEncoder};
+use futures::future::join_all;
+use huntlog_client::{CallError, Client, proto};
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use super::checks::examine_sample;
+use super::finding::report_lines;
+use super::redact::Redactor;
+use super::sample::{NodeSample, Sample, Sampler};
+use crate::command::cluster::node_json;
+use crate::command::nodes::NodeReport;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+use crate::time::wall_ns;
+
+/// The pause before each sample.
+const PAUSES_SECONDS: [u64; 3] = [0, 1, 1];
+/// The most pages of lines taken from a node. Its 4 MiB make five pages.
+const PAGES_MAX: usize = 16;
+
+/// The files of a bundle by path, and a line for each part that could not be had.
+#[derive(Default)]
+struct Contents {
+    files: BTreeMap<String, String>,
+    errors: BTreeSet<String>,
+}
+
+pub(super) async fn write_bundle(
+    mut sampler: Sampler,
+    format: Format,
+    path: &Path,
+    names: bool,
+) -> Result<(), Failure> {
+    // A wrong path is found before the work, and a failure leaves no half of an archive.
+    let unwritten = || Failure::io(format!("writing {}", path.display()));
+    let file = NamedTempFile::new_in(path.parent().unwrap_or(path)).map_err(unwritten())?;
+    let redactor = Redactor::new(names);
+    let mut contents = Contents::default();
+    let mut sample = Sample::default();
+    for (number, pause) in (1..).zip(PAUSES_SECONDS) {
+        sample = sampler.sample_after(Duration::from_secs(pause)).await?;
+        contents.add_sample(&sample, number, &redactor);
+    }
+    contents.add_logs(&sampler, &sample, &redactor).await?;
+
+    let Contents { mut files, errors } = contents;
+    let report = report_lines(&examine_sample(&sample));
+    files.insert("doctor.txt".to_owned(), as_text(report));
+    files.insert("errors.txt".to_owned(), as_text(errors.iter().cloned()));
+    let made_seconds = wall_ns() / 1_000_000_000;
+    let manifest = json!({
+        "huntctl_version": env!("CARGO_PKG_VERSION"),
+        "made_unix_seconds": made_seconds,
+        "names_readable": names,
+        "files": files.keys().collect::<Vec<_>>(),
+        "errors": errors,
+    });
+    files.insert("manifest.json".to_owned(), format!("{manifest:#}\n"));
+    write_archive(file.as_file(), &files, made_seconds).map_err(unwritten())?;
+    file.persist(path)
+        .map_err(|failed| unwritten()(failed.error))?;
+
+    output::warn(&Vec::from_iter(errors));
+    match format {
+        Format::Json => output::json(&manifest)?,
+        Format::Table => output::line(&format!("{} has {} files", path.display(), files.len()))?,
+    }
+    sample.require_answer().map(drop)
+}
+
+impl Contents {
+    fn add_file(&mut self, node: &NodeSample, name: &str, text: String) {
+        self.files
+            .insert(format!("node-{}/{name}", node.status.node_id), text);
+    }
+
+    /// Adds the metrics of a sample. Its other parts replace those of earlier samples.
+    fn add_sample(&mut self, sample: &Sample, number: u32, redactor: &Redactor) {
+        for (address, why) in &sample.silent {
+            self.errors
+                .insert(format!("{address}: sample {number}: {why}"));
+        }
+        for NodeSample { address, .. } in &sample.strangers {
+            self.errors.insert(format!(
+                "{address}: left out, since the first endpoint has another cluster"
+            ));
+        }
+        for node in &sample.nodes {
+            let (address, status) = (node.address.clone(), Ok(node.status.clone()));
+            let status = node_json(&NodeReport { address, status });
+            self.add_file(node, "status.json", format!("{status:#}\n"));
+            if let Some(why) = &node.missing {
+                self.errors
+                    .insert(format!("{}: diagnostics: {why}", node.address));
+                continue;
+            }
+            let told = &node.diagnostics;
+            let health: Value = (told.conditions.iter())
+                .map(
+                    |it| json!({"code": it.code, "partition": it.partition, "message": it.message}),
+                )
+                .collect();
+            let config = redactor.redact_config(&node.config);
+            self.add_file(node, "health.json", format!("{health:#}\n"));
+            self.add_file(node, "config.json", format!("{config:#}\n"));
+            self.add_file(node, &format!("metrics-{number}.txt"), told.metrics.clone());
+            self.add_file(node, "metrics-earlier.txt", told.earlier_metrics.clone());
+        }
+    }
+
+    /// Adds the log lines, the slow requests and the host's description of each node.
+    async fn add_logs(
+        &mut self,
+        sampler: &Sampler,
+        sample: &Sample,
+        redactor: &Redactor,
+    ) -> Result<(), Failure> {
+        let questions = sample.nodes.iter().map(async |node| {
+            let client = sampler.client_of(&node.address)?;
+            let (all, slow) = (fetch_lines(&client, false), fetch_lines(&client, true));
+            Ok::<_, Failure>((node, tokio::join!(all, slow, client.describe_host())))
+        });
+        for answers in join_all(questions).await {
+            let (node, (all, slow, host)) = answers?;
+            let mut failed = Vec::new();
+            for (name, (lines, ended)) in [("log.jsonl", all), ("slow-requests.jsonl", slow)] {
+                let lines = lines.iter().map(|line| redactor.redact_line(line));
+                self.add_file(node, name, as_text(lines));
+                failed.extend(ended.err().map(|error| (name, error)));
+            }
+            match host {
+                Ok(host) => self.add_file(node, "host.txt", host.text),
+                Err(error) => failed.push(("host.txt", error)),
+            }
+            for (name, error) in failed {
+                self.errors
+                    .insert(format!("{}: {name}: {error}", node.address));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Fetches a node's log lines, oldest first. An error loses only the older pages.
+pub(super) async fn fetch_lines(
+    client: &Client,
+    slow_requests: bool,
+) -> (Vec<String>, Result<(), CallError>) {
+    let (mut lines, mut before) = (Vec::new(), None);
+    for _ in 0..PAGES_MAX {
+        let page = match client
+            .log_lines(proto::ListLogLinesRequest {
+                slow_requests,
+                before,
+            })
+            .await
+        {
+            Ok(page) => page,
+            Err(error) => return (lines, Err(error)),
+        };
+        lines.splice(..0, page.lines);
+        before = page.older;
+        if before.is_none() {
+            break;
+        }
+    }
+    (lines, Ok(()))
+}
+
+fn as_text(lines: impl IntoIterator<Item = String>) -> String {
+    lines.into_iter().map(|line| line + "\n").collect()
+}
+
+fn write_archive(
+    out: &File,
+    files: &BTreeMap<String, String>,
+    made_seconds: u64,
+) -> io::Result<()> {
+    let mut archive = tar::Builder::new(GzEncoder::new(out, Compression::fast()));
+    for (path, text) in files {
+        let mut header = tar::Header::new_ustar();
+        header.set_size(text.len() as u64);
+        header.set_mode(0o600);
+        header.set_mtime(made_seconds);
+        header.set_uid(0);
+        header.set_gid(0);
+        archive.append_data(
+            &mut header,
+            format!("huntlog-bundle/{path}"),
+            text.as_bytes(),
+        )?;
+    }
+    archive.into_inner()?.finish()?.sync_all()
+}

@@ -1,0 +1,88 @@
+//! The check of each condition.
+
+use std::cmp::Reverse;
+
+use huntlog_conditions::Condition;
+use huntlog_conditions::thresholds::LEADER_CHANGES;
+
+use super::finding::{Evidence, Finding};
+use super::sample::{NodeSample, Replicas, Sample};
+use super::{cluster_checks as cluster, node_checks as node};
+
+/// Returns the conditions that hold, the most severe first.
+pub(super) fn examine_sample(sample: &Sample) -> Vec<Finding> {
+    let all = Condition::ALL.iter().map(|&condition| Finding {
+        condition,
+        evidence: find_evidence(condition, sample),
+    });
+    let mut findings: Vec<_> = all.filter(|finding| !finding.evidence.is_empty()).collect();
+    findings.sort_by_key(|finding| Reverse(finding.condition.row().severity));
+    findings
+}
+
+fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
+    use Condition::*;
+    let nodes = |check: &dyn Fn(&NodeSample) -> Option<String>| {
+        let all = sample.nodes.iter();
+        all.filter_map(|node| Some(Evidence::of_node(node, check(node)?)))
+            .collect()
+    };
+    let partitions = |check: fn(&Replicas<'_>) -> Option<String>| {
+        let found = sample.partitions().into_iter().filter_map(|it| {
+            Some(format!(
+                "partition {}: {}",
+                it.newest.partition,
+                check(&it)?
+            ))
+        });
+        found.map(Evidence::of_cluster).collect()
+    };
+    let lately = |counter, most, what| nodes(&|it| node::counted_lately(it, counter, most, what));
+    match condition {
+        Failed | Starting | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
+        | SnapshotFailed | JobFailed | DataDirUnusable => nodes(&|it| it.report_of(condition)),
+        LeaderSilent => nodes(&node::leader_silent),
+        Draining => nodes(&node::draining),
+        ClockSkew => nodes(&node::clock_skew),
+        DiskHangs => nodes(&node::disk_hangs),
+        DigestsIgnored => nodes(&node::digests_ignored),
+        NoLeader if sample.partitions().is_empty() => {
+            nodes(&|_| Some("it runs 0 partitions".to_owned()))
+        }
+        NoLeader => partitions(cluster::no_leader),
+        NoQuorum => partitions(cluster::no_quorum),
+        FailureToleranceZero => partitions(cluster::failure_tolerance_zero),
+        DigestsDiffer => partitions(cluster::digests_differ),
+        NodeDown => cluster::nodes_down(sample),
+        NodeRestarts => nodes(&|it| it.absence.clone()),
+        PartialAnswer => nodes(&node::partial_answer),
+        OtherCluster => cluster::strangers(sample),
+        LeadersDisagree => partitions(cluster::leaders_disagree),
+        LeaderChanges => lately("huntlog_leader_changes_total", LEADER_CHANGES, "changes"),
+        PeerUnreachable => nodes(&|it| node::peer_unreachable(it, sample)),
+        PeerSlow => nodes(&node::peer_slow),
+        ReplicaLagging => nodes(&|it| node::replica_lagging(it, sample)),
+        EvenVoters => partitions(cluster::even_voters),
+        LearnerWaiting => cluster::learners(sample),
+        VersionSkew => cluster::version_skew(sample),
+        UpgradeNotFinalized => partitions(cluster::upgrade_not_finalized),
+        SettingsDiffer => cluster::settings_differ(sample),
+        HistoryDiffers => partitions(cluster::history_differs),
+        AppendSlow => nodes(&node::append_slow),
+        Overloaded => nodes(&node::overloaded),
+        UnknownOutcomes => nodes(&node::unknown_outcomes),
+        SubscriberLagging => nodes(&node::subscriber_lagging),
+        SubscribersDropped => lately("huntlog_subscribers_dropped_total", 0.0, "disconnected"),
+        NearLimit => nodes(&node::near_limit),
+        DiskFilling => nodes(&node::disk_filling),
+        SyncSlow => nodes(&|it| node::sync_slow(it, sample)),
+        UnsafeFileSystem => nodes(&node::unsafe_file_system),
+        SnapshotStale => nodes(&node::snapshot_stale),
+        ScrubStalled => nodes(&node::scrub_stalled),
+        MemoryNearLimit => nodes(&node::memory_near_limit),
+        DescriptorsNearLimit => nodes(&node::descriptors_near_limit),
+        DescriptorLimitLow => nodes(&node::descriptor_limit_low),
+        ErrorsLogged => lately("huntlog_log_errors_total", 0.0, "logged"),
+        LogLinesDropped => lately("huntlog_log_lines_dropped_total", 0.0, "dropped"),
+    }
+}

@@ -1,0 +1,197 @@
+//! Checks that compare the answers of several nodes. Each returns its evidence, if any.
+
+use std::collections::BTreeMap;
+
+use huntlog_client::proto;
+use huntlog_conditions::Condition;
+use huntlog_conditions::thresholds::{PEER_SILENCE_SECONDS, SHARED_SETTINGS};
+
+use super::finding::Evidence;
+use super::node_checks::leader_silent;
+use super::sample::{NodeSample, Replicas, Sample, in_seconds};
+use crate::command::upgrade;
+
+/// The age up to which a heartbeat shows that a node runs.
+const HEARD_SECONDS_MAX: f64 = 1.0;
+
+pub(super) fn nodes_down(sample: &Sample) -> Vec<Evidence> {
+    let silent = sample.silent.iter();
+    silent
+        .map(|(address, why)| Evidence::of_address(sample.member_at(address), address, why.clone()))
+        .collect()
+}
+
+pub(super) fn strangers(sample: &Sample) -> Vec<Evidence> {
+    let described = sample.strangers.iter().map(|node| {
+        let (name, id) = (&node.status.cluster_name, &node.status.cluster_id);
+        Evidence::of_node(
+            node,
+            format!("it belongs to {name} ({id}), the first endpoint does not"),
+        )
+    });
+    described.collect()
+}
+
+fn voters<'a>(partition: &Replicas<'a>) -> Vec<&'a proto::Member> {
+    partition
+        .newest
+        .members
+        .iter()
+        .filter(|it| it.voter)
+        .collect()
+}
+
+/// Returns the voters' own count, as the rule `huntlog:failure_tolerance` computes it.
+fn voters_to_spare(partition: &Replicas<'_>) -> Option<f64> {
+    let label = partition.newest.partition.to_string();
+    let (mut counts, mut hung, mut is_settled) = (Vec::new(), 0.0, true);
+    for (node, _) in &partition.all {
+        // The others have not greeted a node yet that has just started.
+        is_settled &= node
+            .uptime_seconds()
+            .is_none_or(|it| it > PEER_SILENCE_SECONDS);
+        let metrics = node.metrics.with_label("partition", &label);
+        if let Some(count) = metrics.sum("huntlog_failure_tolerance") {
+            counts.push(count);
+            hung += f64::from(node.report_of(Condition::DiskHangs).is_some());
+        }
+    }
+    counts.sort_by(f64::total_cmp);
+    let best = counts.pop().filter(|_| is_settled)? - hung;
+    Some(
+        counts
+            .pop()
+            .map_or(best, |second| (second - hung).max(0.0).min(best)),
+    )
+}
+
+/// Returns the number of further failures that the partition survives, and the evidence. The
+/// nodes' own count decides: they may reach a voter that this program does not, or the reverse.
+fn failure_tolerance(partition: &Replicas<'_>) -> (f64, String) {
+    let voters = voters(partition);
+    let majority = (voters.len() / 2 + 1) as f64;
+    let is_up = |voter: &proto::Member| {
+        voter
+            .since_contact
+            .is_some_and(|since| in_seconds(since) < HEARD_SECONDS_MAX)
+            || partition
+                .all
+                .iter()
+                .any(|(node, _)| node.status.node_id == voter.node_id)
+    };
+    let seen = voters.iter().filter(|voter| is_up(voter)).count() as f64;
+    let up = voters_to_spare(partition).map_or(seen, |spare| majority + spare);
+    let all = voters.len();
+    (
+        up - majority,
+        format!("{up} of {all} voters are up and connected, and a quorum is {majority}"),
+    )
+}
+
+pub(super) fn no_quorum(partition: &Replicas<'_>) -> Option<String> {
+    let (spare, evidence) = failure_tolerance(partition);
+    (spare < 0.0).then_some(evidence)
+}
+
+/// Checks the tolerance, except of a single node, which is not meant to survive a failure.
+pub(super) fn failure_tolerance_zero(partition: &Replicas<'_>) -> Option<String> {
+    let (spare, evidence) = failure_tolerance(partition);
+    (spare == 0.0 && voters(partition).len() > 1).then_some(evidence)
+}
+
+pub(super) fn no_leader(partition: &Replicas<'_>) -> Option<String> {
+    let led = partition.all.iter().any(|(node, replica)| {
+        replica.ready
+            || (replica.leader_id != 0 && node.missing.is_none() && leader_silent(node).is_none())
+    });
+    let (count, term) = (partition.all.len(), partition.newest.term);
+    (!led).then(|| format!("0 of {count} answering nodes have a working leader, in term {term}"))
+}
+
+/// Lists the nodes by their values, if there is more than one value.
+fn differences<'a>(values: impl Iterator<Item = (&'a NodeSample, String)>) -> Option<String> {
+    let mut nodes = BTreeMap::<_, Vec<_>>::new();
+    for (node, value) in values {
+        nodes
+            .entry(value)
+            .or_default()
+            .push(node.status.node_id.to_string());
+    }
+    let listed = nodes
+        .iter()
+        .map(|(value, ids)| format!("{value} on node {}", ids.join(", ")));
+    (nodes.len() > 1).then(|| listed.collect::<Vec<_>>().join("; "))
+}
+
+pub(super) fn leaders_disagree(partition: &Replicas<'_>) -> Option<String> {
+    let knowing = partition.all.iter().filter(|(_, it)| it.leader_id != 0);
+    differences(knowing.map(|(node, it)| (*node, format!("leader {}", it.leader_id))))
+}
+
+pub(super) fn digests_differ(partition: &Replicas<'_>) -> Option<String> {
+    let applied = || partition.all.iter().filter(|(_, it)| !it.digest.is_empty());
+    applied().find_map(|(_, one)| {
+        let index = one.digest_log_index;
+        let level = applied().filter(|(_, it)| it.digest_log_index == index);
+        let digests = differences(level.map(|(node, it)| (*node, hex::encode(&it.digest))))?;
+        Some(format!("at log index {index}: {digests}"))
+    })
+}
+
+pub(super) fn even_voters(partition: &Replicas<'_>) -> Option<String> {
+    let count = voters(partition).len();
+    count.is_multiple_of(2).then(|| format!("{count} voters"))
+}
+
+pub(super) fn learners(sample: &Sample) -> Vec<Evidence> {
+    let found = sample
+        .partitions()
+        .into_iter()
+        .flat_map(|Replicas { newest, .. }| {
+            newest.members.iter().filter(|it| !it.voter).map(|learner| {
+                let text = format!("it has no vote in partition {}", newest.partition);
+                Evidence::of_address(Some(learner.node_id), &learner.client_address, text)
+            })
+        });
+    found.collect()
+}
+
+pub(super) fn version_skew(sample: &Sample) -> Vec<Evidence> {
+    let versions = sample
+        .nodes
+        .iter()
+        .map(|node| (node, node.status.version.clone()));
+    Vec::from_iter(differences(versions).map(Evidence::of_cluster))
+}
+
+pub(super) fn upgrade_not_finalized(partition: &Replicas<'_>) -> Option<String> {
+    let read = partition
+        .all
+        .iter()
+        .map(|(node, _)| upgrade::range(&node.status).1)
+        .min()?;
+    let in_force = upgrade::level(partition.newest);
+    let is_known = partition.newest.ready && partition.all.len() >= partition.newest.members.len();
+    (is_known && read > in_force)
+        .then(|| format!("level {in_force} is in force, and all nodes read {read}"))
+}
+
+pub(super) fn settings_differ(sample: &Sample) -> Vec<Evidence> {
+    let differing = SHARED_SETTINGS.iter().filter_map(|key| {
+        let nodes = sample.nodes.iter();
+        let values = nodes.filter_map(|node| Some((node, node.config.get(key)?.to_string())));
+        Some(format!("{key} is {}", differences(values)?))
+    });
+    differing.map(Evidence::of_cluster).collect()
+}
+
+pub(super) fn history_differs(partition: &Replicas<'_>) -> Option<String> {
+    let all = || partition.all.iter();
+    let earliest = all().map(|(_, it)| it.first_log_index).min()?;
+    let keeps_all = |node: &NodeSample| {
+        node.config["retention.max_bytes"] == 0 && node.config["retention.max_age_seconds"] == 0
+    };
+    all().find(|(node, it)| keeps_all(node) && it.first_log_index > earliest)?;
+    let starts = differences(all().map(|(node, it)| (*node, it.first_log_index.to_string())))?;
+    Some(format!("history begins at log index {starts}"))
+}

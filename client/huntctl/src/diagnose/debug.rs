@@ -1,0 +1,51 @@
+//! `huntctl debug`.
+
+use serde_json::Value;
+
+use super::args::DebugCommand;
+use super::bundle::{fetch_lines, write_bundle};
+use super::sample::Sampler;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+/// Each column of slow requests, and its key in their lines.
+const COLUMNS: [(&str, &str); 13] = [
+    ("ENDED", "timestamp"),
+    ("SESSION", "session"),
+    ("SEQUENCE#", "sequence"),
+    ("OUTCOME", "outcome"),
+    ("TOTAL MS#", "total_ms"),
+    ("ADMIT#", "admit_ms"),
+    ("QUEUE#", "queue_ms"),
+    ("COMMIT#", "commit_ms"),
+    ("(OWN SYNC)#", "own_sync_ms"),
+    ("APPLY#", "apply_ms"),
+    ("ANSWER#", "answer_ms"),
+    ("FORWARD#", "forward_ms"),
+    ("METHOD", "method"),
+];
+
+pub(crate) async fn run(
+    sampler: Sampler,
+    format: Format,
+    command: DebugCommand,
+) -> Result<(), Failure> {
+    let (node, slow_requests) = match command {
+        DebugCommand::Bundle { file, names } => {
+            return write_bundle(sampler, format, &file, names).await;
+        }
+        DebugCommand::Log { node } => (node, false),
+        DebugCommand::Slow { node } => (node, true),
+    };
+    let client = sampler.client_of(node.as_ref().unwrap_or(&sampler.endpoints[0]))?;
+    let (lines, ended) = fetch_lines(&client, slow_requests).await;
+    if slow_requests && format == Format::Table && ended.is_ok() {
+        let rows: Vec<Value> = lines
+            .iter()
+            .flat_map(|line| serde_json::from_str(line))
+            .collect();
+        return output::table_of_json(&COLUMNS, &rows);
+    }
+    lines.iter().try_for_each(|line| output::line(line))?;
+    Ok(ended?)
+}

@@ -1,0 +1,48 @@
+//! `huntctl doctor`.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::args::DoctorArguments;
+use super::checks::examine_sample;
+use super::finding::{Finding, report_lines};
+use super::sample::Sampler;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+pub(crate) async fn run(
+    mut sampler: Sampler,
+    format: Format,
+    arguments: DoctorArguments,
+) -> Result<(), Failure> {
+    let mut sample = sampler
+        .sample_after(Duration::ZERO)
+        .await?
+        .require_answer()?;
+    if !arguments.fast {
+        sample = sampler
+            .sample_after(arguments.interval)
+            .await?
+            .require_answer()?;
+    }
+    let mut findings = examine_sample(&sample);
+    findings.retain(|Finding { condition, .. }| {
+        condition.row().severity >= arguments.severity && !arguments.ignore.contains(condition)
+    });
+    let printed = match format {
+        Format::Json => output::json(&json!({
+            "healthy": findings.is_empty(),
+            "findings": findings.iter().map(Finding::to_json).collect::<Value>(),
+        })),
+        Format::Table => report_lines(&findings)
+            .iter()
+            .try_for_each(|line| output::line(line)),
+    };
+    // A reader that has seen enough, such as `head`, does not make the cluster healthy.
+    match findings.len() {
+        0 => printed,
+        1 => Err(Failure::Findings("1 finding".to_owned())),
+        count => Err(Failure::Findings(format!("{count} findings"))),
+    }
+}

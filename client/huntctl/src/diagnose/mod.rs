@@ -1,0 +1,18 @@
+//! Diagnosis of a cluster that may be broken: `doctor`, `top` and `debug`. Each node is asked
+//! on its own, at its client port, and whatever arrives is used.
+
+pub(crate) mod args;
+mod bundle;
+mod checks;
+mod cluster_checks;
+pub(crate) mod debug;
+pub(crate) mod doctor;
+mod finding;
+mod node_checks;
+mod redact;
+mod sample;
+#[cfg(test)]
+mod tests;
+pub(crate) mod top;
+
+pub(crate) use sample::Sampler;

@@ -1,0 +1,307 @@
+//! Checks of one node's metrics. Each returns its evidence, if any.
+//!
+//! Alerts judge the 99th percentile of minutes. The doctor sees only seconds, in which one
+//! pause decides that percentile, so it judges [`typical_seconds`].
+
+use huntlog_conditions::Condition;
+use huntlog_conditions::thresholds::*;
+
+use super::sample::{NodeSample, Sample, in_seconds};
+use crate::exposition::Exposition;
+
+/// The typical duration from which appends are slow. Under full load, appends to a healthy
+/// cluster queue for longer than [`APPEND_SECONDS`].
+const APPEND_TYPICAL_SECONDS: f64 = 4.0 * APPEND_SECONDS;
+/// Distance from this computer's clock, which shows when all nodes are wrong alike.
+const OWN_CLOCK_SECONDS: f64 = 60.0;
+const MIB: f64 = (1 << 20) as f64;
+
+/// Returns a histogram's median, or a quarter of its 95th percentile if stalls make that more.
+/// Returns `None` if there are only a few short observations.
+fn typical_seconds(metrics: &Exposition, histogram: &str) -> Option<f64> {
+    let [count, sum] = ["count", "sum"].map(|it| metrics.value(&format!("{histogram}_{it}")));
+    let typical = metrics
+        .quantile(histogram, 0.5)?
+        .max(metrics.quantile(histogram, 0.95)? / 4.0);
+    (count >= 20.0 || sum >= 1.0).then_some(typical)
+}
+
+fn joined(texts: impl Iterator<Item = String>) -> Option<String> {
+    texts.reduce(|all, next| format!("{all}; {next}"))
+}
+
+/// Checks whether a series of `counter` has grown by more than `most` lately.
+pub(super) fn counted_lately(
+    node: &NodeSample,
+    counter: &str,
+    most: f64,
+    what: &str,
+) -> Option<String> {
+    let counts = node.lately.by_label(counter, "").into_iter();
+    let count = counts.map(|(_, count)| count).reduce(f64::max)?;
+    let seconds = in_seconds(
+        node.diagnostics
+            .earlier_metrics_age
+            .or(node.diagnostics.uptime)?,
+    );
+    (count > most).then(|| format!("{count} {what} in the last {seconds:.0} s"))
+}
+
+pub(super) fn leader_silent(node: &NodeSample) -> Option<String> {
+    node.report_of(Condition::LeaderSilent)
+        .or(node.report_of(Condition::NoLeader))
+}
+
+pub(super) fn draining(node: &NodeSample) -> Option<String> {
+    let by_status = node
+        .status
+        .draining
+        .then(|| "it is out of service".to_owned());
+    node.report_of(Condition::Draining).or(by_status)
+}
+
+/// Checks for missing diagnostics, and for conditions that only a later release knows.
+pub(super) fn partial_answer(node: &NodeSample) -> Option<String> {
+    let reported = node.diagnostics.conditions.iter();
+    let unknown = reported
+        .filter(|it| !Condition::ALL.iter().any(|known| known.row().id == it.code))
+        .map(|it| {
+            format!(
+                "it reports {}, which this huntctl does not know: {}",
+                it.code, it.message
+            )
+        });
+    node.missing.clone().or(joined(unknown))
+}
+
+pub(super) fn digests_ignored(node: &NodeSample) -> Option<String> {
+    let through = node.config["raft.ignore_digests_through"].as_u64()?;
+    let applied = node
+        .status
+        .partitions
+        .iter()
+        .map(|it| it.applied_log_index)
+        .min()?;
+    (through > applied).then(|| format!("through log index {through}, and it is at {applied}"))
+}
+
+pub(super) fn clock_skew(node: &NodeSample) -> Option<String> {
+    let beyond = |skew: f64, most: f64, reference: &str| {
+        let side = if skew > 0.0 { "ahead of" } else { "behind" };
+        (skew.abs() > most).then(|| format!("{:.1} s {side} {reference}", skew.abs()))
+    };
+    let skew = node.metrics.value("huntlog_clock_skew_seconds");
+    beyond(skew, CLOCK_SKEW_SECONDS, "the voters' median").or_else(|| {
+        beyond(
+            node.clock_ahead_seconds?,
+            OWN_CLOCK_SECONDS,
+            "the computer of this huntctl",
+        )
+    })
+}
+
+pub(super) fn disk_hangs(node: &NodeSample) -> Option<String> {
+    node.report_of(Condition::DiskHangs)?;
+    let seconds = node
+        .metrics
+        .value("huntlog_storage_oldest_unsynced_seconds");
+    Some(format!("a write has waited for {seconds:.1} s"))
+}
+
+pub(super) fn peer_unreachable(node: &NodeSample, sample: &Sample) -> Option<String> {
+    let peers = node
+        .metrics
+        .by_label("huntlog_peer_last_contact_seconds", "peer");
+    joined(peers.into_iter().filter_map(|(peer, silence)| {
+        // A peer that has just started has not been asked yet.
+        let running = sample
+            .node(peer.parse().ok()?)?
+            .uptime_seconds()
+            .unwrap_or(silence);
+        (silence.min(running) > PEER_SILENCE_SECONDS)
+            .then(|| format!("node {peer} has not answered it for {silence:.0} s"))
+    }))
+}
+
+pub(super) fn peer_slow(node: &NodeSample) -> Option<String> {
+    let lease_ms = node.config["raft.election_max_ms"].as_f64()?;
+    let peers = node
+        .added
+        .by_label("huntlog_peer_round_trip_seconds_count", "peer");
+    joined(peers.into_iter().filter_map(|(peer, _)| {
+        let hellos = node.added.with_label("peer", peer);
+        let ms = hellos.quantile("huntlog_peer_round_trip_seconds", 0.5)? * 1e3;
+        (ms > lease_ms / 2.0)
+            .then(|| format!("about {ms:.0} ms to node {peer}, with a lease of {lease_ms} ms"))
+    }))
+}
+
+pub(super) fn replica_lagging(node: &NodeSample, sample: &Sample) -> Option<String> {
+    let entries = sample.lag_entries(node)? as f64;
+    (entries > REPLICA_LAG_ENTRIES).then(|| format!("{entries} entries behind"))
+}
+
+pub(super) fn append_slow(node: &NodeSample) -> Option<String> {
+    let typical = typical_seconds(&node.added, "huntlog_append_seconds")?;
+    let stages = [
+        "append",
+        "proposer_queue",
+        "commit",
+        "storage_sync",
+        "apply",
+    ];
+    let [all, queue, commit, sync, apply] = stages.map(|it| {
+        node.added
+            .mean(&format!("huntlog_{it}_seconds"))
+            .unwrap_or_default()
+            * 1e3
+    });
+    (typical > APPEND_TYPICAL_SECONDS).then(|| {
+        format!(
+            "{all:.0} ms on average: queue {queue:.0}, commit {commit:.0} \
+             (one own sync {sync:.0}), apply {apply:.0}"
+        )
+    })
+}
+
+const PROPOSALS: &str = "huntlog_proposals_total";
+const FORWARDED: &str = "huntlog_forwarded_requests_total";
+
+pub(super) fn overloaded(node: &NodeSample) -> Option<String> {
+    let refused = node
+        .added
+        .with_label("result", "overloaded")
+        .value(PROPOSALS);
+    let all = node.added.value(PROPOSALS) + node.added.value(FORWARDED);
+    (refused > OVERLOADED_RATIO * all)
+        .then(|| format!("{refused} of {all} batches in {:.0} s", node.added_seconds))
+}
+
+pub(super) fn unknown_outcomes(node: &NodeSample) -> Option<String> {
+    let count = node.added.with_label("result", "unknown").value(PROPOSALS)
+        + node.added.with_label("result", "lost").value(FORWARDED);
+    (count > 0.0).then(|| format!("{count} batches in {:.0} s", node.added_seconds))
+}
+
+pub(super) fn subscriber_lagging(node: &NodeSample) -> Option<String> {
+    let gauge = "huntlog_subscriber_lag_events_max";
+    let (lag, grown) = (node.metrics.value(gauge), node.added.sum(gauge)?);
+    // A subscriber that has begun since the first sample may well catch up.
+    (lag - grown > SUBSCRIBER_LAG_EVENTS && grown >= 0.0).then(|| {
+        format!(
+            "{lag} events behind, {grown} more than {:.0} s ago",
+            node.added_seconds
+        )
+    })
+}
+
+fn limit_of(node: &NodeSample, what: &str) -> Option<f64> {
+    node.metrics.with_label("what", what).sum("huntlog_limit")
+}
+
+fn nearly_used(used: f64, limit: f64, what: &str) -> Option<String> {
+    (used > LIMIT_RATIO * limit).then(|| format!("{used:.0} of {limit:.0} {what}"))
+}
+
+/// Checks the limits of counts. Those of bytes have conditions of their own.
+pub(super) fn near_limit(node: &NodeSample) -> Option<String> {
+    let limits = node.metrics.by_label("huntlog_limit", "what").into_iter();
+    joined(
+        limits
+            .filter(|(what, _)| !what.ends_with("_bytes"))
+            .flat_map(|(what, limit)| {
+                let gauges = node.metrics.by_label(&format!("huntlog_{what}"), "");
+                gauges
+                    .into_iter()
+                    .filter_map(move |(_, used)| nearly_used(used, limit, what))
+            }),
+    )
+}
+
+pub(super) fn memory_near_limit(node: &NodeSample) -> Option<String> {
+    let used = node.metrics.value("process_resident_memory_bytes");
+    nearly_used(used / MIB, limit_of(node, "memory_bytes")? / MIB, "MiB")
+}
+
+pub(super) fn descriptors_near_limit(node: &NodeSample) -> Option<String> {
+    let open = node.metrics.sum("process_open_fds")?;
+    nearly_used(open, node.metrics.sum("process_max_fds")?, "descriptors")
+}
+
+pub(super) fn descriptor_limit_low(node: &NodeSample) -> Option<String> {
+    let places = limit_of(node, "client_connections")?;
+    let limit = node.metrics.value("process_max_fds");
+    (places < CLIENT_CONNECTIONS_MIN).then(|| format!("{limit} descriptors, for {places} clients"))
+}
+
+/// Checks the rate of the last minutes, unless the disk has stopped filling, or has room for
+/// all that the retention keeps.
+pub(super) fn disk_filling(node: &NodeSample) -> Option<String> {
+    let gauge = "huntlog_disk_free_bytes";
+    let seconds = in_seconds(node.diagnostics.earlier_metrics_age?);
+    let (free, taken) = (
+        node.metrics.sum(gauge)? / MIB,
+        -node.lately.sum(gauge)? / MIB,
+    );
+    let left_seconds = free / taken * seconds;
+    let log = "huntlog_storage_segments_bytes";
+    let limit = node.config["retention.max_bytes"]
+        .as_f64()
+        .filter(|bytes| *bytes > 0.0);
+    let fits = limit.is_some_and(|bytes| (bytes - node.metrics.value(log)) / MIB < free);
+    let goes_on = node.added.sum(gauge).is_none_or(|change| change < 0.0);
+    (taken > 0.0 && goes_on && !fits && left_seconds < DISK_FULL_SECONDS).then(|| {
+        let hours = left_seconds / 3_600.0;
+        format!("{taken:.0} MiB went in {seconds:.0} s, and {free:.0} MiB last {hours:.1} hours")
+    })
+}
+
+pub(super) fn sync_slow(node: &NodeSample, sample: &Sample) -> Option<String> {
+    let histogram = "huntlog_storage_sync_seconds";
+    let typical_of = |node: &NodeSample| {
+        typical_seconds(&node.added, histogram).or(typical_seconds(&node.lately, histogram))
+    };
+    let own = typical_of(node)?;
+    let mut all: Vec<f64> = sample.nodes.iter().filter_map(typical_of).collect();
+    all.sort_by(f64::total_cmp);
+    let usual = all[(all.len() - 1) / 2];
+    (own > (SYNC_FACTOR * usual).clamp(SYNC_COMPARED_SECONDS, SYNC_SECONDS)).then(|| {
+        format!(
+            "about {:.0} ms a sync; the median node takes {:.1} ms",
+            own * 1e3,
+            usual * 1e3
+        )
+    })
+}
+
+pub(super) fn unsafe_file_system(node: &NodeSample) -> Option<String> {
+    let (name, bytes) = node
+        .metrics
+        .by_label("huntlog_disk_size_bytes", "file_system")
+        .pop()?;
+    UNSAFE_FILE_SYSTEMS
+        .contains(&name)
+        .then(|| format!("{name}, {:.0} MiB", bytes / MIB))
+}
+
+/// Checks the age of snapshots. New entries have to wait in both samples, because an idle node
+/// has an old snapshot until a second after its next entry.
+pub(super) fn snapshot_stale(node: &NodeSample) -> Option<String> {
+    let every = node.config["snapshot.every_seconds"].as_f64()?;
+    let gauge = "huntlog_snapshot_pending_bytes";
+    let ages = node
+        .metrics
+        .by_label("huntlog_snapshot_age_seconds", "partition");
+    joined(ages.into_iter().filter_map(|(partition, age)| {
+        let bytes = node.metrics.with_label("partition", partition).value(gauge);
+        let new_bytes = node.added.with_label("partition", partition).sum(gauge)?;
+        (age > SNAPSHOT_FACTOR * every && bytes > new_bytes.max(0.0)).then(|| {
+            format!("none of partition {partition} for {age:.0} s, with {bytes} bytes of new log")
+        })
+    }))
+}
+
+pub(super) fn scrub_stalled(node: &NodeSample) -> Option<String> {
+    let seconds = node.metrics.value("huntlog_storage_scrub_idle_seconds");
+    (seconds > SCRUB_SECONDS).then(|| format!("idle for {:.0} hours", seconds / 3_600.0))
+}

@@ -1,0 +1,75 @@
+//! Redaction by allow-lists: a value that no list names is replaced by a hash. So a field or a
+//! key that a later release adds is hidden until somebody decides otherwise.
+
+use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha256};
+
+/// The keys of the configuration that stay readable. `log.level` is not among them, because a
+/// filter can quote the value of a field.
+const CONFIG_KEYS: &str = "node.id node.data_dir cluster.name cluster.initial_members \
+    listen.client listen.peer listen.admin raft.heartbeat_ms raft.election_min_ms \
+    raft.election_max_ms raft.ignore_digests_through snapshot.every_bytes \
+    snapshot.every_seconds retention.max_age_seconds retention.max_bytes log.format \
+    log.slow_request_ms";
+/// The fields that stay readable in every log line. Libraries quote headers and payloads in
+/// their messages, so their lines keep nothing else.
+const PLACE_FIELDS: &str = "timestamp level target line_number";
+/// The texts that stay readable in huntlog's own lines, beside all numbers and booleans. Nodes
+/// put nothing that a client has sent into them.
+const OWN_FIELDS: &str = "message error fault reason method outcome version cluster cluster_id \
+    client peer admin address data_dir dir file log_id index step after gap range missing from \
+    to ours theirs contradiction.ours contradiction.theirs silent_ms";
+/// The fields that stay readable with `--names`.
+const NAME_FIELDS: &str = "session hunts";
+
+/// The rules of one bundle.
+pub(super) struct Redactor {
+    names: bool,
+    /// Equal values have equal hashes within a bundle. The salt is not kept, so a guess at a
+    /// name cannot be confirmed.
+    salt: [u8; 16],
+}
+
+fn is_listed(list: &str, key: &str) -> bool {
+    list.split(' ').any(|listed| listed == key)
+}
+
+impl Redactor {
+    pub(super) fn new(names: bool) -> Self {
+        Self {
+            names,
+            salt: rand::random(),
+        }
+    }
+
+    pub(super) fn redact_config(&self, config: &Value) -> Value {
+        let keys = config.as_object().cloned().unwrap_or_default();
+        self.keep_only(keys, |key, _| is_listed(CONFIG_KEYS, key))
+    }
+
+    pub(super) fn redact_line(&self, line: &str) -> String {
+        let Ok(fields) = serde_json::from_str::<Map<String, Value>>(line) else {
+            return format!(r#"{{"unreadable_bytes":{}}}"#, line.len());
+        };
+        let target = fields.get("target").and_then(Value::as_str);
+        let is_ours = target.is_some_and(|target| target.starts_with("huntlog_"));
+        let redacted = self.keep_only(fields, |key, value| {
+            let harmless = value.is_number() || value.is_boolean() || is_listed(OWN_FIELDS, key);
+            let wanted = self.names && is_listed(NAME_FIELDS, key);
+            is_listed(PLACE_FIELDS, key) || (is_ours && (harmless || wanted))
+        });
+        redacted.to_string()
+    }
+
+    fn keep_only(
+        &self,
+        mut fields: Map<String, Value>,
+        stays: impl Fn(&str, &Value) -> bool,
+    ) -> Value {
+        for (_, value) in fields.iter_mut().filter(|(key, value)| !stays(key, value)) {
+            let hash = Sha256::new_with_prefix(self.salt).chain_update(value.to_string());
+            *value = format!("hidden:{}", hex::encode(&hash.finalize()[..6])).into();
+        }
+        fields.into()
+    }
+}

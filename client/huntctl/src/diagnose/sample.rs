@@ -1,0 +1,278 @@
+//! Samples: the answers of all nodes at about one moment.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use huntlog_client::{CallError, Client, ClientOptions, proto};
+use huntlog_conditions::Condition;
+use serde_json::Value;
+use tokio::time::{Instant, sleep_until};
+
+use crate::command::nodes::{NodeReport, only, survey_from};
+use crate::exposition::Exposition;
+use crate::failure::Failure;
+use crate::time::wall_ns;
+
+/// A source of samples, which compares each with the one before.
+pub(crate) struct Sampler {
+    pub(super) endpoints: Vec<String>,
+    options: ClientOptions,
+    /// Uptime and metrics of each node that answered last time, by address.
+    last: BTreeMap<String, (f64, Exposition)>,
+    /// The addresses that did not answer last time.
+    last_silent: Vec<(String, String)>,
+    last_taken: Instant,
+}
+
+#[derive(Default)]
+pub(super) struct Sample {
+    /// The nodes that answer, by id, apart from `strangers`.
+    pub nodes: Vec<NodeSample>,
+    /// The nodes of other clusters than the first endpoint's.
+    pub strangers: Vec<NodeSample>,
+    /// The addresses at which no node answers, each with the cause.
+    pub silent: Vec<(String, String)>,
+}
+
+/// The answers of one node. If it gave only its status, its metrics are empty.
+#[derive(Default)]
+pub(super) struct NodeSample {
+    pub address: String,
+    pub status: proto::GetStatusResponse,
+    pub diagnostics: proto::GetDiagnosticsResponse,
+    /// The reason why there are no diagnostics.
+    pub missing: Option<String>,
+    pub config: Value,
+    pub metrics: Exposition,
+    /// The increase of the metrics in the last five to ten minutes, or since the node's start.
+    pub lately: Exposition,
+    /// The increase of the metrics since the sample before; empty if there is none.
+    pub added: Exposition,
+    /// The time that `added` covers.
+    pub added_seconds: f64,
+    /// The evidence, if the node was away at the sample before or since.
+    pub absence: Option<String>,
+    /// The node's wall clock minus this computer's.
+    pub clock_ahead_seconds: Option<f64>,
+}
+
+impl Sampler {
+    /// Creates a sampler that gives each node `options.timeout` for each answer.
+    pub(crate) fn new(endpoints: Vec<String>, mut options: ClientOptions) -> Self {
+        options.answer_timeout = options.answer_timeout.max(options.timeout);
+        Self {
+            endpoints,
+            options,
+            last: BTreeMap::new(),
+            last_silent: Vec::new(),
+            last_taken: Instant::now(),
+        }
+    }
+
+    pub(super) fn client_of(&self, address: &str) -> Result<Client, Failure> {
+        Ok(only(address, &self.options)?)
+    }
+
+    /// Takes a sample, no sooner than `interval` after the last one.
+    pub(super) async fn sample_after(&mut self, interval: Duration) -> Result<Sample, Failure> {
+        sleep_until(self.last_taken + interval).await;
+        let known = self.endpoints.iter().chain(self.last.keys()).cloned();
+        let reports = survey_from(known.collect(), 0, &self.options).await?;
+        let given = self.endpoints.iter();
+        let given = given.filter_map(|address| reports.iter().find(|it| it.address == *address));
+        let meant = given
+            .chain(&reports)
+            .find_map(NodeReport::cluster_id)
+            .map(str::to_owned);
+
+        let mut sample = Sample::default();
+        let mut questions = Vec::new();
+        for NodeReport { address, status } in reports {
+            match status {
+                Ok(status) => questions.push(ask_node(self.client_of(&address)?, address, status)),
+                Err(error) => sample.silent.push((address, why_silent(&error))),
+            }
+        }
+        self.last_taken = Instant::now();
+        let before = std::mem::take(&mut self.last);
+        let silent = std::mem::replace(&mut self.last_silent, sample.silent.clone());
+        for mut node in join_all(questions).await {
+            let was_silent = silent.iter().find(|(address, _)| *address == node.address);
+            node.absence = was_silent.map(|(_, why)| format!("it answers again, after: {why}"));
+            if let Some(uptime) = node.uptime_seconds() {
+                if let Some((earlier, metrics)) = before.get(&node.address) {
+                    node.compare_with(metrics, uptime - earlier);
+                }
+                self.last
+                    .insert(node.address.clone(), (uptime, node.metrics.clone()));
+            }
+            let cluster = &node.status.cluster_id;
+            match cluster.is_empty() || meant.as_ref().is_none_or(|meant| meant == cluster) {
+                true => sample.nodes.push(node),
+                false => sample.strangers.push(node),
+            }
+        }
+        Ok(sample)
+    }
+}
+
+/// Asks a node for everything. The status is asked for again, because the survey may have
+/// waited for a silent node since.
+async fn ask_node(client: Client, address: String, status: proto::GetStatusResponse) -> NodeSample {
+    let (newer, diagnostics) = tokio::join!(client.status(), client.diagnostics());
+    let missing = diagnostics
+        .as_ref()
+        .err()
+        .map(|error| match is_unimplemented(error) {
+            true => format!("its release, {}, has no diagnostics", status.version),
+            false => error.to_string(),
+        });
+    let diagnostics = diagnostics.unwrap_or_default();
+    let metrics = Exposition::parse(&diagnostics.metrics);
+    NodeSample {
+        address,
+        status: newer.unwrap_or(status),
+        missing,
+        clock_ahead_seconds: diagnostics
+            .clock
+            .map(|it| it.seconds as f64 - wall_ns() as f64 / 1e9),
+        config: serde_json::from_str(&diagnostics.config_json).unwrap_or_default(),
+        lately: metrics.since(&Exposition::parse(&diagnostics.earlier_metrics)),
+        metrics,
+        diagnostics,
+        ..NodeSample::default()
+    }
+}
+
+fn is_unimplemented(error: &CallError) -> bool {
+    matches!(error, CallError::Refused(refusal) if refusal.code == tonic::Code::Unimplemented)
+}
+
+fn why_silent(error: &CallError) -> String {
+    match is_unimplemented(error) {
+        true => "a server answers there, but it is not huntlog".to_owned(),
+        false => error.to_string(),
+    }
+}
+
+pub(super) fn in_seconds(duration: prost_types::Duration) -> f64 {
+    duration.seconds as f64 + f64::from(duration.nanos) / 1e9
+}
+
+impl NodeSample {
+    fn compare_with(&mut self, before: &Exposition, seconds: f64) {
+        let added = self.metrics.since(before);
+        if added.value("process_start_time_seconds") != 0.0 || seconds < 0.0 {
+            let uptime = self.uptime_seconds().unwrap_or_default();
+            self.absence = Some(format!(
+                "it started {uptime:.1} s ago, between the two samples"
+            ));
+        } else {
+            (self.added, self.added_seconds) = (added, seconds);
+        }
+    }
+
+    pub(super) fn uptime_seconds(&self) -> Option<f64> {
+        self.diagnostics.uptime.map(in_seconds)
+    }
+
+    /// Returns the node's own words about a condition, if it reports it.
+    pub(super) fn report_of(&self, condition: Condition) -> Option<String> {
+        let mut all = self.diagnostics.conditions.iter();
+        all.find(|it| it.code == condition.row().id)
+            .map(|it| it.message.clone())
+    }
+}
+
+impl Sample {
+    /// Returns the sample, unless no node has answered.
+    pub(super) fn require_answer(self) -> Result<Self, Failure> {
+        if !self.nodes.is_empty() {
+            return Ok(self);
+        }
+        let causes = self
+            .silent
+            .iter()
+            .map(|(address, why)| format!("\n{address}: {why}"));
+        Err(Failure::Unavailable(format!(
+            "no node answers; check that the nodes run, and that --endpoints names their client \
+             ports (7650 by default){}",
+            causes.collect::<String>()
+        )))
+    }
+
+    pub(super) fn node(&self, id: u64) -> Option<&NodeSample> {
+        self.nodes.iter().find(|node| node.status.node_id == id)
+    }
+
+    /// Returns the replicas of each partition.
+    pub(super) fn partitions(&self) -> Vec<Replicas<'_>> {
+        let mut all = BTreeMap::<u32, Vec<_>>::new();
+        for node in &self.nodes {
+            for replica in node
+                .status
+                .partitions
+                .iter()
+                .filter(|it| !it.members.is_empty())
+            {
+                all.entry(replica.partition)
+                    .or_default()
+                    .push((node, replica));
+            }
+        }
+        let partitions = all.into_values().filter_map(|all| {
+            let rank = |it: &&proto::PartitionStatus| {
+                (it.term, it.role() == proto::Role::Leader, it.last_log_index)
+            };
+            let newest = all.iter().map(|(_, replica)| *replica).max_by_key(rank)?;
+            Some(Replicas { all, newest })
+        });
+        partitions.collect()
+    }
+
+    /// Returns the id of the member at a client address.
+    pub(super) fn member_at(&self, address: &str) -> Option<u64> {
+        let partitions = self.partitions().into_iter();
+        let mut members = partitions.flat_map(|partition| &partition.newest.members);
+        members
+            .find(|member| member.client_address == address)
+            .map(|member| member.node_id)
+    }
+
+    /// Returns the most entries that a node has not received or not applied, of any partition.
+    /// Both indexes of each difference come from one answer, so no time passes between them.
+    pub(super) fn lag_entries(&self, node: &NodeSample) -> Option<u64> {
+        let lags = self
+            .partitions()
+            .into_iter()
+            .filter_map(|Replicas { newest, .. }| {
+                let member = newest
+                    .members
+                    .iter()
+                    .find(|it| it.node_id == node.status.node_id)?;
+                let own = node
+                    .status
+                    .partitions
+                    .iter()
+                    .find(|it| it.partition == newest.partition)?;
+                let unreceived = newest
+                    .last_log_index
+                    .saturating_sub(member.matched_log_index?);
+                Some(
+                    unreceived.max(
+                        own.committed_log_index
+                            .saturating_sub(own.applied_log_index),
+                    ),
+                )
+            });
+        lags.max()
+    }
+}
+
+/// The replicas of one partition that have answered.
+pub(super) struct Replicas<'a> {
+    pub all: Vec<(&'a NodeSample, &'a proto::PartitionStatus)>,
+    /// The replica that knows most: the leader, if it has answered.
+    pub newest: &'a proto::PartitionStatus,
+}

@@ -1,0 +1,118 @@
+//! Tests on made-up answers, of what real nodes cannot be made to say. All other checks are
+//! provoked in `jepsen-tests/tests/cluster/monitoring`.
+
+use huntlog_client::proto;
+use huntlog_conditions::Condition;
+use serde_json::json;
+
+use super::checks::examine_sample;
+use super::redact::Redactor;
+use super::sample::{NodeSample, Sample};
+use crate::exposition::Exposition;
+
+fn healthy_sample() -> Sample {
+    let member = |node_id| proto::Member {
+        node_id,
+        voter: true,
+        ..Default::default()
+    };
+    let replica = proto::PartitionStatus {
+        leader_id: 1,
+        ready: true,
+        members: (1..=3).map(member).collect(),
+        digest: vec![1].into(),
+        ..Default::default()
+    };
+    let node = |node_id| NodeSample {
+        status: proto::GetStatusResponse {
+            node_id,
+            partitions: vec![replica.clone()],
+            ..Default::default()
+        },
+        ..Default::default()
+    };
+    Sample {
+        nodes: (1..=3).map(node).collect(),
+        ..Default::default()
+    }
+}
+
+fn found_in(sample: &Sample) -> Vec<Condition> {
+    examine_sample(sample)
+        .iter()
+        .map(|it| it.condition)
+        .collect()
+}
+
+fn report(node: &mut NodeSample, code: &str) {
+    let code = code.to_owned();
+    node.diagnostics.conditions.push(proto::ReportedCondition {
+        code,
+        ..Default::default()
+    });
+}
+
+#[test]
+fn conditions_that_cannot_be_provoked_are_found() {
+    for condition in Condition::ALL
+        .iter()
+        .filter(|it| it.why_not_provoked().is_some())
+    {
+        let mut sample = healthy_sample();
+        let node = &mut sample.nodes[1];
+        match condition {
+            Condition::Failed => report(node, "failed"),
+            Condition::DigestsDiffer => node.status.partitions[0].digest = vec![2].into(),
+            Condition::ScrubStalled => {
+                node.metrics = Exposition::parse("huntlog_storage_scrub_idle_seconds 300000");
+            }
+            other => panic!("{other:?} has no test"),
+        }
+        assert_eq!(found_in(&sample), [*condition]);
+    }
+}
+
+#[test]
+fn digests_of_different_indexes_are_not_compared() {
+    let mut sample = healthy_sample();
+    let replica = &mut sample.nodes[1].status.partitions[0];
+    (replica.digest, replica.digest_log_index) = (vec![2].into(), 1);
+    assert_eq!(found_in(&sample), []);
+}
+
+#[test]
+fn a_firewall_in_front_of_the_doctor_is_no_loss_of_the_quorum() {
+    let mut sample = healthy_sample();
+    sample.nodes.truncate(1);
+    assert_eq!(found_in(&sample), [Condition::NoQuorum]);
+    sample.nodes[0].metrics = Exposition::parse("huntlog_failure_tolerance{partition=\"0\"} 1");
+    assert_eq!(found_in(&sample), []);
+}
+
+#[test]
+fn a_condition_of_a_later_release_is_not_passed_over() {
+    let mut sample = healthy_sample();
+    report(&mut sample.nodes[0], "moon_is_full");
+    assert_eq!(found_in(&sample), [Condition::PartialAnswer]);
+}
+
+#[test]
+fn fields_and_keys_of_a_later_release_are_hidden() {
+    let redactor = Redactor::new(true);
+    let config = redactor.redact_config(&json!({"node.id": 7, "tls.pin": 1234}));
+    assert!(config["node.id"] == 7 && config["tls.pin"].is_string());
+    for line in [
+        r#"{"target":"huntlog_node","token":"secret"}"#,
+        r#"{"target":"huntlog_node","span":{"message":"secret"}}"#,
+        r#"{"target":"h2","message":"secret","session":"secret"}"#,
+        r#"{"target":"huntlog_node","message":"a cut secret"#,
+    ] {
+        assert!(!redactor.redact_line(line).contains("secret"), "{line}");
+    }
+    let line = r#"{"session":"ada"}"#;
+    assert_eq!(redactor.redact_line(line), redactor.redact_line(line));
+    assert_ne!(
+        redactor.redact_line(line),
+        Redactor::new(true).redact_line(line)
+    );
+}

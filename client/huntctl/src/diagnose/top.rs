@@ -1,0 +1,125 @@
+//! `huntctl top`.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use huntlog_client::proto;
+use serde_json::{Value, json};
+
+use super::args::TopArguments;
+use super::checks::examine_sample;
+use super::finding::Finding;
+use super::sample::{NodeSample, Sample, Sampler};
+use crate::command::cluster::role;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+/// Moves the cursor home and erases the screen from there (ECMA-48, CUP and ED).
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+
+/// Each column's heading, and its key in JSON.
+const COLUMNS: [(&str, &str); 12] = [
+    ("NODE#", "node_id"),
+    ("ADDRESS", "address"),
+    ("ROLE", "role"),
+    ("LEADER#", "leader_id"),
+    ("EVENTS/S#", "events_per_second"),
+    ("P50 MS#", "p50_ms"),
+    ("P99 MS#", "p99_ms"),
+    ("LAG#", "lag_entries"),
+    ("SYNC MS#", "sync_p99_ms"),
+    ("DISK FREE#", "disk_free_bytes"),
+    ("MEMORY#", "memory_bytes"),
+    ("HEALTH", "health"),
+];
+
+pub(crate) async fn run(
+    mut sampler: Sampler,
+    format: Format,
+    arguments: TopArguments,
+) -> Result<(), Failure> {
+    sampler
+        .sample_after(Duration::ZERO)
+        .await?
+        .require_answer()?;
+    let redraws = format == Format::Table && std::io::stdout().is_terminal();
+    loop {
+        let sample = sampler.sample_after(arguments.interval).await?;
+        if !redraws {
+            return print_sample(&sample.require_answer()?, format);
+        }
+        output::write(CLEAR_SCREEN)?;
+        print_sample(&sample, format)?;
+    }
+}
+
+fn print_sample(sample: &Sample, format: Format) -> Result<(), Failure> {
+    let findings = examine_sample(sample);
+    let answering = sample.nodes.iter().map(|node| figures_of(node, sample));
+    let strangers = sample
+        .strangers
+        .iter()
+        .map(|node| json!({"address": node.address}));
+    let silent = sample.silent.iter();
+    let silent = silent
+        .map(|(address, _)| json!({"node_id": sample.member_at(address), "address": address}));
+    let mut rows: Vec<Value> = answering.chain(silent).chain(strangers).collect();
+    rows.sort_by_key(|row| row["node_id"].as_u64().unwrap_or(u64::MAX));
+    for row in &mut rows {
+        row["health"] = health_at(row["address"].as_str(), &findings).into();
+    }
+    let cluster = health_at(None, &findings);
+    if format == Format::Json {
+        return output::json(&json!({"nodes": rows, "health": cluster}));
+    }
+    output::table_of_json(&COLUMNS, &rows)?;
+    match findings.is_empty() {
+        true => Ok(()),
+        false => output::line(&format!("cluster: {cluster}; `huntctl doctor` says more")),
+    }
+}
+
+/// Lists the conditions of the node at `address`; without one, those of the whole cluster.
+fn health_at(address: Option<&str>, findings: &[Finding]) -> String {
+    let concerns = |finding: &&Finding| {
+        address.is_none()
+            || finding
+                .evidence
+                .iter()
+                .any(|it| it.address.as_deref() == address)
+    };
+    let ids: Vec<_> = findings
+        .iter()
+        .filter(concerns)
+        .map(|it| it.condition.row().id)
+        .collect();
+    if ids.is_empty() {
+        "ok".to_owned()
+    } else {
+        ids.join(",")
+    }
+}
+
+fn figures_of(node: &NodeSample, sample: &Sample) -> Value {
+    let replica = node.status.partitions.first();
+    let in_ms = |histogram, quantile| Some(node.added.quantile(histogram, quantile)? * 1e3);
+    // The time of an append, as this node's clients wait for it.
+    let appends = match replica.map(proto::PartitionStatus::role) {
+        Some(proto::Role::Leader) => "huntlog_append_seconds",
+        _ => "huntlog_forward_seconds",
+    };
+    let events = node.added.sum("huntlog_events_accepted_total");
+    json!({
+        "node_id": node.status.node_id,
+        "address": node.address,
+        "role": replica.map(role),
+        "leader_id": replica.map(|it| it.leader_id).filter(|id| *id != 0),
+        "events_per_second": events.map(|events| events / node.added_seconds),
+        "p50_ms": in_ms(appends, 0.5),
+        "p99_ms": in_ms(appends, 0.99),
+        "lag_entries": sample.lag_entries(node),
+        "sync_p99_ms": in_ms("huntlog_storage_sync_seconds", 0.99),
+        "disk_free_bytes": node.metrics.sum("huntlog_disk_free_bytes"),
+        "memory_bytes": node.metrics.sum("process_resident_memory_bytes"),
+    })
+}

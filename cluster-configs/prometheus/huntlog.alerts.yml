@@ -1,0 +1,484 @@
+# Generated from node/conditions; do not edit. Needs huntlog.rules.yml.
+groups:
+  - name: huntlog.alerts
+    rules:
+      - alert: HuntlogStarting
+        expr: 'huntlog_health{code="starting"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has not finished starting"
+          description: "It serves nobody yet. Its standard error and `/readyz` show the progress. Rebuilding the index of a large log takes minutes, during which the client port does not answer."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#starting
+      - alert: HuntlogForming
+        expr: 'huntlog_health{code="forming"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node belongs to no cluster yet"
+          description: "It serves nobody until the cluster is formed, or until it is added to one. Start all initial members, or name them with `huntctl cluster init`. Add a node to an existing cluster with `huntctl member add`."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#forming
+      - alert: HuntlogNoLeader
+        expr: '(max by (job, partition) (huntlog:leads) == 0 or max by (job) (huntlog_ready) unless on (job) huntlog_is_leader) unless on (job) huntlog_ready == 1'
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node leads with a quorum behind it"
+          description: "Appends and linearizable reads are refused. Nothing that was acknowledged is lost. Bring a majority of the voters up, and let them reach each other. If they are, check their disks, and that `raft.election_max_ms` is twice their round trip."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#no_leader
+      - alert: HuntlogLeaderSilent
+        expr: 'max by (job, instance) (huntlog_health{code=~"leader_silent|no_leader"}) == 1'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has lost contact with its leader, or a leader with its quorum"
+          description: "The node refuses appends and linearizable reads, so its clients have to use another one. Check the network between its peer port and those of the others, in both directions."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#leader_silent
+      - alert: HuntlogCatchingUp
+        expr: 'huntlog_health{code="catching_up"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has not caught up since its start"
+          description: "It is not ready, and its stale reads are old. Wait while its lag shrinks. Otherwise check that there is a leader, and that the leader reaches the node."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#catching_up
+      - alert: HuntlogDraining
+        expr: 'huntlog_health{code="draining"} == 1'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node is drained, or is stopping"
+          description: "It takes no clients and does not lead, so the others carry its load. Put it back into service once its maintenance is over."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#draining
+      - alert: HuntlogClockSkew
+        expr: 'abs(huntlog_clock_skew_seconds) > 0.5'
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's clock is far from the others'"
+          description: "Hunts start and end by the median of the clocks, which is wrong once a majority of them is. Synchronise the clock of that machine."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#clock_skew
+      - alert: HuntlogTimeJump
+        expr: 'huntlog_health{code="time_jump"} == 1'
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The clocks are too far ahead of the log's time"
+          description: "Every write is refused, because the step would end hunts and cannot be undone. Set the clocks right. If they are right, accept their time with `huntctl cluster accept-time --until TIME`."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#time_jump
+      - alert: HuntlogDiskNearlyFull
+        expr: 'max by (job, instance) (huntlog_health{code="disk_nearly_full"} == 1 or predict_linear(huntlog_disk_free_bytes[5m], 900) < 0 and huntlog_disk_free_bytes offset 2m)'
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node's disk has less than 1 GiB left, or only minutes"
+          description: "The node stops when the disk is full, and all nodes keep the same amount. Free space or enlarge the disk, or set `retention.max_bytes` and restart the node. Delete nothing in the data directory."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#disk_nearly_full
+      - alert: HuntlogDiskHangs
+        expr: 'huntlog_health{code="disk_hangs"} == 1'
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's disk does not complete writes"
+          description: "The node falls behind, and commits depend on the disks of the others. A leader gives way. Look for errors of the device in the kernel's log, and for a backup that has frozen the file system."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#disk_hangs
+      - alert: HuntlogSegmentDamaged
+        expr: 'huntlog_health{code="segment_damaged"} == 1'
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A part of a node's log is damaged on disk"
+          description: "That history has one copy less, and the node may refuse its next start. Replace the node with `huntctl member replace` while the others have the data. The command below lists the damage once the node is stopped."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#segment_damaged
+      - alert: HuntlogDataDirUnusable
+        expr: 'huntlog_health{code="data_dir_unusable"} == 1'
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A running node's data directory is gone, read-only or out of inodes"
+          description: "The node stops when it needs a new file. If the directory was deleted, its copy of the log ends with the process. Put the directory back, or repair the file system. If the data is gone, replace the node with `huntctl member replace`, and do not restart it before."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#data_dir_unusable
+      - alert: HuntlogSnapshotFailed
+        expr: 'huntlog_health{code="snapshot_failed"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node could not write its last snapshot"
+          description: "Its next start replays more of the log, and its retention frees nothing. Free disk space or raise the limit of open files. The node tries again by itself, or when asked."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#snapshot_failed
+      - alert: HuntlogJobFailed
+        expr: 'huntlog_health{code="job_failed"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's retention, scrub or list of members has failed"
+          description: "Until the job succeeds, the disk fills, damage stays unseen, or the next start asks the wrong peers. Remove the cause that the log names. The node tries again by itself."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#job_failed
+      - alert: HuntlogNoQuorum
+        expr: 'min by (job) (huntlog:failure_tolerance) < 0 or max by (job) (huntlog:up) == 0 or max by (job) (last_over_time(huntlog:up[15m])) unless on (job) huntlog:up'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No majority of the voters is up and connected"
+          description: "Nothing can be appended. Nothing that was acknowledged is lost. Start the missing nodes on their own data directories, or repair the network. Never empty a directory, and never restore an older copy."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#no_quorum
+      - alert: HuntlogFailureToleranceZero
+        expr: 'huntlog:failure_tolerance == 0 and max by (job, partition) (huntlog_voters) > 1'
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The next failure of a voter stops all writes"
+          description: "The cluster works, with exactly a quorum. Postpone all maintenance. Bring the missing voters back or replace them; give a cluster of two a third one."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#failure_tolerance_zero
+      - alert: HuntlogDigestsIgnored
+        expr: 'huntlog_applied_log_index < on (job, instance) group_left huntlog_setting{key="raft.ignore_digests_through"}'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node ignores the digests in new entries"
+          description: "It applies further entries even after its state has diverged. Lower `raft.ignore_digests_through` to the entry that it was set for, and restart the node."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#digests_ignored
+      - alert: HuntlogNodeDown
+        expr: 'huntlog:up == 0'
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node does not answer"
+          description: "The cluster survives one failure less, and clients of that address have to use another. Check the address. If the process runs, its `/readyz` says whether it is still starting. If it has ended, its exit status says whether another start can help; otherwise replace the node."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#node_down
+      - alert: HuntlogNodeRestarts
+        expr: 'changes(process_start_time_seconds[15m]) > 2 and on (job, instance) huntlog:up'
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node comes and goes"
+          description: "Each end breaks the connections of its clients, and may cost an election. Read its supervisor's log, and look for kills for lack of memory."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#node_restarts
+      - alert: HuntlogPartialAnswer
+        expr: 'huntlog:up == 1 unless on (job, instance) huntlog_health'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node answers, but not with all its metrics"
+          description: "Most conditions cannot be seen on that node. Upgrade the node if it runs an earlier release. Otherwise it is overloaded or stalled."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#partial_answer
+      - alert: HuntlogOtherCluster
+        expr: 'count by (job) (count by (job, cluster_id) (huntlog_cluster_member)) > 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes of different clusters are listed together"
+          description: "Clients with this list are refused by some nodes, and figures mix both clusters. Correct the list of endpoints. In Prometheus, give each cluster a job of its own."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#other_cluster
+      - alert: HuntlogLeadersDisagree
+        expr: 'max by (job, partition) (huntlog_leader_id) != min by (job, partition) (huntlog_leader_id > 0)'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes follow different leaders"
+          description: "Only one of these leaders can commit, and clients of the other wait or are refused. Repair the network between the nodes. The deposed leader steps down once it hears of the new one."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#leaders_disagree
+      - alert: HuntlogLeaderChanges
+        expr: 'huntlog:leader_changes:increase10m > 3'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader changes often"
+          description: "Each election holds appends up for some hundred milliseconds. Look for a slow disk, a lossy network or a starved process. Raise `raft.election_min_ms` and `raft.election_max_ms` if such pauses are normal."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#leader_changes
+      - alert: HuntlogPeerUnreachable
+        expr: 'huntlog_peer_last_contact_seconds > 3 and on (job, peer) label_replace(huntlog_build_info, "peer", "$1", "node_id", "(.+)")'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node cannot reach a peer that runs"
+          description: "The cluster may not survive the failure of another node. Check routes and firewalls between the peer addresses, in both directions."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#peer_unreachable
+      - alert: HuntlogPeerSlow
+        expr: 'huntlog:peer_round_trip_seconds:p50 > on (job, instance) group_left huntlog_setting{key="raft.election_max_ms"} / 2000'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The round trip to a peer takes more than half of the leader's lease"
+          description: "Commits are slow, and elections may fail or be needless. Check the network, or set `raft.election_max_ms` to twice the round trip on all nodes."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#peer_slow
+      - alert: HuntlogReplicaLagging
+        expr: 'huntlog:replication_lag_entries > 1000 or huntlog:apply_lag_entries > 1000'
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A replica is far behind the leader's log"
+          description: "Its reads wait or are old, and commits stall if the quorum comes to need it. Check that node's disk, CPU and network."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#replica_lagging
+      - alert: HuntlogEvenVoters
+        expr: '(max by (job, partition) (huntlog_voters) > 0) % 2 == 0'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The number of voters is even"
+          description: "The cluster survives no more failures than with one voter less, and waits for one disk more. Promote one more node, or remove one."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#even_voters
+      - alert: HuntlogLearnerWaiting
+        expr: 'max by (job, partition) (huntlog_learners) > 0'
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: "A learner has not been promoted"
+          description: "It keeps a copy of the log, but does not help the cluster to survive a failure. Promote it, unless it is meant to serve reads only."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#learner_waiting
+      - alert: HuntlogVersionSkew
+        expr: 'count by (job) (count by (job, version) (huntlog_build_info)) > 1'
+        for: 24h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes run different releases"
+          description: "The features of the newer release cannot be used. Finish the upgrade, or take it back."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#version_skew
+      - alert: HuntlogUpgradeNotFinalized
+        expr: 'min by (job) (huntlog_feature_level_max) > max by (job) (huntlog_feature_level)'
+        for: 24h
+        labels:
+          severity: info
+        annotations:
+          summary: "All nodes read a higher feature level than the one in force"
+          description: "The features and limits of the new release are not in force. Finalize the upgrade once you no longer want to go back. It cannot be undone."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#upgrade_not_finalized
+      - alert: HuntlogSettingsDiffer
+        expr: 'max by (job, key) (huntlog_setting{key=~"raft.heartbeat_ms|raft.election_min_ms|raft.election_max_ms|retention.max_age_seconds|retention.max_bytes"}) != min by (job, key) (huntlog_setting)'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes differ in Raft's timers or in their retention"
+          description: "Different timers cause needless elections, and a different retention leaves history with fewer copies. Compare the nodes' files, environments and flags, and restart the nodes that you correct."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#settings_differ
+      - alert: HuntlogHistoryDiffers
+        expr: 'huntlog_first_log_index > on (job, partition) group_left min by (job, partition) (huntlog_first_log_index) unless on (job, instance) huntlog_setting{key=~"retention.*"} > 0'
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: "A node without a retention lacks history that another has"
+          description: "The oldest events have fewer copies than there are nodes. Keep the nodes that have these events for as long as you need the events."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#history_differs
+      - alert: HuntlogAppendSlow
+        expr: 'huntlog:append_seconds:p99 > 0.1024'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Appends are slow"
+          description: "Players wait, and producers may run into their deadlines. See in which stage the time goes: `queue_ms` is load, `own_sync_ms` the disk, the rest of `commit_ms` the followers and the network."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#append_slow
+      - alert: HuntlogOverloaded
+        expr: 'huntlog:overloaded:ratio > 0.01'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Appends are refused for lack of room"
+          description: "Producers have to wait and retry. No refused append is applied. Lower the load, send larger batches or use more connections. Look for a slow disk."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#overloaded
+      - alert: HuntlogUnknownOutcomes
+        expr: 'huntlog:unknown_outcomes:rate1m > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Appends keep ending without a known outcome"
+          description: "Producers have to repeat them with the same sequence, and are held up. Find out why leaders lose their quorum, or why followers lose their leader."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#unknown_outcomes
+      - alert: HuntlogSubscriberLagging
+        expr: 'huntlog_subscriber_lag_events_max > 100000 and delta(huntlog_subscriber_lag_events_max[5m]) >= 0'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A subscriber is far behind, and is not catching up"
+          description: "Its handler acts late, and a retention may delete events before it has them. Speed that handler up, or divide the hunts among several subscriptions."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#subscriber_lagging
+      - alert: HuntlogSubscribersDropped
+        expr: 'increase(huntlog_subscribers_dropped_total[10m]) > 0'
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Subscribers or readers were disconnected for taking nothing"
+          description: "Their handlers hang. They lose nothing if they resume at the offset that they were told. Find the handler that stops for 30 seconds or more."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#subscribers_dropped
+      - alert: HuntlogNearLimit
+        expr: 'huntlog:limit_used:ratio{what!~".*_bytes"} > 0.8'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Sessions, hunts, subscribers, reads or connections are near their limit"
+          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Hunts are never deleted: plan another cluster for further ones."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#near_limit
+      - alert: HuntlogDiskFilling
+        expr: 'predict_linear(huntlog_disk_free_bytes[6h], 86400) < 0 and predict_linear(huntlog_disk_free_bytes[30m], 86400) < 0 and huntlog_disk_free_bytes offset 30m'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "At its present rate a node's disk is full within a day"
+          description: "The node stops when the disk is full, and all nodes keep the same amount. Enlarge the disk, or set `retention.max_bytes` and restart the node."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#disk_filling
+      - alert: HuntlogSyncSlow
+        expr: 'huntlog:sync_seconds:p99 > 0.1024 or huntlog:sync_seconds:p99 > 0.0256 > on (job) group_left 4 * quantile by (job) (0.5, huntlog:sync_seconds:p99 > 0)'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's disk syncs slowly, by itself or compared with the others"
+          description: "Every append waits for the syncs of a quorum. Measure the disk, and move whatever else writes to it."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#sync_slow
+      - alert: HuntlogUnsafeFileSystem
+        expr: 'huntlog_disk_size_bytes{file_system=~"tmpfs|ramfs|overlay|nfs|nfs4|cifs|smb3|9p|ceph|virtiofs|fuse.sshfs|fuse.s3fs|fuse.glusterfs"}'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A data directory is in memory, in a container's own layer, or on a network file system"
+          description: "Acknowledged events may not survive a reboot, a new container or a lost connection. Stop the node, and move its directory to a local disk or a block volume."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#unsafe_file_system
+      - alert: HuntlogSnapshotStale
+        expr: 'huntlog_snapshot_age_seconds > on (job, instance) group_left 4 * huntlog_setting{key="snapshot.every_seconds"} and huntlog_snapshot_pending_bytes > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has new entries, and no snapshot for four times `snapshot.every_seconds`"
+          description: "Its next start replays more of the log, and its retention frees nothing. Take a snapshot, and act on the error if there is one."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#snapshot_stale
+      - alert: HuntlogScrubStalled
+        expr: 'huntlog_storage_scrub_idle_seconds > 259200'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's scrub has read nothing for three days"
+          description: "Damage to old segments stays unseen until the data is needed. Look for the scrub's warnings in the log. A restart begins a new pass."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#scrub_stalled
+      - alert: HuntlogMemoryNearLimit
+        expr: 'huntlog:limit_used:ratio{what="memory_bytes"} > 0.8'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node uses most of the memory that its machine or cgroup has"
+          description: "The kernel kills it at the limit, and all nodes hold the same state. Give the nodes more memory. Their state grows with hunts, players and sessions."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#memory_near_limit
+      - alert: HuntlogDescriptorsNearLimit
+        expr: 'process_open_fds / process_max_fds > 0.8 and on (job, instance) huntlog:up'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has nearly as many files and connections open as it may"
+          description: "At the limit it accepts no connection and writes no snapshot. Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the node."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#descriptors_near_limit
+      - alert: HuntlogDescriptorLimitLow
+        expr: 'huntlog_limit{what="client_connections"} < 1024'
+        for: 5m
+        labels:
+          severity: info
+        annotations:
+          summary: "A node's limit of open files leaves room for few clients"
+          description: "Beyond that number, idle connections are closed and new ones wait. Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the node."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#descriptor_limit_low
+      - alert: HuntlogErrorsLogged
+        expr: 'increase(huntlog_log_errors_total[10m]) > 0 or huntlog_log_errors_total > 0 and time() - process_start_time_seconds < 600'
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has logged errors in the last minutes"
+          description: "A healthy node logs none. Read them: each says what happened."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#errors_logged
+      - alert: HuntlogLogLinesDropped
+        expr: 'increase(huntlog_log_lines_dropped_total[10m]) > 0'
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's standard error is not read fast enough"
+          description: "Log lines are lost. The node goes on, and keeps the newest ones in memory. Restart the collector of the log, or choose a quieter `log.level`."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#log_lines_dropped

@@ -1,0 +1,88 @@
+# Recording rules for the alerts and the dashboards. Each cluster needs a job of its own, and a
+# scrape at least every 30 s.
+groups:
+  - name: huntlog.rules
+    rules:
+      # The nodes: targets of a job with such a name, and any that answered as a node today.
+      - record: huntlog:up
+        expr: up{job=~"huntlog(-cluster.*)?"} or up and on (job, instance) last_over_time(huntlog_build_info[1d])
+
+      # A leader that is cut off goes on calling itself the leader.
+      - record: huntlog:leads
+        expr: huntlog_is_leader unless on (job, instance) huntlog_health{code="leader_silent"} == 1 or 0 * huntlog_is_leader
+      # Each voter counts the voters that it reaches; one whose disk hangs answers, but is of no
+      # use. There is a quorum if the best connected voter has one. That voter may fail next, so
+      # the second best says what the cluster survives.
+      - record: huntlog:voters_to_spare
+        expr: >-
+          huntlog_failure_tolerance - on (job) group_left
+          sum by (job) (huntlog_health{code="disk_hangs"} and on (job, instance) huntlog_failure_tolerance)
+          or huntlog_failure_tolerance
+      - record: huntlog:failure_tolerance
+        expr: >-
+          max by (job, partition) (huntlog:voters_to_spare) < 0
+          or clamp_min(min by (job, partition) (topk by (job, partition) (2, huntlog:voters_to_spare)), 0)
+      # Rounded down, because increase() extrapolates.
+      - record: huntlog:leader_changes:increase10m
+        expr: floor(max by (job, partition) (increase(huntlog_leader_changes_total[10m])))
+
+      # Every replica applies every event, and applies some again after a restart. The leader's
+      # rate stands for the partition.
+      - record: huntlog:events_accepted:rate1m
+        expr: max by (job, partition) (rate(huntlog_events_accepted_total[1m]) * huntlog:leads)
+      - record: huntlog:events_rejected:rate1m
+        expr: max by (job, partition, reason) (rate(huntlog_events_rejected_total[1m]) * on (job, instance, partition) group_left huntlog:leads)
+      - record: huntlog:events
+        expr: max by (job, partition) (huntlog_end_offset)
+      - record: huntlog:hunts
+        expr: max by (job, partition) (huntlog_hunts)
+      - record: huntlog:sessions
+        expr: max by (job, partition) (huntlog_sessions)
+
+      # A batch is counted by one node only, so these are sums.
+      - record: huntlog:proposals:rate1m
+        expr: sum by (job, partition, result) (rate(huntlog_proposals_total[1m]))
+      - record: huntlog:overloaded:ratio
+        expr: sum by (job, partition) (huntlog:proposals:rate1m{result="overloaded"}) / sum by (job, partition) (huntlog:proposals:rate1m)
+      - record: huntlog:unknown_outcomes:rate1m
+        expr: sum by (job, partition) (huntlog:proposals:rate1m{result="unknown"} or rate(huntlog_forwarded_requests_total{result="lost"}[1m]))
+      - record: huntlog:append_seconds:p50
+        expr: histogram_quantile(0.5, sum by (job, partition, le) (rate(huntlog_append_seconds_bucket[1m])))
+      - record: huntlog:append_seconds:p99
+        expr: histogram_quantile(0.99, sum by (job, partition, le) (rate(huntlog_append_seconds_bucket[1m])))
+
+      # Both terms of each lag come from one scrape of one node, so no time passes between them.
+      - record: huntlog:replication_lag_entries
+        expr: max by (job, partition, peer) (huntlog_last_log_index - on (job, instance, partition) group_right huntlog_peer_matched_log_index)
+      - record: huntlog:apply_lag_entries
+        expr: clamp_min(huntlog_committed_log_index - huntlog_applied_log_index, 0)
+
+      - record: huntlog:sync_seconds:p99
+        expr: histogram_quantile(0.99, rate(huntlog_storage_sync_seconds_bucket[2m]))
+      - record: huntlog:peer_round_trip_seconds:p50
+        expr: histogram_quantile(0.5, rate(huntlog_peer_round_trip_seconds_bucket[1m]))
+
+      - record: huntlog:limit_used:ratio
+        expr: huntlog_sessions / on (job, instance) group_left huntlog_limit{what="sessions"}
+        labels: {what: sessions}
+      - record: huntlog:limit_used:ratio
+        expr: huntlog_hunts / on (job, instance) group_left huntlog_limit{what="hunts"}
+        labels: {what: hunts}
+      - record: huntlog:limit_used:ratio
+        expr: huntlog_subscribers / on (job, instance) group_left huntlog_limit{what="subscribers"}
+        labels: {what: subscribers}
+      - record: huntlog:limit_used:ratio
+        expr: huntlog_reads / on (job, instance) group_left huntlog_limit{what="reads"}
+        labels: {what: reads}
+      - record: huntlog:limit_used:ratio
+        expr: huntlog_client_connections / on (job, instance) group_left huntlog_limit{what="client_connections"}
+        labels: {what: client_connections}
+      - record: huntlog:limit_used:ratio
+        expr: huntlog_in_flight_bytes / on (job, instance) group_left huntlog_limit{what="in_flight_bytes"}
+        labels: {what: in_flight_bytes}
+      - record: huntlog:limit_used:ratio
+        expr: process_resident_memory_bytes / on (job, instance) group_left huntlog_limit{what="memory_bytes"}
+        labels: {what: memory_bytes}
+      - record: huntlog:limit_used:ratio
+        expr: huntlog_subscribing_connections / on (job, instance) group_left huntlog_limit{what="subscribing_connections"}
+        labels: {what: subscribing_connections}

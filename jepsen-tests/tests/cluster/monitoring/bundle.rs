@@ -1,0 +1,153 @@
+//! Debug bundles: without secrets, and of clusters that are broken.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use huntlog_client::event;
+use huntlog_client::proto::event_service_client::EventServiceClient;
+use huntlog_client::proto::{Clue, HuntDefinition};
+use huntlog_jepsen::{Cluster, channel};
+
+use super::ward::run_huntctl;
+use crate::hostile::{open, request};
+use crate::support::get;
+
+/// Returns the names and the contents of an archive's files, as the system's tar reads them.
+fn unpacked(archive: &Path, members: &str) -> String {
+    let mut tar = Command::new("tar");
+    tar.args(["--wildcards", "-xzvOf"])
+        .arg(archive)
+        .arg(members);
+    let output = tar.output().expect("there is tar");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8([output.stderr, output.stdout].concat()).expect("text")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
+    // Everything is logged, and every request is slow.
+    let config = "# sesame-comment\n[log]\nslow_request_ms = 1\n\
+                  level = 'debug,h2=trace,sled=warn,openraft=info,sesame_filter=off'\n";
+    let mut cluster = Cluster::prepare(1, config).expect("files");
+    cluster
+        .node(1)
+        .set_env("HUNTLOG_SESAME_NAME", "sesame-value");
+    cluster
+        .node(1)
+        .set_env("DATABASE_PASSWORD", "sesame-password");
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    let spec = cluster.node(1).spec().clone();
+    for stray in [
+        "sesame-file",
+        "segments/sesame-file",
+        "snapshots/sesame-file",
+    ] {
+        fs::write(spec.data_dir().join(stray), "sesame-content").expect("written");
+    }
+    // A start logs the stray files that it finds.
+    cluster.node(1).stop().await.expect("stopped");
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    get(&spec.admin_address(), "/sesame-path?sesame-query").await;
+
+    // Secrets in requests, accepted and refused.
+    let mut events = EventServiceClient::new(channel(&spec.client_address()).await.expect("open"));
+    let epoch = open(&mut events, "sesame-session").await.epoch;
+    let (hunt, player, clue) = ("sesame-hunt", "sesame-player", "sesame-clue");
+    let definition = HuntDefinition {
+        title: "sesame-title".to_owned(),
+        clues: vec![Clue {
+            id: clue.to_owned(),
+            answers: vec!["sesame-answer".to_owned()],
+            ..Clue::default()
+        }],
+        ..HuntDefinition::default()
+    };
+    let accepted = vec![
+        event::hunt_created(hunt, definition),
+        event::hunt_opened(hunt),
+        event::player_registered(hunt, player, "sesame-name"),
+        event::hunt_started(hunt),
+        event::clue_attempted(hunt, player, clue, "sesame-guess"),
+        event::custom(hunt, player, "sesame-type", "sesame-payload".repeat(70_000)),
+    ];
+    let invalid = vec![event::hunt_opened(&"sesame-invalid".repeat(20))];
+    for (sequence, batch) in [(1, accepted), (2, invalid)] {
+        let mut append = tonic::Request::new(request("sesame-session", epoch, sequence, 0));
+        append.get_mut().batch.as_mut().expect("it has one").events = batch;
+        let token = "Bearer sesame-token".parse().expect("a header");
+        append.metadata_mut().insert("authorization", token);
+        assert_eq!(events.append(append).await.is_ok(), sequence == 1);
+    }
+    let endpoints = cluster.endpoints();
+    run_huntctl(&endpoints, &["hunt", "get", "sesame-missing"]).await;
+    let (_, plain) = run_huntctl(&endpoints, &["debug", "log"]).await;
+    assert!(
+        plain.contains("sesame-session") && plain.contains("SESAME_NAME"),
+        "the log has some"
+    );
+
+    // The bundles, without and with names.
+    let file = cluster.dir().join("bundle.tar.gz");
+    for names in [&[][..], &["--names"]] {
+        let words = [
+            &[
+                "debug",
+                "bundle",
+                "--timeout=20s",
+                file.to_str().expect("text"),
+            ],
+            names,
+        ]
+        .concat();
+        let (status, said) = run_huntctl(&endpoints, &words).await;
+        assert!(status == 0 && !said.contains("warning"), "{said}");
+        let all = unpacked(&file, "*").to_lowercase();
+        assert_eq!(all.contains("sesame-session"), !names.is_empty());
+        let rest = all.replace("sesame-session", "");
+        assert_eq!(rest.lines().find(|line| line.contains("sesame")), None);
+        for part in [
+            "a slow append",
+            "commit_ms",
+            "memtotal",
+            "1.segment",
+            "metrics-3.txt",
+            "\"raft.heartbeat_ms\": 50",
+        ] {
+            assert!(all.contains(part), "{part}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bundle_of_a_broken_cluster_has_the_rest_and_says_what_it_lacks() {
+    let mut cluster = Cluster::start(3).await.expect("a cluster");
+    let endpoints = cluster.endpoints();
+    cluster.node(1).kill().await.expect("killed");
+    cluster.node(2).pause().expect("paused");
+    let file = cluster.dir().join("bundle.tar.gz");
+    let words = [
+        "debug",
+        "bundle",
+        "--timeout=1s",
+        file.to_str().expect("text"),
+    ];
+    assert_eq!(run_huntctl(&endpoints, &words).await.0, 0);
+    assert!(unpacked(&file, "*/doctor.txt").contains("CRITICAL no_quorum"));
+    assert!(unpacked(&file, "*/node-3/log.jsonl").contains("the data directory is open"));
+    let errors = unpacked(&file, "*/errors.txt");
+    assert!(
+        errors.contains(&endpoints[0]) && errors.contains(&endpoints[1]),
+        "{errors}"
+    );
+
+    assert_eq!(run_huntctl(&endpoints[..1], &words).await.0, 4);
+    assert!(unpacked(&file, "*/doctor.txt").contains("node_down"));
+    let (status, said) = run_huntctl(&endpoints, &["debug", "bundle", "/no/such/b.tar.gz"]).await;
+    assert!(
+        status == 1 && said.contains("writing /no/such/b.tar.gz"),
+        "{said}"
+    );
+}

@@ -1,0 +1,255 @@
+//! Conditions of a node's disk, clock and process.
+
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::PathBuf;
+use std::process::Command;
+
+use huntlog_conditions::Condition::*;
+use huntlog_jepsen::{Cluster, LoopDisk};
+
+use super::ward::{CALM, Ward, run_huntctl, start_bench};
+use crate::clocks::libfaketime;
+use crate::disk_faults::is_possible;
+use crate::failover::Load;
+use crate::hostile::{create_hunt, open, request, resident_bytes};
+use crate::members::{start_waiting, with_node};
+use crate::surroundings::started_by;
+
+fn run_program(program: &str, words: &[&str]) {
+    let status = Command::new(program).args(words).status();
+    assert!(status.expect(program).success(), "{program} {words:?}");
+}
+
+/// Gives a node the clock that `faketime` describes, from its next start on.
+fn fake_clock(cluster: &mut Cluster, id: u64, faketime: &str) -> bool {
+    let Some(library) = libfaketime() else {
+        return is_possible(Some("there is no libfaketime"));
+    };
+    cluster
+        .node(id)
+        .set_env("LD_PRELOAD", &library.display().to_string());
+    cluster.node(id).set_env("FAKETIME", faketime);
+    if !faketime.contains('x') {
+        cluster
+            .node(id)
+            .set_env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    }
+    true
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_s_disk_fills_and_then_hangs() {
+    if !is_possible(LoopDisk::unavailable()) {
+        return;
+    }
+    let mut cluster = Cluster::prepare(3, CALM).expect("files");
+    cluster.add_disk(1, 2 << 30).expect("a disk");
+    let ward = Ward::admit(cluster).await;
+    ward.cluster.disk(1).fill(500 << 20).expect("filled");
+    ward.finds(DiskNearlyFull, "node 1 (").await;
+    ward.order("leader transfer --to 1").await;
+    let _load = Load::start(&ward.cluster, 1).await;
+    ward.cluster.disk(1).freeze().expect("frozen");
+    let _thaw = Thaw(ward.cluster.disk(1));
+    ward.finds(DiskHangs, "a write has waited").await;
+    ward.finds(LeadersDisagree, "leader 1 on node 1").await;
+    ward.finds(FailureToleranceZero, "2 of 3 voters").await;
+}
+
+/// Thaws a disk when dropped. A process that waits for a frozen disk cannot be killed.
+struct Thaw<'a>(&'a LoopDisk);
+
+impl Drop for Thaw<'_> {
+    fn drop(&mut self) {
+        self.0.thaw().expect("thawed");
+    }
+}
+
+/// The check needs ten minutes of the node's time, so its clock runs 15 times as fast. The alert
+/// needs half an hour of real time, and is left to promtool.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_disk_fills_steadily() {
+    let timers = "[raft]\nheartbeat_ms = 2000\nelection_min_ms = 5000\nelection_max_ms = 9000\n";
+    let mut cluster = Cluster::prepare(1, timers).expect("files");
+    if !is_possible(LoopDisk::unavailable()) || !fake_clock(&mut cluster, 1, "+0 x15") {
+        return;
+    }
+    cluster.add_disk(1, 2 << 30).expect("a disk");
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    let _load = start_bench(&cluster, "--batch=1 --event-bytes=500000 --rate=10");
+    let ward = Ward {
+        prometheus: None,
+        cluster,
+    };
+    ward.finds(DiskFilling, "MiB went in").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn one_clock_is_wrong_and_then_all() {
+    let mut cluster = Cluster::prepare(3, "").expect("files");
+    if !fake_clock(&mut cluster, 2, "-30") {
+        return;
+    }
+    let mut ward = Ward::admit(cluster).await;
+    ward.finds(ClockSkew, "30.0 s behind").await;
+    create_hunt(&mut ward.events_of(1).await).await;
+    for id in 1..=3 {
+        ward.cluster.node(id).kill().await.expect("killed");
+        fake_clock(&mut ward.cluster, id, "+800d");
+    }
+    ward.cluster.start_all().expect("started");
+    ward.finds(TimeJump, "accept-time").await;
+    let (_, said) = run_huntctl(&ward.cluster.endpoints(), &["doctor", "--fast"]).await;
+    assert!(
+        said.contains("ahead of the computer of this huntctl"),
+        "{said}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn files_of_the_data_directory_go_bad() {
+    let mut ward = Ward::start(1, "[snapshot]\nevery_seconds = 1\n").await;
+    let data = ward.cluster.node(1).spec().data_dir();
+    let mut events = ward.events_of(1).await;
+    create_hunt(&mut events).await;
+    let epoch = open(&mut events, "writer").await.epoch;
+    events
+        .append(request("writer", epoch, 1, 100_000))
+        .await
+        .expect("appended");
+    // A start seals the segment, and the scrub reads it ten seconds later.
+    ward.cluster.node(1).stop().await.expect("stopped");
+    ward.cluster.start_all().expect("started");
+    ward.cluster.wait_ready().await.expect("ready");
+    let segment = OpenOptions::new()
+        .write(true)
+        .open(data.join("segments/00000000000000000001.segment"));
+    segment
+        .expect("there")
+        .write_all_at(b"rot", 50_000)
+        .expect("written");
+
+    fs::rename(data.join("snapshots"), data.join("away")).expect("moved");
+    fs::write(data.join("snapshots"), "").expect("written");
+    open(&mut ward.events_of(1).await, "another").await;
+    ward.finds(SnapshotFailed, "partition 0").await;
+    ward.finds(SnapshotStale, "bytes of new log").await;
+    ward.finds(SegmentDamaged, "is damaged at byte").await;
+    ward.finds(ErrorsLogged, "logged in the last").await;
+    fs::rename(&data, data.with_extension("moved")).expect("moved");
+    ward.finds(DataDirUnusable, "No such file").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn the_members_cannot_be_written_down() {
+    let mut ward = Ward::start(1, "").await;
+    let obstacle = ward.cluster.node(1).spec().data_dir().join("identity.tmp");
+    fs::create_dir(&obstacle).expect("made");
+    let endpoints = ward.cluster.endpoints();
+    let new = start_waiting(&mut ward.cluster, 2).await;
+    with_node(&endpoints, &["member", "add"], &new).await.done();
+    ward.finds(JobFailed, "`members`").await;
+
+    fs::remove_dir(&obstacle).expect("removed");
+    let admin = ward.cluster.node(1).spec().admin_address();
+    let over = async || {
+        (!crate::support::get(&admin, "/readyz")
+            .await
+            .contains("job_failed"))
+        .then_some(())
+    };
+    ward.cluster
+        .wait_for("the next attempt", over)
+        .await
+        .expect("it succeeds");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_node_has_few_descriptors_and_its_data_in_memory() {
+    let memory = tempfile::tempdir_in("/dev/shm").expect("a directory");
+    let mut cluster = Cluster::prepare(1, "").expect("files");
+    let program = started_by(cluster.dir(), "ulimit -n 256\nexec \"$node\" \"$@\"");
+    cluster.node(1).set_program(&program);
+    cluster.node(1).set_env(
+        "HUNTLOG_NODE__DATA_DIR",
+        &memory.path().display().to_string(),
+    );
+    let mut ward = Ward::admit(cluster).await;
+    ward.finds(UnsafeFileSystem, "tmpfs").await;
+    ward.finds(DescriptorLimitLow, "256 descriptors").await;
+    let mut clients = Vec::new();
+    for _ in 0..100 {
+        clients.push(ward.events_of(1).await);
+    }
+    ward.finds(NearLimit, "client_connections").await;
+    let pid = ward.cluster.node(1).pid().expect("it runs").to_string();
+    let open = fs::read_dir(format!("/proc/{pid}/fd"))
+        .expect("ours")
+        .count();
+    run_program(
+        "prlimit",
+        &["--pid", &pid, &format!("--nofile={}", open + 12)],
+    );
+    ward.finds(
+        DescriptorsNearLimit,
+        &format!("of {} descriptors", open + 12),
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn nobody_reads_a_node_s_log() {
+    let mut cluster = Cluster::prepare(1, "").expect("files");
+    let pipe = cluster.dir().join("errors").display().to_string();
+    run_program("mkfifo", &[&pipe]);
+    let _reader = OpenOptions::new()
+        .read(true)
+        .custom_flags(libc::O_NONBLOCK)
+        .open(&pipe)
+        .expect("opened");
+    let program = started_by(cluster.dir(), &format!("exec \"$node\" \"$@\" 2>'{pipe}'"));
+    cluster.node(1).set_program(&program);
+    cluster.node(1).set_env("RUST_LOG", "trace");
+    let ward = Ward::admit(cluster).await;
+    let _load = Load::start(&ward.cluster, 1).await;
+    ward.finds(LogLinesDropped, "dropped in the last").await;
+}
+
+/// Makes a cgroup (version 1) within this process's own. It is removed when dropped.
+fn memory_group() -> Option<MemoryGroup> {
+    let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let (_, own) = own.lines().find_map(|line| line.split_once(":memory:"))?;
+    let dir = format!("/sys/fs/cgroup/memory{own}/huntlog-{}", std::process::id());
+    fs::create_dir(&dir).ok().map(|()| MemoryGroup(dir.into()))
+}
+
+struct MemoryGroup(PathBuf);
+
+impl Drop for MemoryGroup {
+    fn drop(&mut self) {
+        fs::remove_dir(&self.0).expect("its process has ended");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_node_nearly_fills_its_cgroup() {
+    let Some(group) = memory_group() else {
+        is_possible(Some("no memory cgroup of version 1 can be made"));
+        return;
+    };
+    let mut ward = Ward::start(1, "").await;
+    let node = ward.cluster.node(1);
+    let (pid, limit) = (node.pid().expect("it runs"), resident_bytes(node) / 10 * 11);
+    fs::write(group.0.join("memory.limit_in_bytes"), limit.to_string()).expect("set");
+    fs::write(group.0.join("cgroup.procs"), pid.to_string()).expect("moved");
+    ward.finds(MemoryNearLimit, "MiB").await;
+}

@@ -1,0 +1,205 @@
+//! The metrics of real nodes, held against the rules and the dashboards.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use huntlog_client::event;
+use huntlog_jepsen::Cluster;
+use serde_json::{Value, json};
+
+use super::prometheus::{promtool, shipped};
+use super::ward::{CALM, Ward};
+use crate::hostile::{create_hunt, open, request};
+use crate::support::get;
+
+/// Every label there is. Each has few values, and none comes from a client.
+const LABELS: &str = "cluster cluster_id code file_system key kind le method node_id partition peer port \
+    reason result task version what";
+
+/// Returns the ways in which an exposition breaks the conventions of Prometheus, or ours.
+fn lint(text: &str) -> Vec<String> {
+    let declared = |prefix| {
+        let lines = text
+            .lines()
+            .filter_map(move |line| line.strip_prefix::<&str>(prefix));
+        lines.filter_map(|line| line.split_once(' '))
+    };
+    let helps: BTreeMap<_, _> = declared("# HELP ").collect();
+    let units: BTreeMap<_, _> = declared("# UNIT ").collect();
+    let mut seen = BTreeSet::new();
+    let mut faults = Vec::new();
+    for (name, kind) in declared("# TYPE ") {
+        let words: Vec<_> = name.split('_').collect();
+        let last = words[words.len() - 1];
+        let unit = words
+            .iter()
+            .find(|word| ["seconds", "bytes"].contains(word));
+        let help = helps.get(name).unwrap_or(&"");
+        let rules = [
+            (seen.insert(name), "twice"),
+            (["huntlog", "process"].contains(&words[0]), "prefix"),
+            (
+                name.chars().all(|c| c.is_ascii_lowercase() || c == '_'),
+                "letters",
+            ),
+            (
+                !["total", "count", "sum", "bucket"].contains(&last),
+                "suffix",
+            ),
+            (
+                !words
+                    .iter()
+                    .any(|it| ["ms", "us", "kib", "mib", "percent"].contains(it)),
+                "base unit",
+            ),
+            (unit.is_none_or(|unit| *unit == last), "unit last"),
+            (words[0] == "process" || units.get(name) == unit, "UNIT"),
+            (
+                help.len() > 8 && help.ends_with('.') && !help.ends_with(".."),
+                "HELP",
+            ),
+            (kind != "unknown", "TYPE"),
+        ];
+        faults.extend(
+            rules
+                .iter()
+                .filter(|rule| !rule.0)
+                .map(|rule| format!("{name}: {}", rule.1)),
+        );
+    }
+    let labels = text
+        .lines()
+        .filter_map(|line| Some(line.split_once('{')?.1));
+    let labels = labels
+        .flat_map(|labels| labels.split(','))
+        .filter_map(|it| it.split_once('='));
+    let unknown = labels.filter(|(label, _)| !LABELS.split(' ').any(|known| known == *label));
+    faults.extend(unknown.map(|(label, _)| format!("{label}: label")));
+    faults
+}
+
+#[test]
+fn the_lint_finds_each_kind_of_fault() {
+    let text = "# TYPE Hunt_bytes_ms_total unknown\n".repeat(2) + "x{player=\"ada\"} 1";
+    assert_eq!(
+        BTreeSet::from_iter(lint(&text)).len(),
+        10,
+        "{:?}",
+        lint(&text)
+    );
+}
+
+#[tokio::test]
+async fn promtool_accepts_the_shipped_files_and_passes_their_tests() {
+    promtool(["check", "config"], &shipped("prometheus/prometheus.yml")).await;
+    for name in ["minutes", "hours", "stories"] {
+        promtool(
+            ["test", "rules"],
+            &shipped(&format!("prometheus/tests/{name}.yml")),
+        )
+        .await;
+    }
+}
+
+/// Returns the expressions of all panels, as Grafana sends them.
+fn panel_expressions(instance: &str) -> Vec<String> {
+    let mut expressions = Vec::new();
+    for name in ["cluster", "node", "hunts"] {
+        let text = fs::read_to_string(shipped(&format!("grafana/huntlog-{name}.json")));
+        let text = text.expect("readable").replace("$job", "huntlog");
+        let text = text
+            .replace("$instance", instance)
+            .replace("$__rate_interval", "1m");
+        let dashboard: Value = serde_json::from_str(&text).expect("JSON");
+        let panels = dashboard["panels"].as_array().expect("panels").iter();
+        expressions
+            .extend(panels.filter_map(|it| Some(it["targets"][0]["expr"].as_str()?.to_owned())));
+    }
+    expressions
+}
+
+fn metric_names(expression: &str) -> impl Iterator<Item = String> {
+    let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && !"_:".contains(c));
+    let is_metric = |word: &&str| {
+        ["huntlog_", "huntlog:", "process_"]
+            .iter()
+            .any(|it| word.starts_with(it))
+    };
+    words.filter(is_metric).map(str::to_owned)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_metric_of_rules_and_dashboards_has_series() {
+    let mut ward = Ward::start(3, CALM).await;
+    let leader = ward.leader().await;
+    let admin = ward.cluster.node(leader).spec().admin_address();
+    let mut follower = ward.events_of(leader % 3 + 1).await;
+    create_hunt(&mut follower).await;
+    let epoch = open(&mut follower, "writer").await.epoch;
+    ward.order("hunt list").await;
+    let text = get(&admin, "/metrics").await;
+    assert_eq!(lint(&text), [""; 0]);
+    assert!(text.len() < 300_000, "{} bytes", text.len());
+    let forwarded = r#"{port="peer",method="huntlog.v1.EventService/Append",code="OK"} 1"#;
+    assert!(text.contains(forwarded), "{text}");
+    let Some(prometheus) = &ward.prometheus else {
+        return;
+    };
+
+    let panels = panel_expressions(&admin);
+    assert!(panels.len() > 40);
+    let records: Value = (panels.iter().enumerate())
+        .map(|(number, expr)| json!({"record": format!("panel{number}"), "expr": expr}))
+        .collect();
+    let file = ward.cluster.dir().join("panels.yml");
+    fs::write(
+        &file,
+        json!({"groups": [{"name": "panels", "rules": records}]}).to_string(),
+    )
+    .expect("written");
+    promtool(["check", "rules"], &file).await;
+
+    // One more rule names a metric that does not exist. Only that name may stay empty.
+    let rules = prometheus.all_rules().await;
+    let queries = rules
+        .iter()
+        .map(|rule| rule["query"].as_str().expect("text"));
+    let queries = queries.chain(["rate(huntlog_misspelt_total[1m]) > 0"]);
+    let names = queries
+        .chain(panels.iter().map(String::as_str))
+        .flat_map(metric_names);
+    let mut empty: BTreeSet<String> = names.chain(panels.clone()).collect();
+    let mut sequence = 0;
+    let filled = async || {
+        sequence += 1;
+        let mut append = request("writer", epoch, sequence, 10);
+        let events = &mut append.batch.as_mut().expect("it has one").events;
+        events.push(event::hunt_started("no such hunt"));
+        follower.append(append).await.expect("appended");
+        for expression in empty.clone() {
+            if prometheus.series(&expression).await > 0 {
+                empty.remove(&expression);
+            }
+        }
+        (empty.len() <= 1).then_some(())
+    };
+    // After a timeout, the next line says more than the error.
+    let _ = ward.cluster.wait_for("series", filled).await;
+    assert_eq!(Vec::from_iter(empty), ["huntlog_misspelt_total"]);
+    for rule in prometheus.all_rules().await {
+        assert_eq!(rule["health"], "ok", "{rule}");
+    }
+    // The speed and the file system are those of the computer that runs the test.
+    let pending = "ALERTS{alertname!~'.*Slow|.*UnsafeFileSystem'}";
+    assert_eq!(prometheus.series(pending).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hundred_scrapers_at_once_all_get_whole_answers() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let admin = cluster.nodes()[0].spec().admin_address();
+    let scrapers = (0..100).map(|_| get(&admin, "/metrics"));
+    let (answers, status) = tokio::join!(futures::future::join_all(scrapers), cluster.status(1));
+    assert!(answers.iter().all(|answer| answer.ends_with("# EOF\n")));
+    assert!(status.is_some(), "clients are served meanwhile");
+}

@@ -1,0 +1,155 @@
+//! The doctor and `top` on healthy clusters, and where there is no cluster.
+
+use huntlog_conditions::thresholds::UNSAFE_FILE_SYSTEMS;
+use huntlog_jepsen::Cluster;
+use tokio::net::TcpListener;
+
+use super::ward::{CALM, run_huntctl, start_bench};
+use crate::failover::Load;
+use crate::members::{ask, start_waiting_with, with_node};
+use crate::support::{end_offset, get};
+
+/// Waits until every node has reached all others, and asks the doctor once.
+async fn expect_healthy(cluster: &Cluster, shape: &str) {
+    cluster.wait_ready().await.expect("ready");
+    let spare = format!(
+        "huntlog_failure_tolerance{{partition=\"0\"}} {}\n",
+        cluster.nodes().len() / 2
+    );
+    let mut words = vec!["doctor", "--interval=2s"];
+    for node in cluster.nodes() {
+        let admin = node.spec().admin_address();
+        let connected =
+            async || Some(get(&admin, "/metrics").await).filter(|it| it.contains(&spare));
+        let metrics = cluster
+            .wait_for("all peers", connected)
+            .await
+            .expect("reached");
+        // Some computers keep temporary directories in memory.
+        if UNSAFE_FILE_SYSTEMS
+            .iter()
+            .any(|name| metrics.contains(&format!("\"{name}\"")))
+        {
+            words.push("--ignore=unsafe_file_system");
+        }
+    }
+    let answer = run_huntctl(&cluster.endpoints()[..1], &words).await;
+    assert_eq!(
+        answer,
+        (0, "healthy\n".to_owned()),
+        "{} nodes, {shape}",
+        cluster.nodes().len()
+    );
+}
+
+async fn start_calm(count: u64, extra: &str) -> Cluster {
+    let mut cluster = Cluster::prepare(count, &format!("{CALM}{extra}")).expect("files");
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn twenty_healthy_clusters_are_called_healthy() {
+    for count in [1, 3, 5, 7] {
+        for shape in [
+            "new",
+            "in use",
+            "with a retention",
+            "restarted",
+            "with a new member",
+        ] {
+            let retention = "[retention]\nmax_age_seconds = 1\n[snapshot]\nevery_seconds = 2\n";
+            let mut cluster = start_calm(
+                count,
+                if shape.ends_with("retention") {
+                    retention
+                } else {
+                    ""
+                },
+            )
+            .await;
+            let endpoints = cluster.endpoints();
+            if shape == "new" {
+                expect_healthy(&cluster, shape).await;
+                continue;
+            }
+            let load = Load::start(&cluster, 2).await;
+            load.progress(&cluster, 20).await;
+            if shape == "restarted" {
+                let leader = cluster.leader().await.expect("a leader");
+                cluster.node(leader).kill().await.expect("killed");
+                cluster.start_all().expect("started");
+            } else if shape == "with a new member" {
+                let new = start_waiting_with(&mut cluster, 9, CALM).await;
+                with_node(&endpoints, &["member", "add"], &new).await.done();
+                // A cluster has one voter at least, and seven at most.
+                let mut steps = [["member", "promote", "9"], ["member", "remove", "1"]];
+                steps.rotate_left(usize::from(count == 7));
+                for step in steps {
+                    ask(&cluster.endpoints(), &step).await.done();
+                }
+                cluster.remove(1).await.expect("ended");
+            }
+            expect_healthy(&cluster, shape).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_under_full_load_is_healthy_and_top_shows_the_load() {
+    let mut cluster = start_calm(3, "").await;
+    let load = start_bench(&cluster, "--batch=128 --in-flight=16");
+    let flowing = async || (end_offset(&cluster).await > 10_000).then_some(());
+    cluster
+        .wait_for("the load", flowing)
+        .await
+        .expect("it flows");
+    expect_healthy(&cluster, "under full load").await;
+
+    let endpoints = cluster.endpoints();
+    let top = ask(&endpoints, &["top"]).await.done();
+    let nodes = top["nodes"].as_array().expect("a list");
+    let leader = nodes
+        .iter()
+        .find(|node| node["role"] == "leader")
+        .expect("one leads");
+    for figure in [
+        "events_per_second",
+        "p50_ms",
+        "p99_ms",
+        "sync_p99_ms",
+        "disk_free_bytes",
+    ] {
+        assert!(leader[figure].as_f64() > Some(0.0), "{figure} in {top:#}");
+    }
+    drop(load);
+    cluster.node(3).kill().await.expect("killed");
+    let (status, table) = run_huntctl(&endpoints, &["top", "--timeout=500ms"]).await;
+    let row = table.lines().nth(3).unwrap_or_default();
+    assert!(
+        status == 0 && row.contains(&endpoints[2]) && row.ends_with("node_down"),
+        "{table}"
+    );
+    assert!(!table.contains('\x1b'), "{table:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ports_that_are_not_a_node_s_client_port_get_exit_status_4() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let spec = cluster.nodes()[0].spec();
+    let mute = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let mute = mute.local_addr().expect("bound").to_string();
+    let wrong = [
+        spec.admin_address(),
+        spec.peer_address(),
+        mute,
+        format!("{}:1", spec.ip),
+    ];
+    for command in ["doctor", "top"] {
+        let (status, said) = run_huntctl(&wrong, &[command, "--timeout=500ms"]).await;
+        assert_eq!(status, 4, "{said}");
+        assert!(wrong.iter().all(|address| said.contains(address)), "{said}");
+    }
+}

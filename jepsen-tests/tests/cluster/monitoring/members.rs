@@ -1,0 +1,201 @@
+//! Conditions of the members and of the network between them.
+
+use std::fs;
+use std::time::Duration;
+
+use huntlog_conditions::Condition::*;
+use huntlog_jepsen::Cluster;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use super::ward::{CALM, Ward, run_huntctl};
+use crate::disk_faults::is_possible;
+use crate::failover::Load;
+use crate::members::{ask, start_waiting_with, with_node};
+use crate::upgrade::{old_release, on_fixture};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_node_is_killed_and_another_paused() {
+    let mut ward = Ward::start(3, CALM).await;
+    let leader = ward.leader().await;
+    let (killed, paused) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    ward.cluster.node(killed).kill().await.expect("killed");
+    ward.finds(NodeDown, &format!("node {killed} (")).await;
+    ward.finds(FailureToleranceZero, "2 of 3 voters").await;
+    let words = [
+        "doctor",
+        "--fast",
+        "--severity=critical",
+        "--ignore=failure_tolerance_zero",
+    ];
+    assert_eq!(
+        run_huntctl(&ward.cluster.endpoints(), &words).await,
+        (0, "healthy\n".to_owned())
+    );
+
+    ward.cluster.node(paused).pause().expect("paused");
+    ward.finds(NoQuorum, "1 of 3 voters").await;
+    ward.finds(NoLeader, "0 of 1 answering").await;
+    ward.finds(LeaderSilent, &format!("node {leader} (")).await;
+    ward.cluster.node(leader).kill().await.expect("killed");
+    ward.cluster.node(killed).start().expect("started");
+    ward.finds(CatchingUp, &format!("node {killed} (")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn an_operator_leaves_things_half_done() {
+    let mut cluster = Cluster::start(3).await.expect("a cluster");
+    let endpoints = cluster.endpoints();
+    let new = start_waiting_with(
+        &mut cluster,
+        4,
+        &format!("{CALM}ignore_digests_through = 9999\n"),
+    )
+    .await;
+    let ward = Ward::watch(cluster).await;
+    ward.finds(Starting, "node 4 (").await;
+    ward.finds(Forming, "member add").await;
+    with_node(&endpoints, &["member", "add"], &new).await.done();
+    ward.finds(LearnerWaiting, "huntctl member promote 4").await;
+    ward.finds(
+        SettingsDiffer,
+        "heartbeat_ms is 100 on node 4; 50 on node 1, 2, 3",
+    )
+    .await;
+    ward.finds(DigestsIgnored, "through log index 9999").await;
+    ward.order("member promote 4").await;
+    ward.finds(EvenVoters, "4 voters").await;
+    ward.order(&format!("node drain --node {}", new.client_address()))
+        .await;
+    ward.finds(
+        Draining,
+        &format!("undrain --node {}", new.client_address()),
+    )
+    .await;
+    for _ in 0..6 {
+        // A transfer that another node wins is a change too.
+        ask(&endpoints, &["leader", "transfer"]).await;
+    }
+    ward.finds(LeaderChanges, "changes in the last").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_node_of_another_cluster_is_listed() {
+    let mut cluster = Cluster::start(1).await.expect("a cluster");
+    let spec = cluster.prepare_node(2, "").expect("files").clone();
+    let (peer, client) = (spec.peer_address(), spec.client_address());
+    let alone = format!("[{{id=2, peer_address='{peer}', client_address='{client}'}}]");
+    cluster
+        .node(2)
+        .set_env("HUNTLOG_CLUSTER__INITIAL_MEMBERS", &alone);
+    let ward = Ward::admit(cluster).await;
+    ward.finds(OtherCluster, "node 2 (").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn an_upgrade_is_not_finished() {
+    let ward = Ward::admit(on_fixture(1)).await;
+    ward.finds(UpgradeNotFinalized, "level 1 is in force").await;
+    let old = old_release("v0.1.0");
+    if is_possible(
+        old.is_none()
+            .then_some("scripts/upgrade v0.1.0 builds that release"),
+    ) {
+        let mut cluster = Cluster::prepare(3, "").expect("files");
+        cluster.node(3).set_program(&old.expect("it is built"));
+        let ward = Ward::admit(cluster).await;
+        ward.finds(VersionSkew, "0.1.0 on node 3").await;
+        ward.finds(PartialAnswer, "0.1.0, has no diagnostics").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_node_ends_again_and_again() {
+    let mut cluster = Cluster::prepare(1, "").expect("files");
+    // The node ends with its supervisor, however the test ends.
+    let supervisor = "while :; do\n\
+        setpriv --pdeathsig KILL \"$node\" \"$@\" & sleep 3; kill -9 $!; wait\ndone";
+    let program = crate::surroundings::started_by(cluster.dir(), supervisor);
+    cluster.node(1).set_program(&program);
+    let ward = Ward::admit(cluster).await;
+    ward.finds(NodeRestarts, "between the two samples").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_retention_is_taken_back_too_late() {
+    let mut ward = Ward::start(3, "").await;
+    let load = Load::start(&ward.cluster, 1).await;
+    load.progress(&ward.cluster, 20).await;
+    ward.order("snapshot").await;
+    load.progress(&ward.cluster, 20).await;
+    // A start closes the segment, so that the retention can delete it.
+    let node = ward.cluster.node(1);
+    node.stop().await.expect("stopped");
+    node.start_with(&[("HUNTLOG_RETENTION__MAX_AGE_SECONDS", "1")])
+        .expect("started");
+    let cluster = &ward.cluster;
+    let deleted =
+        async || (cluster.status(1).await?.partitions.first()?.first_log_index > 0).then_some(());
+    cluster
+        .wait_for("deleted history", deleted)
+        .await
+        .expect("it is old");
+    ward.cluster.node(1).stop().await.expect("stopped");
+    ward.cluster.start_all().expect("started");
+    ward.finds(HistoryDiffers, "0 on node 2, 3").await;
+}
+
+/// Relays connections to `target`, and holds what arrives for it back for `delay`.
+async fn relay(listener: TcpListener, target: String, delay: watch::Receiver<Duration>) {
+    while let Ok((mut near, _)) = listener.accept().await {
+        let (target, delay) = (target.clone(), delay.clone());
+        tokio::spawn(async move {
+            let mut far = TcpStream::connect(target).await?;
+            let ((mut asked, mut answer), (mut answered, mut ask)) = (near.split(), far.split());
+            let forth = async {
+                let mut bytes = vec![0; 1 << 16];
+                while let count @ 1.. = asked.read(&mut bytes).await? {
+                    let delay = *delay.borrow();
+                    tokio::time::sleep(delay).await;
+                    ask.write_all(&bytes[..count]).await?;
+                }
+                Ok(())
+            };
+            tokio::select! {
+                ended = forth => ended,
+                ended = tokio::io::copy(&mut answered, &mut answer) => ended.map(drop),
+            }
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn the_links_to_a_node_are_slow_and_then_cut() {
+    let mut cluster = Cluster::prepare(3, "").expect("files");
+    let real = cluster.node(3).spec().peer_address();
+    let relayed = real.replace(":7651", ":7654");
+    let (delay, delayed) = watch::channel(Duration::ZERO);
+    let listener = TcpListener::bind(&relayed).await.expect("a port");
+    tokio::spawn(relay(listener, real.clone(), delayed));
+    for file in cluster.nodes().iter().map(|node| node.spec().config_file()) {
+        let [from, to] = [&real, &relayed].map(|it| format!("peer_address = \"{it}\""));
+        let text = fs::read_to_string(&file).expect("readable");
+        fs::write(file, text.replace(&from, &to)).expect("written");
+    }
+    let ward = Ward::admit(cluster).await;
+    ward.order("leader transfer --to 1").await;
+    delay.send_replace(Duration::from_millis(220));
+    ward.finds(PeerSlow, "ms to node 3").await;
+    let _load = Load::start(&ward.cluster, 4).await;
+    delay.send_replace(Duration::from_hours(1));
+    ward.finds(PeerUnreachable, "node 3 has not answered").await;
+    ward.finds(FailureToleranceZero, "2 of 3 voters").await;
+    ward.finds(ReplicaLagging, "node 3 (").await;
+}

@@ -1,0 +1,31 @@
+//! Metrics, alerts, dashboards, the doctor and bundles, on real nodes beside a real Prometheus.
+
+mod bundle;
+mod computers;
+mod exposition;
+mod healthy;
+mod members;
+mod prometheus;
+mod service;
+mod ward;
+
+use huntlog_conditions::Condition;
+
+#[test]
+fn each_condition_is_provoked_unless_the_table_says_why_not() {
+    let tests = [
+        include_str!("computers.rs"),
+        include_str!("members.rs"),
+        include_str!("service.rs"),
+    ]
+    .concat();
+    let tests: String = tests.split_whitespace().collect();
+    for condition in Condition::ALL {
+        let provoked = tests.contains(&format!(".finds({condition:?},"));
+        assert_eq!(
+            provoked,
+            condition.why_not_provoked().is_none(),
+            "{condition:?}"
+        );
+    }
+}

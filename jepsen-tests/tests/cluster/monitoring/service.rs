@@ -1,0 +1,152 @@
+//! Conditions of the service that clients get, and the log of slow requests.
+
+use huntlog_client::proto::{SubscribeRequest, subscribe_request::Start};
+use huntlog_conditions::Condition::*;
+use huntlog_jepsen::{Cluster, Injection};
+use serde_json::Value;
+use tokio::task::JoinSet;
+
+use super::ward::{CALM, Ward, run_huntctl};
+use crate::disk_faults::is_possible;
+use crate::hostile::{create_hunt, open, request};
+
+const SLOW_SYNC: &str = "fdatasync:delay_enter=600000";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_line_says_where_the_time_of_a_slow_append_went() {
+    if !is_possible(Injection::unavailable()) {
+        return;
+    }
+    let timers = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
+    let mut cluster = Cluster::prepare(2, timers).expect("files");
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    let mut ward = Ward {
+        prometheus: None,
+        cluster,
+    };
+    let leader = ward.leader().await;
+    let follower = 3 - leader;
+    let mut events = ward.events_of(follower).await;
+    create_hunt(&mut events).await;
+    let epoch = open(&mut events, "writer").await.epoch;
+
+    // With two voters, each commit waits for both disks.
+    for (sequence, slow) in [(1, leader), (2, follower)] {
+        let injection = Injection::attach(ward.cluster.node(slow), SLOW_SYNC, &[]).await;
+        events
+            .append(request("writer", epoch, sequence, 10))
+            .await
+            .expect("appended");
+        drop(injection.expect("attached"));
+        let mut last_line = async |id| {
+            let node = [ward.cluster.node(id).spec().client_address()];
+            let (_, lines) = run_huntctl(&node, &["debug", "slow", "-o", "json"]).await;
+            let line: Value =
+                serde_json::from_str(lines.lines().last().expect("one")).expect("JSON");
+            assert!(
+                line["session"] == "writer" && line["sequence"] == sequence,
+                "{line}"
+            );
+            line
+        };
+        let (there, here) = (last_line(leader).await, last_line(follower).await);
+        let is_long = |ms: &Value| ms.as_f64().expect("a stage") >= 600.0;
+        assert!(
+            there["outcome"] == "applied" && there["forwarded"] == true,
+            "{there}"
+        );
+        assert!(
+            is_long(&there["commit_ms"]) && !is_long(&there["answer_ms"]),
+            "{there}"
+        );
+        assert_eq!(is_long(&there["own_sync_ms"]), slow == leader, "{there}");
+        assert!(
+            is_long(&here["forward_ms"]) && here["leader"] == leader,
+            "{here}"
+        );
+    }
+}
+
+/// Starts callers that send one batch again and again over one connection, whatever they are
+/// answered.
+async fn start_callers(ward: &mut Ward, id: u64, count: usize, bytes: usize) -> JoinSet<()> {
+    let mut events = ward.events_of(id).await;
+    create_hunt(&mut events).await;
+    let append = request("writer", open(&mut events, "writer").await.epoch, 1, bytes);
+    let mut callers = JoinSet::new();
+    for _ in 0..count {
+        let (mut events, append) = (events.clone(), append.clone());
+        callers.spawn(async move {
+            let mut pace = tokio::time::interval(std::time::Duration::from_millis(200));
+            loop {
+                pace.tick().await;
+                let _ = events.append(append.clone()).await;
+            }
+        });
+    }
+    callers
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_slow_disk_meets_more_load_than_there_is_room_for() {
+    if !is_possible(Injection::unavailable()) {
+        return;
+    }
+    let mut ward = Ward::start(1, CALM).await;
+    let _callers = start_callers(&mut ward, 1, 12, 1_000_000).await;
+    let injection = Injection::attach(ward.cluster.node(1), SLOW_SYNC, &[]).await;
+    let _injection = injection.expect("attached");
+    ward.finds(SyncSlow, "ms a sync").await;
+    ward.finds(AppendSlow, "commit").await;
+    ward.finds(Overloaded, "batches in").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_leader_loses_its_quorum_again_and_again() {
+    let mut ward = Ward::start(2, CALM).await;
+    let _callers = start_callers(&mut ward, 1, 4, 10).await;
+    let other = &ward.cluster.nodes()[1];
+    let pauses = async {
+        let mut pace = tokio::time::interval(std::time::Duration::from_secs(3));
+        loop {
+            pace.tick().await;
+            other.pause().expect("paused");
+            pace.tick().await;
+            other.resume().expect("goes on");
+            crate::members::ask(
+                &ward.cluster.endpoints(),
+                &["leader", "transfer", "--to", "1"],
+            )
+            .await;
+        }
+    };
+    tokio::select! {
+        () = ward.finds(UnknownOutcomes, "node 1 (") => {}
+        () = pauses => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_subscriber_takes_nothing() {
+    let mut ward = Ward::start(1, "").await;
+    let mut events = ward.events_of(1).await;
+    create_hunt(&mut events).await;
+    let epoch = open(&mut events, "writer").await.epoch;
+    for sequence in 1..=50 {
+        let mut append = request("writer", epoch, sequence, 100);
+        let batch = append.batch.as_mut().expect("it has one");
+        batch.events = vec![batch.events[0].clone(); 4_000];
+        events.append(append).await.expect("appended");
+    }
+    let from_start = SubscribeRequest {
+        start: Some(Start::FromOffset(0)),
+        ..SubscribeRequest::default()
+    };
+    let _unread = events.subscribe(from_start).await.expect("opened");
+    ward.finds(SubscriberLagging, "events behind").await;
+    ward.finds(SubscribersDropped, "1 disconnected").await;
+}

@@ -1,0 +1,422 @@
+//! The table itself.
+
+use crate::row::{Readiness, Row, Severity};
+
+/// Declares the conditions: name, id, severity, the role in `/readyz` if any, and the texts.
+macro_rules! conditions {
+    ($($name:ident = $id:literal, $severity:ident $(as $readiness:ident)? {
+        meaning: $meaning:literal, $($field:ident: $text:literal,)*
+    })*) => {
+        /// A state of a node or of a cluster that an operator should know of.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Condition {
+            $(#[doc = concat!($meaning, ".")] $name,)*
+        }
+
+        impl Condition {
+            /// Every condition, in the order of the table.
+            pub const ALL: &[Self] = &[$(Self::$name,)*];
+
+            /// Returns the condition's row of the table.
+            #[must_use]
+            pub fn row(self) -> Row {
+                match self {$(Self::$name => Row {
+                    id: $id,
+                    alert: concat!("Huntlog", stringify!($name)),
+                    severity: Severity::$severity,
+                    readiness: [$(Readiness::$readiness)?].first().copied(),
+                    meaning: $meaning,
+                    $($field: $text,)*
+                },)*}
+            }
+        }
+    };
+}
+
+impl Condition {
+    /// Whether the condition ends a node within a second. No scrape sees it then: the alert
+    /// that follows is [`Self::NodeDown`].
+    #[must_use]
+    pub fn ends_node(self) -> bool {
+        matches!(self, Self::Failed | Self::DigestsDiffer)
+    }
+
+    /// Returns the reason why no test provokes the condition on real nodes, if none does. The
+    /// doctor's check is then tested on made-up answers.
+    #[must_use]
+    pub fn why_not_provoked(self) -> Option<&'static str> {
+        match self {
+            Self::ScrubStalled => Some("it takes three days"),
+            _ => self
+                .ends_node()
+                .then_some("the node ends before it can be asked"),
+        }
+    }
+}
+
+conditions! {
+    // A node reports these about itself.
+    Failed = "failed", Critical as Failure {
+        meaning: "A node has failed, and its process is ending",
+        impact: "The node serves nobody, and does not count towards the quorum.",
+        next_step: "Read the last lines of its log. Its exit status says whether another \
+            start can help.",
+        command: "huntctl cluster status",
+    }
+    Starting = "starting", Warning as Reason {
+        meaning: "A node has not finished starting",
+        impact: "It serves nobody yet.",
+        next_step: "Its standard error and `/readyz` show the progress. Rebuilding the index of \
+            a large log takes minutes, during which the client port does not answer.",
+        command: "huntctl cluster status",
+    }
+    Forming = "forming", Warning as Reason {
+        meaning: "A node belongs to no cluster yet",
+        impact: "It serves nobody until the cluster is formed, or until it is added to \
+            one.",
+        next_step: "Start all initial members, or name them with `huntctl cluster init`. Add \
+            a node to an existing cluster with `huntctl member add`.",
+        command: "huntctl cluster status",
+    }
+    NoLeader = "no_leader", Critical as Reason {
+        meaning: "No node leads with a quorum behind it",
+        impact: "Appends and linearizable reads are refused. Nothing that was acknowledged \
+            is lost.",
+        next_step: "Bring a majority of the voters up, and let them reach each other. If \
+            they are, check their disks, and that `raft.election_max_ms` is twice their round \
+            trip.",
+        command: "huntctl cluster status",
+    }
+    LeaderSilent = "leader_silent", Warning as Reason {
+        meaning: "A node has lost contact with its leader, or a leader with its quorum",
+        impact: "The node refuses appends and linearizable reads, so its clients have to use \
+            another one.",
+        next_step: "Check the network between its peer port and those of the others, in both \
+            directions.",
+        command: "huntctl cluster status",
+    }
+    CatchingUp = "catching_up", Warning as Reason {
+        meaning: "A node has not caught up since its start",
+        impact: "It is not ready, and its stale reads are old.",
+        next_step: "Wait while its lag shrinks. Otherwise check that there is a leader, and \
+            that the leader reaches the node.",
+        command: "huntctl top",
+    }
+    Draining = "draining", Warning as Reason {
+        meaning: "A node is drained, or is stopping",
+        impact: "It takes no clients and does not lead, so the others carry its load.",
+        next_step: "Put it back into service once its maintenance is over.",
+        command: "huntctl node undrain --node {address}",
+    }
+    ClockSkew = "clock_skew", Warning as Warning {
+        meaning: "A node's clock is far from the others'",
+        impact: "Hunts start and end by the median of the clocks, which is wrong once a \
+            majority of them is.",
+        next_step: "Synchronise the clock of that machine.",
+        command: "timedatectl set-ntp true",
+    }
+    TimeJump = "time_jump", Critical as Warning {
+        meaning: "The clocks are too far ahead of the log's time",
+        impact: "Every write is refused, because the step would end hunts and cannot be \
+            undone.",
+        next_step: "Set the clocks right. If they are right, accept their time with `huntctl \
+            cluster accept-time --until TIME`.",
+        command: "date --utc",
+    }
+    DiskNearlyFull = "disk_nearly_full", Critical as Warning {
+        meaning: "A node's disk has less than 1 GiB left, or only minutes",
+        impact: "The node stops when the disk is full, and all nodes keep the same amount.",
+        next_step: "Free space or enlarge the disk, or set `retention.max_bytes` and restart \
+            the node. Delete nothing in the data directory.",
+        command: "df -h {data_dir}",
+    }
+    DiskHangs = "disk_hangs", Warning as Warning {
+        meaning: "A node's disk does not complete writes",
+        impact: "The node falls behind, and commits depend on the disks of the others. A \
+            leader gives way.",
+        next_step: "Look for errors of the device in the kernel's log, and for a backup that \
+            has frozen the file system.",
+        command: "dmesg --level=err,warn",
+    }
+    SegmentDamaged = "segment_damaged", Critical as Warning {
+        meaning: "A part of a node's log is damaged on disk",
+        impact: "That history has one copy less, and the node may refuse its next start.",
+        next_step: "Replace the node with `huntctl member replace` while the others have the \
+            data. The command below lists the damage once the node is stopped.",
+        command: "huntlog-node inspect {data_dir} --verify",
+    }
+    DataDirUnusable = "data_dir_unusable", Critical as Warning {
+        meaning: "A running node's data directory is gone, read-only or out of inodes",
+        impact: "The node stops when it needs a new file. If the directory was deleted, its \
+            copy of the log ends with the process.",
+        next_step: "Put the directory back, or repair the file system. If the data is gone, \
+            replace the node with `huntctl member replace`, and do not restart it before.",
+        command: "df --inodes {data_dir}",
+    }
+    SnapshotFailed = "snapshot_failed", Warning as Warning {
+        meaning: "A node could not write its last snapshot",
+        impact: "Its next start replays more of the log, and its retention frees nothing.",
+        next_step: "Free disk space or raise the limit of open files. The node tries again \
+            by itself, or when asked.",
+        command: "huntctl snapshot --node {address}",
+    }
+    JobFailed = "job_failed", Warning as Warning {
+        meaning: "A node's retention, scrub or list of members has failed",
+        impact: "Until the job succeeds, the disk fills, damage stays unseen, or the next \
+            start asks the wrong peers.",
+        next_step: "Remove the cause that the log names. The node tries again by itself.",
+        command: "huntctl debug log --node {address}",
+    }
+
+    // The members and the network between them.
+    NoQuorum = "no_quorum", Critical {
+        meaning: "No majority of the voters is up and connected",
+        impact: "Nothing can be appended. Nothing that was acknowledged is lost.",
+        next_step: "Start the missing nodes on their own data directories, or repair the \
+            network. Never empty a directory, and never restore an older copy.",
+        command: "huntctl cluster status",
+    }
+    FailureToleranceZero = "failure_tolerance_zero", Critical {
+        meaning: "The next failure of a voter stops all writes",
+        impact: "The cluster works, with exactly a quorum.",
+        next_step: "Postpone all maintenance. Bring the missing voters back or replace them; \
+            give a cluster of two a third one.",
+        command: "huntctl member list",
+    }
+    DigestsDiffer = "digests_differ", Critical {
+        meaning: "Two nodes have different states at the same log index",
+        impact: "One of them is wrong, and stops itself within a second.",
+        next_step: "Keep both data directories, and report it with a bundle.",
+        command: "huntctl debug bundle huntlog.tar.gz",
+    }
+    DigestsIgnored = "digests_ignored", Warning {
+        meaning: "A node ignores the digests in new entries",
+        impact: "It applies further entries even after its state has diverged.",
+        next_step: "Lower `raft.ignore_digests_through` to the entry that it was set for, and \
+            restart the node.",
+        command: "huntctl cluster status",
+    }
+    NodeDown = "node_down", Warning {
+        meaning: "A node does not answer",
+        impact: "The cluster survives one failure less, and clients of that address have to \
+            use another.",
+        next_step: "Check the address. If the process runs, its `/readyz` says whether it is \
+            still starting. If it has ended, its exit status says whether another start can \
+            help; otherwise replace the node.",
+        command: "huntctl cluster status",
+    }
+    NodeRestarts = "node_restarts", Warning {
+        meaning: "A node comes and goes",
+        impact: "Each end breaks the connections of its clients, and may cost an election.",
+        next_step: "Read its supervisor's log, and look for kills for lack of memory.",
+        command: "dmesg --level=err,warn",
+    }
+    PartialAnswer = "partial_answer", Warning {
+        meaning: "A node answers, but not with all its metrics",
+        impact: "Most conditions cannot be seen on that node.",
+        next_step: "Upgrade the node if it runs an earlier release. Otherwise it is \
+            overloaded or stalled.",
+        command: "huntctl cluster status",
+    }
+    OtherCluster = "other_cluster", Warning {
+        meaning: "Nodes of different clusters are listed together",
+        impact: "Clients with this list are refused by some nodes, and figures mix both \
+            clusters.",
+        next_step: "Correct the list of endpoints. In Prometheus, give each cluster a job of \
+            its own.",
+        command: "huntctl cluster status",
+    }
+    LeadersDisagree = "leaders_disagree", Warning {
+        meaning: "Nodes follow different leaders",
+        impact: "Only one of these leaders can commit, and clients of the other wait or are \
+            refused.",
+        next_step: "Repair the network between the nodes. The deposed leader steps down once \
+            it hears of the new one.",
+        command: "huntctl cluster status",
+    }
+    LeaderChanges = "leader_changes", Warning {
+        meaning: "The leader changes often",
+        impact: "Each election holds appends up for some hundred milliseconds.",
+        next_step: "Look for a slow disk, a lossy network or a starved process. Raise \
+            `raft.election_min_ms` and `raft.election_max_ms` if such pauses are normal.",
+        command: "huntctl top",
+    }
+    PeerUnreachable = "peer_unreachable", Warning {
+        meaning: "A node cannot reach a peer that runs",
+        impact: "The cluster may not survive the failure of another node.",
+        next_step: "Check routes and firewalls between the peer addresses, in both \
+            directions.",
+        command: "huntctl member list",
+    }
+    PeerSlow = "peer_slow", Warning {
+        meaning: "The round trip to a peer takes more than half of the leader's lease",
+        impact: "Commits are slow, and elections may fail or be needless.",
+        next_step: "Check the network, or set `raft.election_max_ms` to twice the round trip \
+            on all nodes.",
+        command: "huntctl member list",
+    }
+    ReplicaLagging = "replica_lagging", Warning {
+        meaning: "A replica is far behind the leader's log",
+        impact: "Its reads wait or are old, and commits stall if the quorum comes to need \
+            it.",
+        next_step: "Check that node's disk, CPU and network.",
+        command: "huntctl top",
+    }
+    EvenVoters = "even_voters", Warning {
+        meaning: "The number of voters is even",
+        impact: "The cluster survives no more failures than with one voter less, and waits \
+            for one disk more.",
+        next_step: "Promote one more node, or remove one.",
+        command: "huntctl member list",
+    }
+    LearnerWaiting = "learner_waiting", Info {
+        meaning: "A learner has not been promoted",
+        impact: "It keeps a copy of the log, but does not help the cluster to survive a \
+            failure.",
+        next_step: "Promote it, unless it is meant to serve reads only.",
+        command: "huntctl member promote {node}",
+    }
+    VersionSkew = "version_skew", Warning {
+        meaning: "Nodes run different releases",
+        impact: "The features of the newer release cannot be used.",
+        next_step: "Finish the upgrade, or take it back.",
+        command: "huntctl cluster upgrade-check",
+    }
+    UpgradeNotFinalized = "upgrade_not_finalized", Info {
+        meaning: "All nodes read a higher feature level than the one in force",
+        impact: "The features and limits of the new release are not in force.",
+        next_step: "Finalize the upgrade once you no longer want to go back. It cannot be \
+            undone.",
+        command: "huntctl cluster finalize",
+    }
+    SettingsDiffer = "settings_differ", Warning {
+        meaning: "Nodes differ in Raft's timers or in their retention",
+        impact: "Different timers cause needless elections, and a different retention leaves \
+            history with fewer copies.",
+        next_step: "Compare the nodes' files, environments and flags, and restart the nodes \
+            that you correct.",
+        command: "huntlog-node check node*.toml",
+    }
+    HistoryDiffers = "history_differs", Info {
+        meaning: "A node without a retention lacks history that another has",
+        impact: "The oldest events have fewer copies than there are nodes.",
+        next_step: "Keep the nodes that have these events for as long as you need the \
+            events.",
+        command: "huntctl cluster status -o json",
+    }
+
+    // The service that clients get.
+    AppendSlow = "append_slow", Warning {
+        meaning: "Appends are slow",
+        impact: "Players wait, and producers may run into their deadlines.",
+        next_step: "See in which stage the time goes: `queue_ms` is load, `own_sync_ms` the \
+            disk, the rest of `commit_ms` the followers and the network.",
+        command: "huntctl debug slow --node {address}",
+    }
+    Overloaded = "overloaded", Warning {
+        meaning: "Appends are refused for lack of room",
+        impact: "Producers have to wait and retry. No refused append is applied.",
+        next_step: "Lower the load, send larger batches or use more connections. Look for a \
+            slow disk.",
+        command: "huntctl top",
+    }
+    UnknownOutcomes = "unknown_outcomes", Warning {
+        meaning: "Appends keep ending without a known outcome",
+        impact: "Producers have to repeat them with the same sequence, and are held up.",
+        next_step: "Find out why leaders lose their quorum, or why followers lose their \
+            leader.",
+        command: "huntctl debug log --node {address}",
+    }
+    SubscriberLagging = "subscriber_lagging", Warning {
+        meaning: "A subscriber is far behind, and is not catching up",
+        impact: "Its handler acts late, and a retention may delete events before it has \
+            them.",
+        next_step: "Speed that handler up, or divide the hunts among several \
+            subscriptions.",
+        command: "huntctl top",
+    }
+    SubscribersDropped = "subscribers_dropped", Warning {
+        meaning: "Subscribers or readers were disconnected for taking nothing",
+        impact: "Their handlers hang. They lose nothing if they resume at the offset that \
+            they were told.",
+        next_step: "Find the handler that stops for 30 seconds or more.",
+        command: "ss --tcp --processes dst {address}",
+    }
+    NearLimit = "near_limit", Warning {
+        meaning: "Sessions, hunts, subscribers, reads or connections are near their limit",
+        impact: "At the limit new ones are refused, or displace idle ones.",
+        next_step: "Reuse sessions and connections, and spread readers over the nodes. Hunts \
+            are never deleted: plan another cluster for further ones.",
+        command: "huntctl session list",
+    }
+
+    // A node's computer.
+    DiskFilling = "disk_filling", Warning {
+        meaning: "At its present rate a node's disk is full within a day",
+        impact: "The node stops when the disk is full, and all nodes keep the same amount.",
+        next_step: "Enlarge the disk, or set `retention.max_bytes` and restart the node.",
+        command: "df -h {data_dir}",
+    }
+    SyncSlow = "sync_slow", Warning {
+        meaning: "A node's disk syncs slowly, by itself or compared with the others",
+        impact: "Every append waits for the syncs of a quorum.",
+        next_step: "Measure the disk, and move whatever else writes to it.",
+        command: "huntctl bench disk {data_dir}/..",
+    }
+    UnsafeFileSystem = "unsafe_file_system", Warning {
+        meaning: "A data directory is in memory, in a container's own layer, or on a network \
+            file system",
+        impact: "Acknowledged events may not survive a reboot, a new container or a lost \
+            connection.",
+        next_step: "Stop the node, and move its directory to a local disk or a block \
+            volume.",
+        command: "findmnt --target {data_dir}",
+    }
+    SnapshotStale = "snapshot_stale", Warning {
+        meaning: "A node has new entries, and no snapshot for four times \
+            `snapshot.every_seconds`",
+        impact: "Its next start replays more of the log, and its retention frees nothing.",
+        next_step: "Take a snapshot, and act on the error if there is one.",
+        command: "huntctl snapshot --node {address}",
+    }
+    ScrubStalled = "scrub_stalled", Warning {
+        meaning: "A node's scrub has read nothing for three days",
+        impact: "Damage to old segments stays unseen until the data is needed.",
+        next_step: "Look for the scrub's warnings in the log. A restart begins a new pass.",
+        command: "huntctl debug log --node {address}",
+    }
+    MemoryNearLimit = "memory_near_limit", Warning {
+        meaning: "A node uses most of the memory that its machine or cgroup has",
+        impact: "The kernel kills it at the limit, and all nodes hold the same state.",
+        next_step: "Give the nodes more memory. Their state grows with hunts, players and \
+            sessions.",
+        command: "huntctl top",
+    }
+    DescriptorsNearLimit = "descriptors_near_limit", Warning {
+        meaning: "A node has nearly as many files and connections open as it may",
+        impact: "At the limit it accepts no connection and writes no snapshot.",
+        next_step: "Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the \
+            node.",
+        command: "prlimit --nofile --pid \"$(pidof -s huntlog-node)\"",
+    }
+    DescriptorLimitLow = "descriptor_limit_low", Info {
+        meaning: "A node's limit of open files leaves room for few clients",
+        impact: "Beyond that number, idle connections are closed and new ones wait.",
+        next_step: "Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the \
+            node.",
+        command: "prlimit --nofile --pid \"$(pidof -s huntlog-node)\"",
+    }
+    ErrorsLogged = "errors_logged", Warning {
+        meaning: "A node has logged errors in the last minutes",
+        impact: "A healthy node logs none.",
+        next_step: "Read them: each says what happened.",
+        command: "huntctl debug log --node {address}",
+    }
+    LogLinesDropped = "log_lines_dropped", Warning {
+        meaning: "A node's standard error is not read fast enough",
+        impact: "Log lines are lost. The node goes on, and keeps the newest ones in \
+            memory.",
+        next_step: "Restart the collector of the log, or choose a quieter `log.level`.",
+        command: "huntctl debug log --node {address}",
+    }
+}

@@ -1,0 +1,57 @@
+//! The thresholds that alerts, dashboards and the doctor share.
+
+/// Distance of a clock from the median. A node warns by itself only at twice as much.
+pub const CLOCK_SKEW_SECONDS: f64 = 0.5;
+/// Changes of leader within ten minutes. A rolling restart of three nodes causes three at most.
+pub const LEADER_CHANGES: f64 = 3.0;
+/// Time without an answer from a peer: three rounds of hellos.
+pub const PEER_SILENCE_SECONDS: f64 = 3.0;
+/// Log entries that a replica lacks. A learner that lacks more is not promoted.
+pub const REPLICA_LAG_ENTRIES: f64 = 1_000.0;
+/// Events that a subscriber lacks.
+pub const SUBSCRIBER_LAG_EVENTS: f64 = 100_000.0;
+/// The 99th percentile of appends. Durations here are bounds of buckets: within a bucket a
+/// percentile is a guess, and 55 ms would pass for more than 100.
+pub const APPEND_SECONDS: f64 = 0.1024;
+/// The duration of a sync that is slow on any disk.
+pub const SYNC_SECONDS: f64 = 0.1024;
+/// The duration below which a sync is not compared with those of other nodes.
+pub const SYNC_COMPARED_SECONDS: f64 = 0.0256;
+/// A node's syncs, as a multiple of the median of all nodes.
+pub const SYNC_FACTOR: f64 = 4.0;
+/// The share of appends that is refused.
+pub const OVERLOADED_RATIO: f64 = 0.01;
+/// The share of a limit that is used.
+pub const LIMIT_RATIO: f64 = 0.8;
+/// Places for client connections.
+pub const CLIENT_CONNECTIONS_MIN: f64 = 1_024.0;
+/// Time until a disk is full.
+pub const DISK_FULL_SECONDS: f64 = 86_400.0;
+/// Age of a snapshot, as a multiple of `snapshot.every_seconds`.
+pub const SNAPSHOT_FACTOR: f64 = 4.0;
+/// Time without progress of the scrub, which rests for a day after each pass.
+pub const SCRUB_SECONDS: f64 = 3.0 * 86_400.0;
+/// File systems that do not keep synced data, or whose syncs depend on a network.
+pub const UNSAFE_FILE_SYSTEMS: &[&str] = &[
+    "tmpfs",
+    "ramfs",
+    "overlay",
+    "nfs",
+    "nfs4",
+    "cifs",
+    "smb3",
+    "9p",
+    "ceph",
+    "virtiofs",
+    "fuse.sshfs",
+    "fuse.s3fs",
+    "fuse.glusterfs",
+];
+/// Keys of the configuration that all nodes should agree on.
+pub const SHARED_SETTINGS: &[&str] = &[
+    "raft.heartbeat_ms",
+    "raft.election_min_ms",
+    "raft.election_max_ms",
+    "retention.max_age_seconds",
+    "retention.max_bytes",
+];

@@ -1,0 +1,235 @@
+//! The alert of each condition. A Prometheus job stands for a cluster.
+
+use huntlog_conditions::Condition;
+use huntlog_conditions::thresholds::*;
+
+/// Returns the time for which a condition has to last, and its expression.
+pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
+    use Condition::*;
+    let reported = format!("huntlog_health{{code='{}'}} == 1", condition.row().id);
+    let (delay, expression): (_, &str) = match condition {
+        Failed | DigestsDiffer => return None,
+        Starting | Forming | CatchingUp | SnapshotFailed | JobFailed => ("5m", &reported),
+        // Under load the last gibibyte lasts seconds.
+        DiskNearlyFull => (
+            "30s",
+            &format!(
+                "max by (job, instance) ({reported} \
+                 or predict_linear(huntlog_disk_free_bytes[5m], 900) < 0 \
+                 and huntlog_disk_free_bytes offset 2m)"
+            ),
+        ),
+        DigestsIgnored => (
+            "1h",
+            "huntlog_applied_log_index < on (job, instance) group_left \
+             huntlog_setting{key='raft.ignore_digests_through'}",
+        ),
+        TimeJump | DataDirUnusable | SegmentDamaged | DiskHangs => ("30s", &reported),
+        Draining => ("1h", &reported),
+        // A ready node has a leader, even if that one cannot be scraped. A starting node has no
+        // series of its partitions.
+        NoLeader => (
+            "30s",
+            "(max by (job, partition) (huntlog:leads) == 0 \
+             or max by (job) (huntlog_ready) unless on (job) huntlog_is_leader) \
+             unless on (job) huntlog_ready == 1",
+        ),
+        LeaderSilent => (
+            "1m",
+            "max by (job, instance) (huntlog_health{code=~'leader_silent|no_leader'}) == 1",
+        ),
+        ClockSkew => (
+            "2m",
+            &format!("abs(huntlog_clock_skew_seconds) > {CLOCK_SKEW_SECONDS}"),
+        ),
+        NoQuorum => (
+            "1m",
+            "min by (job) (huntlog:failure_tolerance) < 0 or max by (job) (huntlog:up) == 0 \
+             or max by (job) (last_over_time(huntlog:up[15m])) unless on (job) huntlog:up",
+        ),
+        FailureToleranceZero => (
+            "5m",
+            "huntlog:failure_tolerance == 0 and max by (job, partition) (huntlog_voters) > 1",
+        ),
+        NodeDown => ("2m", "huntlog:up == 0"),
+        NodeRestarts => (
+            "0m",
+            "changes(process_start_time_seconds[15m]) > 2 and on (job, instance) huntlog:up",
+        ),
+        PartialAnswer => (
+            "1h",
+            "huntlog:up == 1 unless on (job, instance) huntlog_health",
+        ),
+        OtherCluster => (
+            "5m",
+            "count by (job) (count by (job, cluster_id) (huntlog_cluster_member)) > 1",
+        ),
+        LeadersDisagree => (
+            "1m",
+            "max by (job, partition) (huntlog_leader_id) \
+             != min by (job, partition) (huntlog_leader_id > 0)",
+        ),
+        LeaderChanges => (
+            "1m",
+            &format!("huntlog:leader_changes:increase10m > {LEADER_CHANGES}"),
+        ),
+        PeerUnreachable => (
+            "1m",
+            &format!(
+                "huntlog_peer_last_contact_seconds > {PEER_SILENCE_SECONDS} and on (job, peer) \
+                 label_replace(huntlog_build_info, 'peer', '$1', 'node_id', '(.+)')"
+            ),
+        ),
+        PeerSlow => (
+            "5m",
+            "huntlog:peer_round_trip_seconds:p50 > on (job, instance) group_left \
+             huntlog_setting{key='raft.election_max_ms'} / 2000",
+        ),
+        ReplicaLagging => (
+            "2m",
+            &format!(
+                "huntlog:replication_lag_entries > {REPLICA_LAG_ENTRIES} \
+                 or huntlog:apply_lag_entries > {REPLICA_LAG_ENTRIES}"
+            ),
+        ),
+        EvenVoters => (
+            "1h",
+            "(max by (job, partition) (huntlog_voters) > 0) % 2 == 0",
+        ),
+        LearnerWaiting => ("1h", "max by (job, partition) (huntlog_learners) > 0"),
+        VersionSkew => (
+            "24h",
+            "count by (job) (count by (job, version) (huntlog_build_info)) > 1",
+        ),
+        UpgradeNotFinalized => (
+            "24h",
+            "min by (job) (huntlog_feature_level_max) > max by (job) (huntlog_feature_level)",
+        ),
+        SettingsDiffer => (
+            "1h",
+            &format!(
+                "max by (job, key) (huntlog_setting{{key=~'{}'}}) \
+                 != min by (job, key) (huntlog_setting)",
+                SHARED_SETTINGS.join("|")
+            ),
+        ),
+        HistoryDiffers => (
+            "1h",
+            "huntlog_first_log_index > on (job, partition) group_left \
+             min by (job, partition) (huntlog_first_log_index) \
+             unless on (job, instance) huntlog_setting{key=~'retention.*'} > 0",
+        ),
+        AppendSlow => (
+            "10m",
+            &format!("huntlog:append_seconds:p99 > {APPEND_SECONDS}"),
+        ),
+        Overloaded => (
+            "5m",
+            &format!("huntlog:overloaded:ratio > {OVERLOADED_RATIO}"),
+        ),
+        UnknownOutcomes => ("5m", "huntlog:unknown_outcomes:rate1m > 0"),
+        SubscriberLagging => (
+            "10m",
+            &format!(
+                "huntlog_subscriber_lag_events_max > {SUBSCRIBER_LAG_EVENTS} \
+                 and delta(huntlog_subscriber_lag_events_max[5m]) >= 0"
+            ),
+        ),
+        SubscribersDropped => ("0m", "increase(huntlog_subscribers_dropped_total[10m]) > 0"),
+        NearLimit => (
+            "5m",
+            &format!("huntlog:limit_used:ratio{{what!~'.*_bytes'}} > {LIMIT_RATIO}"),
+        ),
+        // The short window ends the alert after a burst, and the offset keeps a new series from
+        // being judged by its first minutes.
+        DiskFilling => (
+            "1h",
+            &format!(
+                "predict_linear(huntlog_disk_free_bytes[6h], {DISK_FULL_SECONDS}) < 0 \
+                 and predict_linear(huntlog_disk_free_bytes[30m], {DISK_FULL_SECONDS}) < 0 \
+                 and huntlog_disk_free_bytes offset 30m"
+            ),
+        ),
+        SyncSlow => (
+            "5m",
+            &format!(
+                "huntlog:sync_seconds:p99 > {SYNC_SECONDS} \
+                 or huntlog:sync_seconds:p99 > {SYNC_COMPARED_SECONDS} > on (job) group_left \
+                 {SYNC_FACTOR} * quantile by (job) (0.5, huntlog:sync_seconds:p99 > 0)"
+            ),
+        ),
+        UnsafeFileSystem => (
+            "5m",
+            &format!(
+                "huntlog_disk_size_bytes{{file_system=~'{}'}}",
+                UNSAFE_FILE_SYSTEMS.join("|")
+            ),
+        ),
+        SnapshotStale => (
+            "5m",
+            &format!(
+                "huntlog_snapshot_age_seconds > on (job, instance) group_left \
+                 {SNAPSHOT_FACTOR} * huntlog_setting{{key='snapshot.every_seconds'}} \
+                 and huntlog_snapshot_pending_bytes > 0"
+            ),
+        ),
+        ScrubStalled => (
+            "5m",
+            &format!("huntlog_storage_scrub_idle_seconds > {SCRUB_SECONDS}"),
+        ),
+        MemoryNearLimit => (
+            "5m",
+            &format!("huntlog:limit_used:ratio{{what='memory_bytes'}} > {LIMIT_RATIO}"),
+        ),
+        DescriptorsNearLimit => (
+            "5m",
+            &format!(
+                "process_open_fds / process_max_fds > {LIMIT_RATIO} \
+                 and on (job, instance) huntlog:up"
+            ),
+        ),
+        DescriptorLimitLow => (
+            "5m",
+            &format!("huntlog_limit{{what='client_connections'}} < {CLIENT_CONNECTIONS_MIN}"),
+        ),
+        // Errors at a node's start are counted before its first scrape, so they never increase.
+        ErrorsLogged => (
+            "0m",
+            "increase(huntlog_log_errors_total[10m]) > 0 \
+             or huntlog_log_errors_total > 0 and time() - process_start_time_seconds < 600",
+        ),
+        LogLinesDropped => ("0m", "increase(huntlog_log_lines_dropped_total[10m]) > 0"),
+    };
+    Some((delay, expression.replace('\'', "\"")))
+}
+
+/// Returns the text of `huntlog.alerts.yml`.
+pub(crate) fn rule_file() -> String {
+    let mut text = "# Generated from node/conditions; do not edit. Needs huntlog.rules.yml.\n\
+                    groups:\n  - name: huntlog.alerts\n    rules:\n"
+        .to_owned();
+    for condition in Condition::ALL {
+        let Some((delay, expression)) = alert(*condition) else {
+            continue;
+        };
+        let row = condition.row();
+        let description = format!("{} {}", row.impact, row.next_step);
+        text += &format!(
+            "      - alert: {}
+        expr: '{expression}'
+        for: {delay}
+        labels:
+          severity: {}
+        annotations:
+          summary: {:?}
+          description: {description:?}
+          value: \"{{{{ $value | humanize }}}}\"
+          runbook: {}\n",
+            row.alert,
+            row.severity.name(),
+            row.meaning,
+            row.runbook(),
+        );
+    }
+    text
+}

@@ -1,0 +1,105 @@
+//! The generators of alerts, runbooks and dashboards, and the comparison of their output with
+//! `cluster-configs`. `UPDATE_DOCUMENTS=1 cargo test -p huntlog-conditions` writes the files.
+
+mod alerts;
+mod dashboards;
+mod panels;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use huntlog_conditions::{Condition, Severity};
+
+fn shipped(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../cluster-configs")
+        .join(name)
+}
+
+fn compare_file(name: &str, wanted: &str) {
+    if std::env::var_os("UPDATE_DOCUMENTS").is_some() {
+        fs::write(shipped(name), wanted).expect("writable");
+    }
+    let same = fs::read_to_string(shipped(name)).is_ok_and(|found| found == wanted);
+    assert!(
+        same,
+        "{name} differs from its table: run this test with UPDATE_DOCUMENTS=1"
+    );
+}
+
+#[test]
+fn the_alerts_are_the_table_s() {
+    compare_file("prometheus/huntlog.alerts.yml", &alerts::rule_file());
+}
+
+#[test]
+fn the_dashboards_are_the_table_s() {
+    for (name, rows) in panels::DASHBOARDS {
+        let dashboard = dashboards::dashboard(name, rows);
+        compare_file(
+            &format!("grafana/huntlog-{name}.json"),
+            &format!("{dashboard:#}\n"),
+        );
+    }
+}
+
+#[test]
+fn the_runbooks_are_the_table_s() {
+    let mut page = "<!-- Generated from node/conditions; do not edit. -->\n# Runbooks\n\n\
+        One entry for each condition that `huntctl doctor`, an alert or `/readyz` can name.\n\
+        [Monitoring](monitoring.md) says how to set them up. Commands that name no address of\n\
+        a node and do not ask the cluster are meant for the machine concerned.\n"
+        .to_owned();
+    for severity in Severity::ALL.into_iter().rev() {
+        page += &format!("\n## Severity: {}\n", severity.name());
+        let conditions = Condition::ALL.iter().copied();
+        page.extend(
+            conditions
+                .filter(|it| it.row().severity == severity)
+                .map(runbook),
+        );
+    }
+    compare_file("operating/runbooks.md", &page);
+}
+
+fn runbook(condition: Condition) -> String {
+    let row = condition.row();
+    let mut seen = match alerts::alert(condition) {
+        Some(("0m", _)) => format!("alert `{}` at once", row.alert),
+        Some((delay, _)) => format!("alert `{}` after {delay}", row.alert),
+        None => format!(
+            "alert `{}`, since the node ends",
+            Condition::NodeDown.row().alert
+        ),
+    };
+    if let Some(readiness) = row.readiness {
+        seen += &format!("; a {} in `/readyz`", readiness.name());
+    }
+    if let Some(reason) = condition.why_not_provoked() {
+        seen += &format!(". Not provoked in tests: {reason}");
+    }
+    format!(
+        "\n### {}\n**{}.** {}\n\n- To do: {}\n- Command: `{}`\n- Seen as: {seen}.\n",
+        row.id,
+        row.meaning,
+        row.impact,
+        row.next_step,
+        row.command_for("ID", "ADDRESS", "DATA_DIR"),
+    )
+}
+
+#[test]
+fn each_alert_has_a_series_that_fires_it_and_one_that_must_not() {
+    let read = |name| fs::read_to_string(shipped(name)).expect("readable");
+    let tests = read("prometheus/tests/minutes.yml") + &read("prometheus/tests/hours.yml");
+    for condition in Condition::ALL {
+        let has_alert = alerts::alert(*condition).is_some();
+        assert_ne!(has_alert, condition.ends_node(), "{condition:?}");
+        let asked = format!("alertname=\"{}\"", condition.row().alert);
+        for expected in ["exp_samples: [{value: 1}]", "exp_samples: []"] {
+            let mut cases = tests.split("- name:");
+            let tested = cases.any(|case| case.contains(&asked) && case.contains(expected));
+            assert_eq!(tested, has_alert, "{asked}, {expected}");
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The table of panels. In an expression, `@` stands for the labels that the dashboard's
+//! variables choose, and `[~]` for Grafana's interval for rates.
+
+use huntlog_conditions::Condition::*;
+use huntlog_conditions::thresholds::*;
+
+use crate::dashboards::{PanelRow, graph, stat};
+
+/// The dashboards, by name.
+pub(crate) const DASHBOARDS: [(&str, &[PanelRow]); 3] =
+    [("cluster", CLUSTER), ("node", NODE), ("hunts", HUNTS)];
+
+#[rustfmt::skip]
+const CLUSTER: &[PanelRow] = &[
+    ("Now", &[
+        stat("Nodes up", "none",
+            "sum(huntlog:up{@})")
+            .runbook(NodeDown),
+        stat("Failures that it survives", "none",
+            "min(huntlog:failure_tolerance{@})")
+            .below(1.0).runbook(FailureToleranceZero),
+        stat("Partitions without a leader", "none",
+            "sum(1 - max by (partition) (huntlog:leads{@}))")
+            .above(1.0).runbook(NoLeader),
+        stat("Conditions that nodes report", "none",
+            "sum(huntlog_health{@})")
+            .above(1.0),
+    ]),
+    ("Appends", &[
+        graph("Events accepted", "cps", "partition {{partition}}",
+            "huntlog:events_accepted:rate1m{@}"),
+        graph("Append, median", "s", "partition {{partition}}",
+            "huntlog:append_seconds:p50{@}")
+            .runbook(AppendSlow),
+        graph("Append, p99", "s", "partition {{partition}}",
+            "huntlog:append_seconds:p99{@}")
+            .above(APPEND_SECONDS).runbook(AppendSlow),
+        graph("Batches by result", "cps", "{{result}}",
+            "sum by (result) (huntlog:proposals:rate1m{@})")
+            .runbook(UnknownOutcomes),
+        graph("Refused for lack of room", "percentunit", "partition {{partition}}",
+            "huntlog:overloaded:ratio{@}")
+            .above(OVERLOADED_RATIO).runbook(Overloaded),
+        graph("Forwarded to the leader, p99", "s", "{{instance}}",
+            "histogram_quantile(0.99, sum by (instance, le) \
+             (rate(huntlog_forward_seconds_bucket{@}[~])))"),
+    ]),
+    ("Raft", &[
+        graph("Leader, as each node sees it", "none", "{{instance}}, partition {{partition}}",
+            "huntlog_leader_id{@}")
+            .runbook(LeadersDisagree),
+        graph("Changes of leader in ten minutes", "none", "partition {{partition}}",
+            "huntlog:leader_changes:increase10m{@}")
+            .above(LEADER_CHANGES).runbook(LeaderChanges),
+        graph("Entries behind the leader", "short", "node {{peer}}, partition {{partition}}",
+            "huntlog:replication_lag_entries{@}")
+            .above(REPLICA_LAG_ENTRIES).runbook(ReplicaLagging),
+        graph("Round trip, median", "s", "{{instance}} to {{peer}}",
+            "huntlog:peer_round_trip_seconds:p50{@}")
+            .runbook(PeerSlow),
+        graph("Silence of peers", "s", "{{instance}} to {{peer}}",
+            "huntlog_peer_last_contact_seconds{@}")
+            .above(PEER_SILENCE_SECONDS).runbook(PeerUnreachable),
+        graph("Clock skew", "s", "{{instance}}",
+            "abs(huntlog_clock_skew_seconds{@})")
+            .above(CLOCK_SKEW_SECONDS).runbook(ClockSkew),
+    ]),
+    ("Nodes", &[
+        graph("Sync, p99", "s", "{{instance}}",
+            "huntlog:sync_seconds:p99{@}")
+            .above(SYNC_SECONDS).runbook(SyncSlow),
+        graph("Disk free", "bytes", "{{instance}}",
+            "huntlog_disk_free_bytes{@}")
+            .runbook(DiskFilling),
+        graph("Nodes by release", "none", "{{version}}",
+            "count by (version) (huntlog_build_info{@})")
+            .runbook(VersionSkew),
+    ]),
+];
+
+#[rustfmt::skip]
+const NODE: &[PanelRow] = &[
+    ("Now", &[
+        stat("Ready", "bool_yes_no",
+            "huntlog_ready{@}")
+            .below(1.0),
+        stat("Partitions led", "none",
+            "sum(huntlog:leads{@})"),
+        stat("Running for", "s",
+            "time() - process_start_time_seconds{@}")
+            .runbook(NodeRestarts),
+        stat("Disk used", "percentunit",
+            "1 - huntlog_disk_free_bytes{@} / huntlog_disk_size_bytes{@}")
+            .above(LIMIT_RATIO).runbook(DiskNearlyFull),
+    ]),
+    ("Requests", &[
+        graph("Calls by status", "reqps", "{{port}} {{code}}",
+            "sum by (port, code) (rate(huntlog_rpc_total{@}[~]))"),
+        graph("Unary calls, p99", "s", "{{port}} {{method}}",
+            "histogram_quantile(0.99, sum by (port, method, le) \
+             (rate(huntlog_rpc_seconds_bucket{@}[~])))"),
+        graph("Open streams", "short", "{{port}} {{method}}",
+            "huntlog_streams{@}"),
+        graph("Slow requests", "reqps", "{{method}}",
+            "rate(huntlog_slow_requests_total{@}[~])")
+            .runbook(AppendSlow),
+        graph("Limits used", "percentunit", "{{what}}",
+            "max by (what) (huntlog:limit_used:ratio{@})")
+            .above(LIMIT_RATIO).runbook(NearLimit),
+        graph("Conditions", "none", "{{code}}",
+            "huntlog_health{@}"),
+    ]),
+    ("Stages of an append, p99", &[
+        graph("Queue", "s", "partition {{partition}}",
+            "histogram_quantile(0.99, sum by (partition, le) \
+             (rate(huntlog_proposer_queue_seconds_bucket{@}[~])))")
+            .runbook(AppendSlow),
+        graph("Commit", "s", "partition {{partition}}",
+            "histogram_quantile(0.99, sum by (partition, le) \
+             (rate(huntlog_commit_seconds_bucket{@}[~])))")
+            .runbook(AppendSlow),
+        graph("Apply", "s", "partition {{partition}}",
+            "histogram_quantile(0.99, sum by (partition, le) \
+             (rate(huntlog_apply_seconds_bucket{@}[~])))")
+            .runbook(AppendSlow),
+    ]),
+    ("Storage", &[
+        graph("Sync, p99", "s", "{{instance}}",
+            "huntlog:sync_seconds:p99{@}")
+            .above(SYNC_SECONDS).runbook(SyncSlow),
+        graph("Oldest unsynced write", "s", "{{instance}}",
+            "huntlog_storage_oldest_unsynced_seconds{@}")
+            .runbook(DiskHangs),
+        graph("Log on disk", "bytes", "{{instance}}",
+            "huntlog_storage_segments_bytes{@}")
+            .runbook(DiskFilling),
+        graph("Log since the last snapshot", "bytes", "partition {{partition}}",
+            "huntlog_snapshot_pending_bytes{@}")
+            .runbook(SnapshotStale),
+        graph("Scrub", "Bps", "{{instance}}",
+            "rate(huntlog_storage_scrubbed_bytes_total{@}[~])")
+            .runbook(ScrubStalled),
+        graph("Failing background jobs", "none", "{{task}}",
+            "huntlog_jobs_failing{@}")
+            .runbook(JobFailed),
+    ]),
+    ("Process", &[
+        graph("Cores used", "none", "{{instance}}",
+            "rate(process_cpu_seconds_total{@}[~])"),
+        graph("Resident memory", "bytes", "{{instance}}",
+            "process_resident_memory_bytes{@}")
+            .runbook(MemoryNearLimit),
+        graph("Descriptors used", "percentunit", "{{instance}}",
+            "process_open_fds{@} / process_max_fds{@}")
+            .above(LIMIT_RATIO).runbook(DescriptorsNearLimit),
+        graph("Warnings logged", "cps", "{{instance}}",
+            "rate(huntlog_log_warnings_total{@}[~])"),
+        graph("Errors logged", "cps", "{{instance}}",
+            "rate(huntlog_log_errors_total{@}[~])")
+            .runbook(ErrorsLogged),
+        graph("Log lines dropped", "cps", "{{instance}}",
+            "rate(huntlog_log_lines_dropped_total{@}[~])")
+            .runbook(LogLinesDropped),
+    ]),
+];
+
+#[rustfmt::skip]
+const HUNTS: &[PanelRow] = &[
+    ("Now", &[
+        stat("Hunts", "short",
+            "sum(huntlog:hunts{@})")
+            .runbook(NearLimit),
+        stat("Events", "short",
+            "sum(huntlog:events{@})"),
+        stat("Sessions", "short",
+            "sum(huntlog:sessions{@})")
+            .runbook(NearLimit),
+        stat("Subscribers", "short",
+            "sum(huntlog_subscribers{@})")
+            .runbook(NearLimit),
+    ]),
+    ("Play", &[
+        graph("Events accepted", "cps", "accepted",
+            "sum(huntlog:events_accepted:rate1m{@})"),
+        graph("Events rejected by the rules", "cps", "{{reason}}",
+            "sum by (reason) (huntlog:events_rejected:rate1m{@}) > 0"),
+        graph("Queries of hunts, players and scoreboards", "reqps", "{{method}}",
+            "sum by (method) (rate(huntlog_rpc_total{@, port='client', \
+             method=~'.*HuntService.*'}[~]))"),
+    ]),
+    ("Handlers", &[
+        graph("Events that the slowest subscriber lacks", "short", "{{instance}}",
+            "max by (instance) (huntlog_subscriber_lag_events_max{@})")
+            .above(SUBSCRIBER_LAG_EVENTS).runbook(SubscriberLagging),
+        graph("Subscribers disconnected", "cps", "{{instance}}",
+            "rate(huntlog_subscribers_dropped_total{@}[~])")
+            .runbook(SubscribersDropped),
+        graph("Open reads", "short", "{{instance}}",
+            "huntlog_reads{@}")
+            .runbook(NearLimit),
+    ]),
+];

@@ -1,0 +1,100 @@
+//! `DebugService`: a node's answers about itself.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use huntlog_proto::v1;
+use huntlog_proto::v1::debug_service_server::DebugService;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
+use tonic::{Request, Response, Status};
+
+use super::reading::duration_to_proto;
+use crate::answers::{ApiError, Operation};
+use crate::config::Config;
+use crate::gate::{Call, NodeContext};
+use crate::host::describe_host;
+
+/// The `DebugService` of a node.
+pub(crate) struct DebugApi {
+    context: Arc<NodeContext>,
+    config: Config,
+    started: Instant,
+    /// The turn to look at the disk, so that a hung disk holds one thread at most.
+    describing: Arc<Mutex<()>>,
+    /// The turn to join the scrapers, so that callers of this port cannot starve them.
+    scraping: Mutex<()>,
+}
+
+impl DebugApi {
+    pub(crate) fn new(context: Arc<NodeContext>, config: Config) -> Self {
+        Self {
+            context,
+            config,
+            started: Instant::now(),
+            describing: Arc::default(),
+            scraping: Mutex::default(),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl DebugService for DebugApi {
+    async fn get_diagnostics(
+        &self,
+        _request: Request<v1::GetDiagnosticsRequest>,
+    ) -> Result<Response<v1::GetDiagnosticsResponse>, Status> {
+        let (metrics, health) = (self.context.metrics(), self.context.health());
+        let _turn = self.scraping.lock().await;
+        let scraped = metrics.scrape(health).await;
+        let state = health.state();
+        let conditions =
+            state
+                .reports()
+                .map(|(condition, partition, message)| v1::ReportedCondition {
+                    code: condition.row().id.to_owned(),
+                    partition: partition.map(|id| id.0),
+                    message: message.clone(),
+                });
+        let (age, earlier) = metrics.recent.earlier_metrics().unzip();
+        Ok(Response::new(v1::GetDiagnosticsResponse {
+            conditions: conditions.collect(),
+            metrics: scraped,
+            earlier_metrics: earlier.unwrap_or_default(),
+            earlier_metrics_age: age.and_then(duration_to_proto),
+            uptime: duration_to_proto(self.started.elapsed()),
+            clock: Some(SystemTime::now().into()),
+            config_json: serde_json::Value::from_iter(self.config.values()).to_string(),
+        }))
+    }
+
+    async fn list_log_lines(
+        &self,
+        request: Request<v1::ListLogLinesRequest>,
+    ) -> Result<Response<v1::ListLogLinesResponse>, Status> {
+        let request = request.into_inner();
+        let recent = &self.context.metrics().recent;
+        let ring = match request.slow_requests {
+            true => &recent.slow_requests,
+            false => &recent.lines,
+        };
+        let (lines, older) = ring.page_before(request.before.unwrap_or(u64::MAX));
+        Ok(Response::new(v1::ListLogLinesResponse { lines, older }))
+    }
+
+    async fn describe_host(
+        &self,
+        request: Request<v1::DescribeHostRequest>,
+    ) -> Result<Response<v1::DescribeHostResponse>, Status> {
+        let data_dir = self.config.node.data_dir.clone();
+        let described = async {
+            let turn = self.describing.clone().lock_owned().await;
+            huntlog_raft::blocking::spawn_blocking(move || (describe_host(&data_dir), turn)).await
+        };
+        match timeout_at(Call::new(request.metadata()).deadline, described).await {
+            Ok(Ok((text, _))) => Ok(Response::new(v1::DescribeHostResponse { text })),
+            Ok(Err(_)) => Err(ApiError::Dropped.into_status(Operation::Read)),
+            Err(_) => Err(ApiError::Deadline.into_status(Operation::Read)),
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! The metrics of a partition. All carry the label `partition`.
+
+use std::time::Duration;
+
+use huntlog_machine::RejectReason;
+use huntlog_raft::PartitionId;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
+use prometheus_client::registry::{Registry, Unit};
+
+use super::labels::{ForwardResult, ProposalResult, SnapshotKind};
+use super::measures::{Seconds, Sizes};
+use super::metric_set::{Level, Real, metric_set, register, unit};
+
+/// The label of all metrics of a partition.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct PartitionLabel {
+    partition: u32,
+}
+
+metric_set! {
+    /// Metrics of the leader's path from a batch to the log.
+    pub ProposerMetrics of ProposerFamilies by PartitionLabel {
+        queue_batches: Level = "proposer_queue_batches",
+            "Batches waiting to be put into an entry";
+        entry_bytes: Sizes = "entry" in Unit::Bytes,
+            "Size of the entries proposed here";
+        entry_events: Sizes = "entry_events",
+            "Events of the entries proposed here";
+        entry_batches: Sizes = "entry_batches",
+            "Batches of the entries proposed here";
+        queue_seconds: Seconds = "proposer_queue" in Unit::Seconds,
+            "How long the oldest append of an entry waited to be proposed";
+        commit_seconds: Seconds = "commit" in Unit::Seconds,
+            "From the proposal of an entry here to its commitment by a quorum";
+        append_seconds: Seconds = "append" in Unit::Seconds,
+            "From taking an append here, as leader, to its outcome";
+    }
+}
+
+metric_set! {
+    /// Metrics of one replica of a partition.
+    pub ReplicaMetrics of ReplicaFamilies by PartitionLabel {
+        term: Level = "term",
+            "The Raft term";
+        leader_id: Level = "leader_id",
+            "The node that leads, 0 when none is known";
+        is_leader: Level = "is_leader",
+            "1 while this node leads, else 0";
+        voters: Level = "voters",
+            "Members that vote, in the newest membership here";
+        learners: Level = "learners",
+            "Members that receive the log and do not vote";
+        leader_changes: Counter = "leader_changes",
+            "Times this replica saw another leader than before";
+        successions_begun: Counter = "successions_begun",
+            "Times this replica asked for votes because its leader's connection broke";
+        last_log_index: Level = "last_log_index",
+            "The last entry of the log here";
+        durable_log_index: Level = "durable_log_index",
+            "The last entry that is synced to disk here";
+        committed_log_index: Level = "committed_log_index",
+            "The last entry known here to be committed";
+        applied_log_index: Level = "applied_log_index",
+            "The last entry applied here";
+        snapshot_log_index: Level = "snapshot_log_index",
+            "The last entry that the newest snapshot here covers";
+        first_log_index: Level = "first_log_index",
+            "The first entry of the history kept here";
+        end_offset: Level = "end_offset",
+            "Accepted events: one past the last offset applied here";
+        apply_seconds: Seconds = "apply" in Unit::Seconds,
+            "Applying one entry to the state machine";
+        feature_level: Level = "feature_level",
+            "The feature level in force, as far as the log is applied here";
+        events_accepted: Counter = "events_accepted",
+            "Events applied and accepted; every replica counts them, so use huntlog:events_accepted:rate1m";
+        sessions: Level = "sessions",
+            "Sessions the partition knows";
+        hunts: Level = "hunts",
+            "Hunts the partition knows";
+        snapshot_bytes: Level = "snapshot" in Unit::Bytes,
+            "Size of the newest snapshot here";
+        snapshot_build_seconds: Seconds = "snapshot_build" in Unit::Seconds,
+            "Taking a snapshot, from the view of the state to its file on disk";
+        snapshot_age_seconds: Real = "snapshot_age" in Unit::Seconds,
+            "Time since the last snapshot here, or since the node started";
+        snapshot_pending_bytes: Level = "snapshot_pending" in Unit::Bytes,
+            "Log that is applied and in no snapshot yet";
+        subscriber_lag_events_max: Level = "subscriber_lag_events_max",
+            "Events applied here that the slowest subscriber has not come to yet";
+        forward_seconds: Seconds = "forward" in Unit::Seconds,
+            "From forwarding a request to the leader to its answer or failure";
+        digests_uncomparable: Counter = "digests_uncomparable",
+            "Digests of the leader that are too old, or too new, to be compared here";
+    }
+}
+
+/// The name and the value of a label.
+type Label = (&'static str, &'static str);
+/// Counters by partition and one more label.
+type Counters = Family<(PartitionLabel, [Label; 1]), Counter>;
+
+metric_set! {
+    /// Metrics with a further label, or without a value at first.
+    Labelled {
+        proposals: Counters = "proposals",
+            "Batches proposed here or refused for lack of room, by what became of them";
+        forwards: Counters = "forwarded_requests",
+            "Requests forwarded to the leader, by what became of them";
+        snapshots: Counters = "snapshots",
+            "Snapshots built, installed, or not written here";
+        rejected: Counters = "events_rejected",
+            "Events that the rules of their hunt refused; every replica counts them, so use huntlog:events_rejected:rate1m";
+        matched_log_index: Family<PeerLabels, Level> = "peer_matched_log_index",
+            "The last entry a peer is known to have; told by the leader";
+        failure_tolerance: Family<PartitionLabel, Gauge> = "failure_tolerance",
+            "Voters beyond a majority that this voter reaches, itself included; negative without a majority";
+    }
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct PeerLabels {
+    partition: u32,
+    peer: u64,
+}
+
+/// The handles of one partition's metrics.
+#[derive(Clone, Debug)]
+pub struct PartitionMetrics {
+    partition: PartitionId,
+    /// The leader's path from a batch to the log.
+    pub proposer: ProposerMetrics,
+    /// The replica itself.
+    pub replica: ReplicaMetrics,
+    proposals: Vec<Counter>,
+    forwards: Vec<Counter>,
+    snapshots: Vec<Counter>,
+    rejected: Vec<Counter>,
+    labelled: Labelled,
+}
+
+impl PartitionMetrics {
+    /// Returns the counter of batches proposed here with this result.
+    pub fn proposal(&self, result: ProposalResult) -> &Counter {
+        &self.proposals[result as usize]
+    }
+
+    /// Counts a request that was forwarded to this partition's leader.
+    pub fn count_forward(&self, result: ForwardResult, took: Duration) {
+        self.forwards[result as usize].inc();
+        self.replica.forward_seconds.observe(took);
+    }
+
+    /// Returns the counter of snapshots of this kind.
+    pub fn snapshot(&self, kind: SnapshotKind) -> &Counter {
+        &self.snapshots[kind as usize]
+    }
+
+    /// Returns the counter of events rejected for this reason.
+    pub fn rejected(&self, reason: RejectReason) -> &Counter {
+        &self.rejected[usize::from(reason.number()) - 1]
+    }
+
+    /// Records that this node reaches `reached` of the partition's `voters`.
+    pub fn set_voters_reached(&self, reached: usize, voters: usize) {
+        let label = PartitionLabel {
+            partition: self.partition.0,
+        };
+        let majority = voters / 2 + 1;
+        let tolerance = self.labelled.failure_tolerance.get_or_create(&label);
+        tolerance.set(reached as i64 - majority as i64);
+    }
+
+    /// Sets the last entry that `peer` is known to have, while this node leads.
+    pub fn set_matched_log_index(&self, peer: u64, index: u64) {
+        let partition = self.partition;
+        self.labelled
+            .matched_log_index
+            .get_or_create(&PeerLabels {
+                partition: partition.0,
+                peer,
+            })
+            .set(index);
+    }
+
+    /// Removes the metric of `peer`: this node no longer leads, or the peer is no longer a
+    /// member.
+    pub fn clear_matched_log_index(&self, peer: u64) {
+        let partition = self.partition;
+        self.labelled.matched_log_index.remove(&PeerLabels {
+            partition: partition.0,
+            peer,
+        });
+    }
+}
+
+/// The metrics of all partitions of a node.
+#[derive(Debug)]
+pub(super) struct PartitionFamilies {
+    proposers: ProposerFamilies,
+    replicas: ReplicaFamilies,
+    labelled: Labelled,
+}
+
+impl PartitionFamilies {
+    pub(super) fn register(registry: &mut Registry) -> Self {
+        Self {
+            proposers: ProposerFamilies::register(registry),
+            replicas: ReplicaFamilies::register(registry),
+            labelled: Labelled::register(registry),
+        }
+    }
+
+    pub(super) fn handles(&self, partition: PartitionId) -> PartitionMetrics {
+        let of = PartitionLabel {
+            partition: partition.0,
+        };
+        let all = &self.labelled;
+        PartitionMetrics {
+            partition,
+            proposer: self.proposers.handles(&of),
+            replica: self.replicas.handles(&of),
+            proposals: of.counters(&all.proposals, ProposalResult::ALL, |it| {
+                ("result", it.name())
+            }),
+            forwards: of.counters(&all.forwards, ForwardResult::ALL, |it| {
+                ("result", it.name())
+            }),
+            snapshots: of.counters(&all.snapshots, SnapshotKind::ALL, |it| {
+                ("result", it.name())
+            }),
+            rejected: of.counters(&all.rejected, &RejectReason::ALL, |it| {
+                ("reason", it.name())
+            }),
+            labelled: all.clone(),
+        }
+    }
+}
+
+impl PartitionLabel {
+    /// Returns one counter for each of `values`, in the same order.
+    fn counters<V>(&self, family: &Counters, values: &[V], label: fn(&V) -> Label) -> Vec<Counter> {
+        let counter = |value| family.get_or_create_owned(&(self.clone(), [label(value)]));
+        values.iter().map(counter).collect()
+    }
+}

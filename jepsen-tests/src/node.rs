@@ -58,7 +58,8 @@ impl ProcessError {
     }
 }
 
-/// The path of the workspace's binary `name`, built with the current profile.
+/// The path of the workspace's binary `name`, built with the current profile. The variable
+/// JEPSEN_BINARIES names another directory, such as that of a release build.
 ///
 /// # Errors
 /// When the binary has not been built.
@@ -72,7 +73,8 @@ pub fn binary(name: &str) -> Result<PathBuf, ProcessError> {
         .skip(1)
         .find(|directory| !directory.ends_with("deps") && !directory.ends_with("examples"))
         .unwrap_or(Path::new("."));
-    let path = directory.join(name);
+    let chosen = std::env::var_os("JEPSEN_BINARIES").map(PathBuf::from);
+    let path = chosen.as_deref().unwrap_or(directory).join(name);
     if path.is_file() {
         Ok(path)
     } else {

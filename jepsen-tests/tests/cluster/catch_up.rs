@@ -349,6 +349,7 @@ async fn purge(cluster: &mut Cluster, ids: &[u64]) {
 /// next one from a snapshot of a large state. `scripts/catch-up` runs this test with 4
 /// GiB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/catch-up"]
 async fn new_nodes_catch_up_in_bounded_memory() {
     let mib =
         std::env::var(LOG_MIB).map_or(LOG_MIB_DEFAULT, |text| text.parse().expect("a number"));
@@ -390,7 +391,7 @@ async fn new_nodes_catch_up_in_bounded_memory() {
     cluster.wait_ready().await.expect("it comes back");
     let took = started.elapsed();
     say(&format!("restarted and ready: {:.1} s", took.as_secs_f64()));
-    assert!(cfg!(debug_assertions) || took <= RESTART_MAX, "{took:?}");
+    assert!(took <= RESTART_MAX, "{took:?}");
     check_peaks(&mut cluster, &[stopped], "since its restart");
 
     purge(&mut cluster, &[1, 2, 3, 4]).await;

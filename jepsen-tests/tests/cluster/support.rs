@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -219,17 +218,16 @@ struct Held {
     /// The offsets of each batch's events.
     batches: BTreeMap<(String, u64), Vec<u64>>,
     events: u64,
-    /// The hash of all events, in order.
-    hash: u64,
+    /// The checksum of all events, in order.
+    hash: u32,
 }
 
 async fn held_by(cluster: &Cluster, id: u64, offsets: Range<u64>) -> Held {
     let mut held = Held::default();
-    let mut hash = DefaultHasher::new();
     let read = each_event(cluster, id, offsets.clone(), |event| {
         let expected = offsets.start + held.events;
         assert_eq!(event.offset, expected, "I5: a gap on node {id}");
-        hash.write(&event.encode_to_vec());
+        held.hash = crc32c::crc32c_append(held.hash, &event.encode_to_vec());
         held.events += 1;
         if !event.session.is_empty() {
             held.batches
@@ -240,7 +238,6 @@ async fn held_by(cluster: &Cluster, id: u64, offsets: Range<u64>) -> Held {
     });
     read.await
         .unwrap_or_else(|status| panic!("node {id} answers {status:?}"));
-    held.hash = hash.finish();
     held
 }
 

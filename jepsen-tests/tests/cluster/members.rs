@@ -163,14 +163,15 @@ async fn a_cluster_grows_and_shrinks_under_load() {
         ends_removed(&mut cluster, id).await;
         load.progress(&cluster, 50).await;
     }
-    // The metrics no longer mention the removed nodes.
+    // The series of a removed node end with the next round of hellos.
     let now = cluster.leader().await.expect("a leader");
     let admin_address = cluster.node(now).spec().admin_address();
-    let metrics = get(&admin_address, "/metrics").await;
-    for id in [leader, other] {
-        let gauge = format!("peer=\"{id}\"");
-        assert!(!metrics.contains(&gauge), "{gauge} is in\n{metrics}");
-    }
+    let forgotten = cluster.wait_for("metrics without the removed nodes", async || {
+        let metrics = get(&admin_address, "/metrics").await;
+        let named = |id| metrics.contains(&format!("peer=\"{id}\""));
+        (!named(leader) && !named(other)).then_some(())
+    });
+    forgotten.await.expect("their series end");
     let rest: Vec<u64> = (1..=5).filter(|id| ![leader, other].contains(id)).collect();
     let endpoints = endpoints_of(&cluster, &rest);
     assert_eq!(voters(&endpoints).await, rest);

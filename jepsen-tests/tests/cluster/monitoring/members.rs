@@ -117,7 +117,7 @@ async fn an_upgrade_is_not_finished() {
 #[ignore = "scripts/test --all conditions"]
 async fn a_node_ends_again_and_again() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
-    // The node ends with its supervisor, however the test ends.
+    // The node is killed when its supervisor exits, even if the test fails.
     let supervisor = "while :; do\n\
         setpriv --pdeathsig KILL \"$node\" \"$@\" & sleep 3; kill -9 $!; wait\ndone";
     let program = crate::surroundings::started_by(cluster.dir(), supervisor);
@@ -193,9 +193,13 @@ async fn the_links_to_a_node_are_slow_and_then_cut() {
     ward.order("leader transfer --to 1").await;
     delay.send_replace(Duration::from_millis(220));
     ward.finds(PeerSlow, "ms to node 3").await;
-    let _load = Load::start(&ward.cluster, 4).await;
+    let load = Load::start(&ward.cluster, 1).await;
     delay.send_replace(Duration::from_hours(1));
     ward.finds(PeerUnreachable, "node 3 has not answered").await;
     ward.finds(FailureToleranceZero, "2 of 3 voters").await;
+    // Each batch of the one session is an entry. A busy computer takes minutes for a thousand.
+    for _ in 0..20 {
+        load.progress(&ward.cluster, 50).await;
+    }
     ward.finds(ReplicaLagging, "node 3 (").await;
 }

@@ -294,7 +294,7 @@ fn check_room(context: &Context<'_>) -> Result<(), OpenError> {
     let needed_bytes = context.options.reserve_bytes / 2;
     // If the free space is unknown, the first write shows whether there is enough.
     match files.space() {
-        Ok(space) if space.free_bytes < needed_bytes => {
+        Ok(space) if space.free_bytes.saturating_add(space.reserved_bytes) < needed_bytes => {
             let free_bytes = space.free_bytes;
             let what = format!(
                 "the disk is full: {free_bytes} bytes are free, a start needs {needed_bytes}"

@@ -151,7 +151,7 @@ fn is_unimplemented(error: &CallError) -> bool {
 
 fn why_silent(error: &CallError) -> String {
     match is_unimplemented(error) {
-        true => "a server answers there, but it is not huntlog".to_owned(),
+        true => "a server answers there, but it is not the client port of a node".to_owned(),
         false => error.to_string(),
     }
 }

@@ -124,6 +124,13 @@ async fn a_cluster_under_full_load_is_healthy_and_top_shows_the_load() {
     ] {
         assert!(leader[figure].as_f64() > Some(0.0), "{figure} in {top:#}");
     }
+    // Blocks that the file system reserves are not free, even for root.
+    let disk = rustix::fs::statvfs(cluster.dir()).expect("it is mounted");
+    let shown = leader["disk_free_bytes"].as_f64().expect("a number");
+    assert!(
+        (shown - (disk.f_bavail * disk.f_frsize) as f64).abs() < 2e9,
+        "{shown}"
+    );
     drop(load);
     cluster.node(3).kill().await.expect("killed");
     let (status, table) = run_huntctl(&endpoints, &["top", "--timeout=500ms"]).await;

@@ -82,8 +82,11 @@ impl dyn Files + '_ {
 /// Disk space of the file system that holds the data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Bytes that this process can still use.
+    /// Bytes that any process can still use, as `df` shows them.
     pub free_bytes: u64,
+    /// Further bytes that this process may be able to use because it is root. A file system can
+    /// reserve them for another user instead, so no warning relies on them.
+    pub reserved_bytes: u64,
     /// Bytes in total.
     pub total_bytes: u64,
 }

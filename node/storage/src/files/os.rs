@@ -93,12 +93,13 @@ impl Files for OsFiles {
 
     fn space(&self) -> io::Result<DiskSpace> {
         let found = rustix::fs::statvfs(&self.root)?;
-        let free = match self.is_root {
-            true => found.f_bfree,
-            false => found.f_bavail,
+        let reserved = match self.is_root {
+            true => found.f_bfree.saturating_sub(found.f_bavail),
+            false => 0,
         };
         Ok(DiskSpace {
-            free_bytes: free.saturating_mul(found.f_frsize),
+            free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
+            reserved_bytes: reserved.saturating_mul(found.f_frsize),
             total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
         })
     }

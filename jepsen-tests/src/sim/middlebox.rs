@@ -245,7 +245,10 @@ async fn pump(mut from: RecvStream, mut to: SendStream<Bytes>) -> Result<(), h2:
     while let Some(bytes) = from.data().await {
         let bytes = bytes?;
         let count = bytes.len();
-        to.send_data(bytes, false)?;
+        // h2 closes a connection after 100 empty frames that do not end their streams.
+        if count > 0 {
+            to.send_data(bytes, false)?;
+        }
         from.flow_control().release_capacity(count)?;
     }
     match from.trailers().await? {

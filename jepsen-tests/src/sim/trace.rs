@@ -76,6 +76,7 @@ impl Trace {
             .with_target("huntlog_storage", Level::DEBUG)
             .with_target("huntlog_machine", Level::DEBUG)
             .with_target("huntlog_jepsen", Level::DEBUG)
+            .with_targets(further_targets())
             .with_default(LevelFilter::OFF);
         let subscriber =
             tracing_subscriber::registry().with(Lines(trace.clone()).with_filter(targets));
@@ -151,6 +152,12 @@ impl Trace {
     pub(super) fn panics(&self) -> Vec<Panic> {
         self.state().panics.clone()
     }
+}
+
+/// Returns the log targets that `JEPSEN_TRACE` adds, such as `openraft::engine=debug,h2=debug`.
+fn further_targets() -> Targets {
+    let named = std::env::var("JEPSEN_TRACE").ok();
+    named.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 struct Lines(Trace);

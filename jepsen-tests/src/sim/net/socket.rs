@@ -221,14 +221,22 @@ impl Drop for Socket {
         // If the machine has no power, this sends nothing.
         self.end();
         let mut state = self.net.0.lock();
-        if let Some(pipe) = state.pipes.get_mut(&self.read) {
+        let blocked = state.pipes.get_mut(&self.read).and_then(|pipe| {
             pipe.deaf = true;
             pipe.reader = None;
-        }
+            // A peer that waits for room must learn that the connection is gone. Its next
+            // write is answered with a reset, like TCP's zero-window probe (RFC 9293, 3.8.6.1).
+            pipe.bytes -= pipe.ready.drain(..).map(|bytes| bytes.len()).sum::<usize>();
+            pipe.writer.take()
+        });
         if let Some(pipe) = state.pipes.get_mut(&self.write) {
             pipe.writer = None;
         }
         let read = self.read;
         state.forget(read);
+        drop(state);
+        if let Some(writer) = blocked {
+            writer.wake();
+        }
     }
 }

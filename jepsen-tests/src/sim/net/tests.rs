@@ -94,3 +94,20 @@ fn what_two_faults_cut_is_cut_until_both_are_lifted() {
         b"x"
     );
 }
+
+#[test]
+fn a_writer_without_room_learns_of_its_readers_power_cut() {
+    let (net, mut near, far) = connected();
+    write(&mut near, &vec![0; state::PIPE_BYTES]).expect("it fits");
+    net.advance(Duration::from_secs(1));
+    assert!(near.write_all(b"more").now_or_never().is_none());
+
+    net.darken(NODE.into());
+    drop(far);
+    write(&mut near, b"more").expect("it does not know");
+    net.advance(Duration::from_secs(2));
+    assert!(read(&mut near).is_none());
+    net.light_up(NODE.into());
+    net.advance(Duration::from_secs(3));
+    assert!(read(&mut near).expect("it is told").is_err());
+}

@@ -627,7 +627,8 @@ impl Answers<'_> {
                 Err(_) => {
                     let owing = self.sent.load(Ordering::Relaxed) > self.received;
                     if self.due.is_some() || owing && self.silent {
-                        let timeout = self.link.timed_out(RPCTypes::AppendEntries, 2 * idle);
+                        let waited = self.due.map_or(2 * idle, |_| self.link.lease / 2);
+                        let timeout = self.link.timed_out(RPCTypes::AppendEntries, waited);
                         return Some(Err(timeout.into()));
                     }
                     self.silent = owing;

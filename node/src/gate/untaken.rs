@@ -90,15 +90,14 @@ impl Untaken {
             connection.close();
         } else if held.on_node + bytes > limits::UNTAKEN_BYTES_MAX {
             let frames = self.0.lock();
-            let mut unread = BTreeMap::<_, (usize, &Arc<Usage>)>::new();
-            for frame in frames.by_number.values().filter(|frame| !frame.is_page) {
-                let connection = &frame.connection;
-                let sum = unread
-                    .entry(Arc::as_ptr(connection))
-                    .or_insert((0, connection));
-                sum.0 += frame.bytes;
+            let mut unread = BTreeMap::new();
+            let answers = frames.by_number.values().filter(|frame| !frame.is_page);
+            for frame in answers.clone() {
+                *unread.entry(Arc::as_ptr(&frame.connection)).or_insert(0) += frame.bytes;
             }
-            if let Some((_, connection)) = unread.values().max_by_key(|(bytes, _)| *bytes) {
+            // The frames' order breaks ties, because addresses differ between runs of a seed.
+            let most = answers.max_by_key(|frame| unread[&Arc::as_ptr(&frame.connection)]);
+            if let Some(Frame { connection, .. }) = most {
                 connection.close();
             }
         }

@@ -302,6 +302,7 @@ impl Proposer {
                 .next()
                 .map(|one| one.since);
             let Some(oldest) = oldest else {
+                is_silent = false;
                 self.shared.has_proposed.notified().await;
                 continue;
             };

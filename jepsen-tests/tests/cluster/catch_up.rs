@@ -418,6 +418,7 @@ async fn new_nodes_catch_up_in_bounded_memory() {
 /// The learner's disk is slower than the network. Entries that the learner cannot write
 /// yet wait on the leader's disk, not in the learner's memory (backpressure).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all faults"]
 async fn a_learner_with_a_slow_disk_is_not_flooded() {
     // Each batch is almost as large as a batch can be, so that a limit on the number of
     // entries alone would not bound memory.

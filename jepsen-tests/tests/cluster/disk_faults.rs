@@ -281,6 +281,7 @@ async fn a_disk_that_hangs_stops_neither_the_cluster_nor_its_node() {
 /// nodes still commit entries. A client that knows only this leader still gets its
 /// answers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all faults"]
 async fn a_leader_whose_disk_hangs_under_load_gives_way() {
     /// The longest allowed wait. A leader whose disk hangs hands over leadership after a
     /// second, and another second allows for a busy computer.

@@ -1,6 +1,9 @@
 //! SIGKILL at any moment, on real files: a child appends entries and prints the
 //! acknowledged ones; the parent kills it, opens the directory and compares. The child is
 //! this test binary itself, started with an environment variable.
+//!
+//! This test has a binary of its own. Until its `exec`, a child holds the directory locks of all
+//! tests in the process, and would make them fail to reopen their storage.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,12 +12,14 @@
     reason = "a test panics where it fails; its numbers are small; histories are lists of ranges"
 )]
 
-mod common;
+#[allow(dead_code, reason = "the other tests use the rest")]
+#[path = "storage/samples.rs"]
+mod samples;
 
 use bytes::Bytes;
-use common::{entry, id, identify, read_all, vote};
 use huntlog_ids::PartitionId;
 use huntlog_storage::{OpenError, Options, Storage};
+use samples::{entry, id, identify, read_all, vote};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

@@ -1,16 +1,7 @@
 //! An inspection shows how a node would start from a directory, and does not change it.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::cast_possible_truncation,
-    clippy::single_range_in_vec_init,
-    reason = "a test panics where it fails; its numbers are small; histories are lists of ranges"
-)]
-
-mod common;
-
+use crate::samples::{append, done, entries, entry, id, identify, small_segments, vote, wait};
 use bytes::Bytes;
-use common::{append, done, entries, entry, id, identify, small_segments, vote, wait};
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{
     Finding, Identity, InspectError, InspectOptions, Inspection, LogId, OpenError, Severity,

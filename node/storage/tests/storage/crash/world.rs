@@ -1,8 +1,8 @@
 //! A storage on a simulated disk, the operations submitted to it, and the check of its
 //! state after a crash.
 
-use crate::common::{entry, identify};
 use crate::model::{Model, Op};
+use crate::samples::{entry, identify};
 use bytes::Bytes;
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{
@@ -444,7 +444,7 @@ impl World {
                 .next_index()
                 .max(committed.map_or(0, |(index, _)| index + 1))
                 + self.random.below(20);
-            let upto = crate::common::id(side.term, index);
+            let upto = crate::samples::id(side.term, index);
             side.committed.insert(index, upto);
             upto
         } else {

@@ -1,5 +1,4 @@
 //! Helpers that the tests share: entries, and waiting for a write.
-#![allow(dead_code, reason = "each test uses its part")]
 
 use bytes::Bytes;
 use huntlog_storage::{

@@ -3,23 +3,13 @@
 //! storage acknowledges only durable operations, does nothing more after it has failed, and
 //! loses nothing that was acknowledged.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test panics where it fails; the helpers it shares do too"
-)]
-
-mod common;
-#[allow(dead_code, reason = "the crash suite uses the rest")]
-#[path = "crash/model.rs"]
-mod model;
-
+use crate::model::{Model, Op};
+use crate::samples::{entry, id, small_segments, vote};
 use bytes::Bytes;
-use common::{entry, id, small_segments, vote};
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{
     Crash, Identity, IdentityError, OpenError, Options, SimFiles, SimIndex, Storage,
 };
-use model::{Model, Op};
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::Arc;

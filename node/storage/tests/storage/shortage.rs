@@ -1,15 +1,8 @@
 //! Operations that a storage can do without: when the disk refuses them, the storage goes
 //! on, and nothing is left behind.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test panics where it fails; the helpers it shares do too"
-)]
-
-mod common;
-
+use crate::samples::{append, entries, entry, id, identify, read_all, small_segments, vote, wait};
 use bytes::Bytes;
-use common::{append, entries, entry, id, identify, read_all, small_segments, vote, wait};
 use huntlog_ids::PartitionId;
 use huntlog_storage::{
     Crash, IdentityError, IndexReport, LogEntry, Options, SimFiles, SimIndex, SnapshotError,

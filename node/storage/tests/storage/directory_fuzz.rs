@@ -3,17 +3,8 @@
 //! wrong data is ever returned, and an inspection comes to the same result.
 //! `PROPTEST_CASES` makes the run longer.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::cast_possible_truncation,
-    clippy::single_range_in_vec_init,
-    reason = "a test panics where it fails; its numbers are small; histories are lists of ranges"
-)]
-
-mod common;
-
+use crate::samples::{append, entries, entry, id, small_segments, vote, wait};
 use bytes::Bytes;
-use common::{append, entries, entry, id, small_segments, vote, wait};
 use huntlog_ids::PartitionId;
 use huntlog_storage::{
     FatalError, InspectOptions, Inspection, LogEntry, OpenError, ReadError, Severity, SimFiles,
@@ -190,7 +181,7 @@ impl Deed {
     }
 }
 
-/// The name of the segment `by` numbers after the one called `name`.
+/// Returns the segment name `name` with its number increased by `by`.
 fn following(name: &str, by: u64) -> Option<String> {
     let digits = name.strip_prefix("segments/")?.strip_suffix(".segment")?;
     let number = digits.parse::<u64>().ok()? + by;

@@ -1,16 +1,9 @@
 //! The log on real files: append, read, truncate, purge, votes, reopening.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::cast_possible_truncation,
-    clippy::single_range_in_vec_init,
-    reason = "a test panics where it fails; its numbers are small; histories are lists of ranges"
-)]
-
-mod common;
-
+use crate::samples::{
+    append, done, entries, entry, id, identify, read_all, small_segments, vote, wait,
+};
 use bytes::Bytes;
-use common::{append, done, entries, entry, id, identify, read_all, small_segments, vote, wait};
 use huntlog_ids::PartitionId;
 use huntlog_storage::limits::RUNS_MAX;
 use huntlog_storage::{

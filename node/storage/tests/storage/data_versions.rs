@@ -3,15 +3,9 @@
 //!
 //! A release that changes the format adds a directory here and keeps the old ones. These
 //! directories have no index, since opening rebuilds it.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test panics where it fails; the helpers it shares do too"
-)]
 
-mod common;
-
+use crate::samples::{append, entries, entry, id, read_all, small_segments, vote, wait};
 use bytes::Bytes;
-use common::{append, entries, entry, id, read_all, small_segments, vote, wait};
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{FIRST_DATA_VERSION, Identity, IndexReport, Options, Storage};
 use std::io::{Read, Write};

@@ -1,16 +1,7 @@
 //! Damage is reported and refused, never ignored.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::cast_possible_truncation,
-    clippy::single_range_in_vec_init,
-    reason = "a test panics where it fails; its numbers are small; histories are lists of ranges"
-)]
-
-mod common;
-
+use crate::samples::{append, done, entries, entry, id, read_all, small_segments, vote, wait};
 use bytes::Bytes;
-use common::{append, done, entries, entry, id, read_all, small_segments, vote, wait};
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{
     Crash, FatalError, Identity, IdentityError, IndexReport, OpenError, OpenStep, Options,
@@ -757,7 +748,7 @@ fn a_lost_identity_is_damage_once_there_is_a_vote_or_an_entry() {
     for (write, is_used) in writes {
         let dir = tempfile::tempdir().unwrap();
         let (storage, _) = Storage::open(dir.path(), small_segments()).unwrap();
-        common::identify(&storage);
+        crate::samples::identify(&storage);
         write(&storage);
         storage.close().unwrap();
         let identity = dir.path().join("identity");

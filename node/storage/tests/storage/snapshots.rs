@@ -1,16 +1,7 @@
 //! Snapshots: written, sent, received, damaged, pruned.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::cast_possible_truncation,
-    clippy::single_range_in_vec_init,
-    reason = "a test panics where it fails; its numbers are small; histories are lists of ranges"
-)]
-
-mod common;
-
+use crate::samples::{append, done, entries, id, small_segments};
 use bytes::Bytes;
-use common::{append, done, entries, id, small_segments};
 use huntlog_ids::PartitionId;
 use huntlog_storage::{RawSnapshot, SimFiles, SimIndex, SnapshotError, SnapshotInfo, Storage};
 use std::io::{Read, Write};

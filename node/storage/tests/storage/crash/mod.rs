@@ -6,16 +6,6 @@
 //! `CRASH_SEED=n` runs that one alone. `CRASH_SEEDS=n` runs n seeds in each part, for a
 //! longer search.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::cast_possible_truncation,
-    clippy::single_range_in_vec_init,
-    reason = "a test panics where it fails; its numbers are small; histories are lists of ranges"
-)]
-
-#[path = "../common/mod.rs"]
-mod common;
-mod model;
 mod world;
 
 use huntlog_storage::Crash;

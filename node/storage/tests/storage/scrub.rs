@@ -1,13 +1,6 @@
 //! A scrub reads every sealed segment again and reports damage once; nothing else changes.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test panics where it fails; the helpers it shares do too"
-)]
-
-mod common;
-
-use common::{append, entry, id, small_segments, wait};
+use crate::samples::{append, entry, id, small_segments, wait};
 use huntlog_ids::PartitionId;
 use huntlog_storage::limits::SCRUB_STEP_BYTES;
 use huntlog_storage::{PartitionLog, ReadError, Storage};

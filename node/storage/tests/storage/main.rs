@@ -1,0 +1,21 @@
+//! Tests of the storage through its public API, on real and simulated disks.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::cast_possible_truncation,
+    clippy::single_range_in_vec_init,
+    reason = "a test panics where it fails; its numbers are small; histories are lists of ranges"
+)]
+
+mod crash;
+mod damage;
+mod data_versions;
+mod directory_fuzz;
+mod inspect;
+mod io_errors;
+mod log;
+mod model;
+mod samples;
+mod scrub;
+mod shortage;
+mod snapshots;

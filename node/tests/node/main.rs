@@ -1,0 +1,4 @@
+//! Tests of the `huntlog-node` binary and of this crate's documents.
+
+mod documents;
+mod reports;

@@ -10,8 +10,8 @@ const HUNT: &str = "harbour-walk";
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::connect(["127.0.0.1:7650"], ClientOptions::default())?;
-    // The session's name belongs to this server alone. Opening it again after a crash
-    // fences the old process, and reports the last batch that was applied.
+    // Only this server uses this session name. Reopening the session after a crash fences the
+    // old process, and reports the last batch that was applied.
     let producer = client.session("game-server-1").await?;
     println!("batches applied so far: {}", producer.last_sequence());
     let lighthouse = Clue {

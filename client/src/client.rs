@@ -47,12 +47,12 @@ impl Client {
         })
     }
 
-    /// Opens a named session, which fences every earlier producer of that name
-    /// wherever it runs.
+    /// Opens a named session. This fences every earlier producer of that session, in any
+    /// process.
     ///
     /// # Errors
-    /// When no node opens it in time, the name is refused, or this client has
-    /// it open already.
+    /// When no node opens the session in time, its name is refused, or this client has it open
+    /// already.
     pub async fn session(&self, name: &str) -> Result<Producer, CallError> {
         self.session_with(name, SessionOptions::default()).await
     }
@@ -101,7 +101,7 @@ impl Client {
         Subscription::new(Arc::clone(&self.cluster), start, filter)
     }
 
-    /// Returns the nodes given and learned so far, as `host:port`.
+    /// Returns the configured nodes and those discovered so far, as `host:port`.
     #[must_use]
     pub fn known_nodes(&self) -> Vec<String> {
         let addresses = self.cluster.addresses();
@@ -230,7 +230,7 @@ impl Client {
         .await
     }
 
-    /// Returns one page of the newest log lines of the node that answers.
+    /// Returns one page of the answering node's recent log lines.
     ///
     /// # Errors
     /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
@@ -244,10 +244,7 @@ impl Client {
         .await
     }
 
-    /// Returns a description of the computer of the node that answers.
-    ///
-    /// # Errors
-    /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
+    /// Returns a description of the answering node's host.
     pub async fn describe_host(&self) -> Result<v1::DescribeHostResponse, CallError> {
         self.ask(
             Repeat::Idempotent,
@@ -285,8 +282,8 @@ impl Client {
             partition: self.partition(),
             to_node_id,
         };
-        // Repeating a transfer to a named node changes nothing once it leads. Without a
-        // name, each repetition could move leadership to another follower.
+        // A transfer to a specific node is idempotent. Without a target, each retry could move
+        // leadership to yet another follower.
         let repeat = match to_node_id {
             0 => Repeat::OnlyIfNotApplied,
             _ => Repeat::Idempotent,
@@ -405,12 +402,12 @@ impl Client {
         .await
     }
 
-    /// Ends an upgrade: activates the highest feature level that any member reads. Refused
-    /// until all members read it. Cannot be undone. Idempotent.
+    /// Ends an upgrade: activates the highest feature level that any member supports. Refused
+    /// until all members support it. Cannot be undone. Idempotent.
     ///
     /// # Errors
-    /// Refused, naming the members that do not answer or do not read the level; or no
-    /// answer in time.
+    /// Refused, naming the members that do not answer or do not support the level; or no answer
+    /// in time.
     pub async fn finalize_upgrade(&self) -> Result<v1::FinalizeUpgradeResponse, CallError> {
         let message = v1::FinalizeUpgradeRequest {
             partition: self.partition(),

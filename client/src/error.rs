@@ -74,7 +74,7 @@ pub struct Refusal {
     pub message: String,
     /// Whether this attempt was applied. Means nothing for reads.
     pub disposition: Disposition,
-    /// The time to wait before a retry, if one can help.
+    /// The time to wait before a retry, if retrying can help.
     pub retry_after: Option<Duration>,
     /// Details for programs, such as "expected", "actual" and "leader_address".
     pub metadata: BTreeMap<String, String>,
@@ -122,7 +122,7 @@ pub enum Cause {
     /// The batch's deadline passed.
     #[error("the deadline passed{}", last_refusal(.last))]
     DeadlineExceeded {
-        /// The latest refusal of the session, if any.
+        /// The latest refusal that the session received, if any.
         last: Option<Arc<Refusal>>,
     },
     /// Another producer opened the session; this one can no longer append.
@@ -142,8 +142,8 @@ pub enum Cause {
         /// The sequence asked for.
         actual: u64,
     },
-    /// The cluster knows fewer batches of the session than it has acknowledged. This must
-    /// never happen: check the cluster's data.
+    /// The cluster has lost batches of this session that it had acknowledged. This must never
+    /// happen: check the cluster's data.
     #[error(
         "the cluster reports sequence {reported} as the session's last, but had acknowledged {acknowledged}: \
          acknowledged data may be lost; check the nodes' logs before going on"
@@ -169,7 +169,7 @@ fn last_refusal(last: &Option<Arc<Refusal>>) -> String {
     )
 }
 
-/// The fault of a batch that is refused before it is sent.
+/// The reason why the client refuses a batch without sending it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidBatch {
     /// The batch has no event.
@@ -261,8 +261,8 @@ pub enum CallError {
         timeout: Duration,
         /// The number of attempts.
         attempts: u32,
-        /// The refusal of the last attempt. If no node answered that attempt, the message
-        /// also quotes the answer to an earlier one, if there was any.
+        /// The refusal of the last attempt. If that attempt went unanswered, the message also
+        /// quotes the refusal of an earlier attempt, if any.
         last: Arc<Refusal>,
     },
     /// A node's answer breaks the contract.
@@ -273,8 +273,8 @@ pub enum CallError {
         /// The fault of the answer.
         fault: String,
     },
-    /// This client has an open producer of that name, or a closed one whose last batches
-    /// are not resolved yet.
+    /// This client already has a producer for that session. A closed producer still counts
+    /// until its last batches are resolved.
     #[error("session {0} is open already in this client")]
     AlreadyOpen(String),
     /// The client is closed.

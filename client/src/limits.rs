@@ -11,8 +11,8 @@ pub const BATCH_EVENTS: usize = 4_096;
 /// The maximum size of a batch's encoded events, in bytes.
 pub const BATCH_BYTES: usize = 4 << 20;
 
-/// The maximum size of a batch in the cluster's log, in bytes. The log has each attempt as
-/// typed and, if that differs, in its normal form.
+/// The maximum size of a batch in the cluster's log, in bytes. The log stores each player's
+/// answer as typed, and also in normal form if that differs.
 pub const LOGGED_BATCH_BYTES: usize = 5 << 20;
 
 /// The maximum size of one encoded event, in bytes.
@@ -37,9 +37,9 @@ pub const HUNT_CLUES: usize = 4_096;
 /// more (8 MiB), so it never refuses a batch because of this client's unanswered bytes.
 pub const IN_FLIGHT_BYTES_PER_CONNECTION: usize = 6 << 20;
 
-/// The initial congestion window of a connection, in batches. It can double with each round
-/// trip, until the cluster refuses a batch for lack of room, or an answer takes
-/// [`SLOW_START_DELAY_MAX`] longer than the fastest one.
+/// The initial congestion window of a connection, in batches. During slow start the window can
+/// double with each round trip. Slow start ends when the cluster refuses a batch as overloaded,
+/// or when a round trip exceeds the shortest so far by [`SLOW_START_DELAY_MAX`].
 pub const INITIAL_WINDOW_BATCHES: usize = 256;
 
 /// The increase of the round-trip time that ends slow start. It shows that batches already
@@ -73,14 +73,14 @@ pub const OVERLOAD_BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// node with nothing to send still reports its progress every second.
 pub const STREAM_SILENCE_MIN: Duration = Duration::from_secs(3);
 
-/// The time for which a node can leave appends unanswered and stay silent before the client
-/// doubts it. The client then asks all nodes for the leader, because a node that hangs does
-/// not break its connections. If the silent node itself says that it leads, it is only
-/// slow, and the client waits for the same time before it asks again.
+/// The time that a node may stay silent with appends in flight before the client suspects it. A
+/// hung node does not break its connections, so the client then asks all nodes who leads. If
+/// the silent node itself confirms that it leads, it is only slow, and the client waits this
+/// long again before the next query.
 pub const STREAM_DOUBT: Duration = Duration::from_millis(200);
-/// The pause between further queries for the leader while the nodes name none, and the
-/// number of such pauses. Together they last about as long as an election. After them, the
-/// nodes are asked every [`STREAM_DOUBT`].
+/// The retry interval and the number of quick retries when a query finds no leader. The retries
+/// together last about as long as an election. After that, the client asks every
+/// [`STREAM_DOUBT`].
 pub const STREAM_DOUBT_AGAIN: (Duration, u32) = (Duration::from_millis(40), 8);
 
 /// The time for which an unreachable node is avoided while another can be tried. It doubles
@@ -97,12 +97,13 @@ pub const LEARNED_NODES: usize = 32;
 pub const MEMBERS_INTERVAL: Duration = Duration::from_secs(2);
 
 const _: () = assert!(STREAM_DOUBT_AGAIN.0.as_millis() < STREAM_DOUBT.as_millis());
-// Nodes of the client's own cluster go first, however often they have failed.
+// A node of another cluster is avoided for longer than a node of the client's own cluster,
+// however often the latter has failed.
 const _: () = assert!(SUSPECT.1.as_millis() < FOREIGN.as_millis());
 const _: () = assert!(EVENT_BYTES <= BATCH_BYTES);
 const _: () = assert!(BATCH_BYTES < IN_FLIGHT_BYTES_PER_CONNECTION);
 const _: () = assert!(BATCH_BYTES < MESSAGE_BYTES);
 
-/// The longest time limit of a batch. The cluster forgets a session after an hour at the
-/// earliest, so it forgets no session that has a batch in progress.
+/// The maximum time limit of a batch. The cluster remembers a session for at least an hour, so
+/// it cannot forget a session while one of its batches is in progress.
 pub const TIMEOUT: Duration = Duration::from_mins(30);

@@ -18,12 +18,12 @@ pub struct ClientOptions {
     pub timeout: Duration,
     /// The time that connecting to one node may take.
     pub connect_timeout: Duration,
-    /// The time that a node may stay silent before the client tries another. An open stream
-    /// of events is allowed at least three seconds. An append stream is left sooner, after
-    /// [`limits::STREAM_DOUBT`], if the other nodes name another leader.
+    /// The time that a node may stay silent before the client tries another. Open reads and
+    /// subscriptions wait at least three seconds. Appends fail over sooner, after
+    /// [`limits::STREAM_DOUBT`], if the other nodes report a different leader.
     pub answer_timeout: Duration,
-    /// The maximum size of all events that are not acknowledged yet, in bytes; while it is
-    /// reached, appending waits. At least two batches (8 MiB).
+    /// The maximum total size of unacknowledged events, in bytes. At this limit, appending
+    /// waits. Must fit at least two full batches (8 MiB).
     pub max_buffered_bytes: usize,
     /// Whether to learn the cluster's other nodes and go to the leader. If false, only the
     /// given endpoints are ever used, which is the way to ask one particular node.
@@ -86,8 +86,8 @@ impl ClientOptions {
 /// Settings of one session's [`Producer`](crate::Producer).
 #[derive(Debug, Clone)]
 pub struct SessionOptions {
-    /// The time that single events wait for others to share a batch, while an earlier batch
-    /// of the session is in progress. An event of an idle session never waits.
+    /// The time that a single event waits for more events to fill its batch. It waits only
+    /// while an earlier batch of the session is in progress; an idle session sends at once.
     pub linger: Duration,
     /// The maximum number of single events in a batch.
     pub max_batch_events: usize,

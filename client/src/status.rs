@@ -13,9 +13,9 @@ use crate::error::{Disposition, Reason, Refusal};
 /// The client's reaction to a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Handling {
-    /// The node reaches no leader at the moment: try elsewhere, or later.
+    /// The node cannot reach a leader at the moment: try elsewhere, or later.
     Unavailable,
-    /// The cluster has no room: try the same again later.
+    /// The cluster is overloaded: retry the same request later.
     Overloaded,
     /// The request's sequence does not follow the last one that the node has applied.
     Gap,
@@ -34,7 +34,8 @@ pub(crate) enum Handling {
     Unsure,
 }
 
-/// Returns the reaction to `refusal`. A known reason decides; otherwise the code does.
+/// Returns the reaction to `refusal`, based on its reason if that is known, and otherwise on
+/// its gRPC code.
 #[must_use]
 pub(crate) fn handling(refusal: &Refusal) -> Handling {
     use ErrorReason as Known;
@@ -61,8 +62,8 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         | Known::NotFound
         | Known::UnknownPartition
         | Known::FeatureLevel => Handling::Invalid,
-        // The change may still be in progress, and a retry would then be refused. So the
-        // call is not repeated.
+        // The change of members or of the feature level may still be in progress, and a retry
+        // would then be refused. So the call is not repeated.
         Known::ChangeUnfinished => Handling::Unsure,
         _ => handling_by_code(refusal),
     }
@@ -71,7 +72,7 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
 fn handling_by_code(refusal: &Refusal) -> Handling {
     match refusal.code {
         Code::ResourceExhausted => Handling::Overloaded,
-        // Nodes ask for a delay only where a retry can help.
+        // A node sets `retry_after` only if a retry can help.
         _ if refusal.retry_after.is_some() => Handling::Unavailable,
         Code::Unavailable
         | Code::DeadlineExceeded
@@ -93,8 +94,8 @@ pub(crate) fn is_transient(refusal: &Refusal) -> bool {
     )
 }
 
-/// Converts a failed call's status. A status without huntlog's details, such as the
-/// transport's own, is of unknown disposition.
+/// Converts a failed call's status to a refusal. If the status lacks huntlog's error details,
+/// as transport errors do, the disposition is UNKNOWN.
 #[must_use]
 pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
     let details = status.get_error_details();
@@ -129,8 +130,8 @@ pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
     }
 }
 
-/// Converts a failure that a node reported in band. A disposition that is missing or
-/// unknown to this release counts as unknown.
+/// Converts a failure that a node reported in band. A missing or unrecognised disposition
+/// counts as UNKNOWN.
 #[must_use]
 pub(crate) fn refusal_of_failure(failure: v1::Failure) -> Refusal {
     let disposition = match failure.disposition() {
@@ -211,7 +212,7 @@ mod tests {
         assert_eq!(handling(&refusal), Handling::Gap);
     }
 
-    /// I10: a failure is unknown unless a node vouches for its disposition.
+    /// I10: a failed write counts as UNKNOWN unless a node says that it was not applied.
     #[test]
     fn a_bare_status_is_unknown_and_transient() {
         let refusal = refusal_of_status(&Status::unavailable("connection reset"));

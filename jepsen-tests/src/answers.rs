@@ -1,7 +1,7 @@
-//! Contract violations in the nodes' answers that a history does not show. A refusal
-//! has to give its reason, and a retry delay if a retry can help. The refusal of a
-//! write also has to say whether the write was applied (I10). Without these a client
-//! cannot know what to do next.
+//! Checks the nodes' answers for contract violations that a history does not record. A refusal
+//! has to give its reason, and a retry delay if a retry can help. The refusal of a write also
+//! has to say whether the write was applied (I10). Without this information a client cannot
+//! know what to do next.
 
 use huntlog_client::{AppendError, CallError, Cause, Refusal};
 use huntlog_proto::{CLUSTER_ID_HEADER, ERROR_DOMAIN};
@@ -42,7 +42,7 @@ pub(crate) fn fault_of_status(status: &Status) -> Option<String> {
     ))
 }
 
-/// Finds a contract violation in the error of an append by the client library.
+/// Finds a contract violation in an error that the client library returned for an append.
 pub(crate) fn fault_of_append(error: &AppendError) -> Option<String> {
     match error.cause() {
         Cause::Refused(refusal) => fault_of_refusal(refusal),
@@ -51,7 +51,8 @@ pub(crate) fn fault_of_append(error: &AppendError) -> Option<String> {
     }
 }
 
-/// Finds a contract violation in the error of any other call by the client library.
+/// Finds a contract violation in an error that the client library returned for a call other
+/// than an append.
 pub(crate) fn fault_of_call(error: &CallError) -> Option<String> {
     match error {
         CallError::Refused(refusal) => fault_of_refusal(refusal),

@@ -20,7 +20,8 @@ use crate::node::{NodeProcess, ProcessError};
 /// there is no event to await.
 const POLL: Duration = Duration::from_millis(20);
 
-/// The time limit for steps that take seconds on a slow computer.
+/// The default time limit when waiting for the nodes. It is generous, to allow for slow
+/// computers.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 /// The number of lines of a node's output that an error shows.
 const LAST_LINES: usize = 15;
@@ -68,8 +69,8 @@ pub enum ClusterError {
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<NodeProcess>,
-    /// The disks by node, for nodes with disks of their own. They are unmounted after
-    /// the nodes are killed and before the directory is removed.
+    /// The loop disks of the nodes that have one, by node id. The disks are unmounted after the
+    /// nodes are killed and before the directory is removed.
     disks: BTreeMap<u64, LoopDisk>,
     dir: PathBuf,
     /// Removes the directory when dropped.
@@ -427,8 +428,8 @@ fn last_lines(node: &NodeProcess) -> String {
     lines.flat_map(|line| [*line, "\n"]).collect()
 }
 
-/// Checks that the node's ports are free. No other program can hold the ports of a node
-/// in a network namespace of its own.
+/// Checks that the node's ports are free. Skips a node that has its own network namespace,
+/// because no other program can hold ports there.
 fn ports_free(spec: &NodeSpec) -> Result<(), ClusterError> {
     if spec.namespace.is_some() {
         return Ok(());
@@ -447,9 +448,9 @@ fn ports_free(spec: &NodeSpec) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// Adds timers for tests to `extra`. In tests, several clusters of unoptimised nodes
-/// share the CPU cores. With short timers, a node that gets no CPU time for a while
-/// would be taken for dead. `huntlog-jepsen run` and `matrix` use the defaults.
+/// Adds longer timers to `extra`, unless it sets its own. In tests, several clusters of
+/// unoptimised nodes share the CPU cores. With short timers, a node that gets no CPU time for a
+/// while would be taken for dead. `huntlog-jepsen run` and `matrix` use the defaults.
 fn with_timers(extra: &str) -> String {
     const PATIENT: &str =
         "[raft]\nheartbeat_ms = 50\nelection_min_ms = 150\nelection_max_ms = 300\n";

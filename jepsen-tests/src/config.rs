@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 pub struct NodeSpec {
     /// The node's id, from 1.
     pub id: u64,
-    /// The node's loopback address. Every node of every cluster has its own, so that
-    /// clusters of parallel tests never meet.
+    /// The node's loopback address. It is unique across clusters, so that tests running in
+    /// parallel never collide.
     pub ip: String,
     /// The directory with the configuration, the data and the process's output.
     pub dir: PathBuf,

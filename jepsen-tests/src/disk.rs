@@ -13,15 +13,15 @@ use tempfile::TempDir;
 use crate::command::{CommandError, run};
 use crate::lock::LockFile;
 
-/// The name prefix of every directory with a disk's image. Only directories with this
-/// prefix are ever removed as left over.
+/// The name prefix of every directory that holds a disk image. The cleanup of leftovers removes
+/// only directories with this prefix.
 const PREFIX: &str = "huntlog-disk-";
 const IMAGE: &str = "image";
 /// `EXT4_IOC_SHUTDOWN` of linux/fs/ext4/ext4.h: `_IOR('X', 125, __u32)`.
 const EXT4_IOC_SHUTDOWN: Opcode = ioctl::opcode::read::<u32>(b'X', 125);
 /// `EXT4_GOING_FLAGS_NOLOGFLUSH`: neither data nor the journal is written out.
 const NO_LOG_FLUSH: u32 = 2;
-/// The time that a killed process may keep the file system busy.
+/// The time to wait for a killed process to release the file system.
 const BUSY_LIMIT: Duration = Duration::from_secs(10);
 
 /// A failure of a disk.
@@ -47,9 +47,9 @@ impl DiskError {
     }
 }
 
-/// A file system on a loop device of its own. Cutting its power leaves the synced data
-/// and what the kernel happened to have written, as when a machine's plug is pulled.
-/// Unmounted and removed when dropped.
+/// A file system on a loop device of its own. As on a real machine, a power cut keeps only
+/// synced data and whatever the kernel happened to write back. Unmounted and removed when
+/// dropped.
 #[derive(Debug)]
 pub struct LoopDisk {
     dir: TempDir,
@@ -130,7 +130,7 @@ impl LoopDisk {
 
     fn mount(&self) -> Result<(), DiskError> {
         let image = self.dir.path().join(IMAGE);
-        // The loop device is released with the mount.
+        // Unmounting also frees the loop device.
         run(Command::new("mount")
             .args(["-t", "ext4", "-o", "loop"])
             .args([&image, &self.mount_point]))?;
@@ -146,8 +146,8 @@ impl LoopDisk {
         let what = || format!("shutting {} down", self.mount_point.display());
         let root = File::open(&self.mount_point).map_err(DiskError::io(what()))?;
         #[expect(unsafe_code, reason = "the kernel has no safe call for this")]
-        // SAFETY: the opcode takes a pointer to a u32 that it reads, which is
-        // what the setter passes; `root` is on an ext4 of our own.
+        // SAFETY: the ioctl reads a u32 through a pointer, and the setter passes such a
+        // pointer. `root` is on an ext4 file system that we created.
         let done = unsafe {
             let flags = Setter::<EXT4_IOC_SHUTDOWN, u32>::new(NO_LOG_FLUSH);
             ioctl::ioctl(&root, flags)
@@ -155,25 +155,22 @@ impl LoopDisk {
         done.map_err(|error| DiskError::io(what())(error.into()))
     }
 
-    /// Restores the power: unmounts the file system and mounts it again with what the
-    /// disk holds. Waits until killed processes release it.
-    ///
-    /// # Errors
-    /// When the file system stays busy or cannot be mounted again.
+    /// Restores the power by remounting the file system, which leaves only the data that
+    /// reached the disk. Waits until killed processes have released the file system.
     pub fn remount(&self) -> Result<(), DiskError> {
         let deadline = Instant::now() + BUSY_LIMIT;
         while let Err(error) = run(Command::new("umount").arg(&self.mount_point)) {
             if Instant::now() > deadline {
                 return Err(error.into());
             }
-            // There is no event for the release of the last reference.
+            // Poll, because nothing signals when the file system stops being busy.
             std::thread::sleep(Duration::from_millis(5));
         }
         self.mount()
     }
 
-    /// Leaves `free_bytes` of room and returns the file that takes the rest. Removing
-    /// the file makes room again. A second call makes the file larger or smaller.
+    /// Fills the disk with a ballast file until only `free_bytes` are free, and returns the
+    /// file's path. Removing the file frees the space again. A second call resizes the file.
     ///
     /// # Errors
     /// When the file cannot be made.
@@ -224,9 +221,9 @@ impl LoopDisk {
         Ok(())
     }
 
-    /// Unmounts and removes the disks that killed processes left behind. These are in
-    /// the temporary directory, their names have our prefix, and nobody has locked
-    /// their images.
+    /// Unmounts and removes the disks that killed processes left behind. A disk in the
+    /// temporary directory is a leftover if its name has our prefix and its image is not
+    /// locked.
     pub fn remove_leftovers() {
         let Ok(entries) = fs::read_dir(std::env::temp_dir()) else {
             return;
@@ -258,7 +255,7 @@ fn own_directory() -> Result<TempDir, DiskError> {
     TempDir::with_prefix(PREFIX).map_err(DiskError::io("making a temporary directory"))
 }
 
-/// Unmounts the file systems on loop devices over `image`.
+/// Unmounts every loop device that is backed by `image`.
 fn unmount_image(image: &Path) {
     let Ok(output) = run(Command::new("losetup")
         .args(["--noheadings", "--output", "NAME", "--associated"])

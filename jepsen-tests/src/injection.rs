@@ -105,8 +105,7 @@ fn is_injected(line: &str) -> bool {
     line.ends_with("INJECTED)") || line.ends_with("DELAYED)")
 }
 
-/// Attaches strace to a child of this process, and detaches it. Nodes are children of this
-/// process too.
+/// Tests whether strace can attach to a child of this process, as it has to for a node.
 fn probe() -> Result<(), String> {
     let mut waiting = std::process::Command::new("cat")
         .stdin(Stdio::piped())

@@ -18,9 +18,9 @@ pub struct Interrupted(&'static str);
 pub struct Interrupts(watch::Receiver<Option<Interrupted>>);
 
 impl Interrupts {
-    /// Catches the signals, which then no longer end the process. A shell can start a
-    /// background job with signals ignored. They are caught all the same, except for
-    /// SIGHUP under `nohup`.
+    /// Catches the signals, so that they no longer kill the process. This includes signals that
+    /// are inherited as ignored, as in a shell's background job. The exception is SIGHUP, which
+    /// stays ignored under `nohup`.
     ///
     /// # Errors
     /// When the operating system refuses.
@@ -72,7 +72,7 @@ impl Interrupts {
         let found = receiver.wait_for(Option::is_some).await;
         match found.ok().and_then(|found| *found) {
             Some(interrupted) => interrupted,
-            // The thread that catches signals is gone, so that none will come.
+            // The thread that catches signals is gone, so no signal will be reported.
             None => std::future::pending().await,
         }
     }

@@ -1,5 +1,5 @@
-//! Lock files, which tell the files of a living process from those that a dead one left
-//! behind. The kernel releases a lock however its holder ends.
+//! Lock files, which distinguish files in use from a dead process's leftovers. The kernel
+//! releases a lock when its holder exits for any reason.
 
 use std::fs::{self, File};
 use std::io;
@@ -31,8 +31,8 @@ impl LockFile {
         }
     }
 
-    /// Locks the file if the process that held its lock has ended. Otherwise returns
-    /// `None`. A missing file is an error, because its holder may be about to create it.
+    /// Takes over the lock of a process that has exited. Returns `None` if the lock cannot be
+    /// taken. A missing file is an error, because a live process may be about to create it.
     pub(crate) fn take_over(path: &Path) -> io::Result<Option<Self>> {
         let file = File::open(path)?;
         match file.try_lock() {

@@ -1,5 +1,4 @@
-//! A process's memory as Linux counts it: the resident set, with the pages of its
-//! binary.
+//! A process's memory as Linux counts it: the resident set, including the pages of its binary.
 
 use std::fs;
 use std::io;
@@ -15,7 +14,7 @@ pub fn peak_bytes(pid: u32) -> io::Result<u64> {
         .find_map(|line| line.strip_prefix("VmHWM:"))
         .and_then(|peak| peak.trim().strip_suffix(" kB")?.parse::<u64>().ok())
         .map(|kib| kib * 1024)
-        // A zombie has a status without this line.
+        // A zombie's status file lacks this line.
         .ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))
 }
 

@@ -1,6 +1,6 @@
-//! A closed network for a run: each node is in a network namespace of its own. A bridge
-//! joins the nodes. It is in one more namespace, together with the harness and its
-//! clients. There is no connection to the outside.
+//! An isolated network for a run. Each node has its own network namespace, and a bridge joins
+//! them. The bridge, the harness and the clients share one more namespace. There is no
+//! connection to the outside.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -17,8 +17,8 @@ use serde_json::Value;
 use crate::command::{CommandError, run, run_with_input};
 use crate::lock::LockFile;
 
-/// The name prefix of our namespaces, followed by the owner: the harness's process id
-/// and a number. Only namespaces with this prefix are ever removed as left over.
+/// The name prefix of our namespaces. It is followed by the owner: the harness's process id and
+/// a number. The cleanup of leftovers removes only namespaces with this prefix.
 const PREFIX: &str = "huntlog-jepsen-";
 /// The directory where `ip netns` keeps namespaces.
 const NAMESPACES: &str = "/run/netns";
@@ -70,9 +70,9 @@ pub struct Network {
     nodes: BTreeSet<u64>,
     /// The lock that tells other harnesses that this network is in use.
     _lock: LockFile,
-    /// The ports at which the harness relays the nodes' connections. The key is the node
-    /// that opens the connection and the node that it connects to. On the bridge, relayed
-    /// frames go to or from the harness, so they need rules of their own.
+    /// The ports at which the harness relays the nodes' connections, keyed by (connecting node,
+    /// target node). On the bridge, relayed frames go to or from the harness, so they need
+    /// rules of their own.
     relays: BTreeMap<(u64, u64), u16>,
 }
 
@@ -119,7 +119,8 @@ impl Network {
     /// When a step is refused.
     pub fn add_node(&mut self, id: u64) -> Result<(), NetworkError> {
         let (bridge, node, port) = (self.bridge(), self.namespace(id), port(id));
-        // The node is noted first, so that a half-made namespace is removed too.
+        // Record the node first, so that its namespace is cleaned up even if a step below
+        // fails.
         self.nodes.insert(id);
         ip(&["netns", "add", &node])?;
         ip(&["-n", &node, "link", "set", "lo", "up"])?;
@@ -181,9 +182,8 @@ impl Network {
         Ok(())
     }
 
-    /// Adds the nftables rules for `rule`. One drops frames on the bridge. The others drop
-    /// frames on the connections that the harness relays between the two nodes, whichever
-    /// node opened them.
+    /// Adds the nftables rules that implement `rule`. They drop frames sent directly between
+    /// the two nodes, and frames of relayed connections, whichever node opened the connection.
     fn add_rule(&self, script: &mut String, rule: Rule) {
         let chance = match rule.lost_percent {
             100.. => String::new(),
@@ -245,9 +245,8 @@ impl Network {
             // gets this name meanwhile.
             let path = lock_path(&dead);
             let lock = match LockFile::take_over(&path) {
-                // The lock file of a live network is created before the first namespace
-                // and removed after the last, so that a missing file means a dead
-                // owner.
+                // A missing lock file means that the owner is dead. A live owner creates the
+                // file before its first namespace and removes it after its last.
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     LockFile::hold(&path).map(Some)
                 }

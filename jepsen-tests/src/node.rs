@@ -17,8 +17,8 @@ use crate::config::NodeSpec;
 use crate::memory;
 use crate::network::path;
 
-/// The time to wait for a killed process when it is dropped. A process whose disk hangs
-/// does not end before the disk is released.
+/// The time that `drop` waits for the killed process to exit. A process that is blocked on a
+/// frozen disk cannot exit until the disk is thawed.
 const DROP_LIMIT: Timespec = Timespec {
     tv_sec: 2,
     tv_nsec: 0,
@@ -27,10 +27,10 @@ const DROP_LIMIT: Timespec = Timespec {
 /// The time to wait until all threads of a paused process have stopped.
 const PAUSE_LIMIT: Duration = Duration::from_secs(1);
 
-/// The place where openraft can panic in a node whose storage has failed. When openraft's
-/// main task stops, the first caller to notice waits for the task to end, and all other
-/// callers wait for the first. If the first caller is dropped too early, because its
-/// connection broke or the process ends, the others panic.
+/// The source location where openraft can panic after a node's storage has failed. When
+/// openraft's main task stops, the first caller to notice joins the task, and all other callers
+/// wait for that caller. They panic if it is cancelled, which happens when its connection
+/// breaks or the process exits.
 pub const OPENRAFT_CORE_ENDED: &str = "/openraft-0.10.0-alpha.37/src/raft/raft_inner.rs:214:";
 
 /// A failure of a node's process.
@@ -58,8 +58,8 @@ impl ProcessError {
     }
 }
 
-/// The path of the workspace's binary `name`, built with the current profile. The variable
-/// JEPSEN_BINARIES names another directory, such as that of a release build.
+/// The path of the workspace's binary `name`, built with the current profile. Set
+/// JEPSEN_BINARIES to use another directory, such as that of a release build.
 ///
 /// # Errors
 /// When the binary has not been built.
@@ -82,8 +82,7 @@ pub fn binary(name: &str) -> Result<PathBuf, ProcessError> {
     }
 }
 
-/// A node's process, which runs or can be started. Dropping it kills the process and
-/// waits for its end.
+/// A node's process, running or not. Dropping this kills the process and waits for it to exit.
 #[derive(Debug)]
 pub struct NodeProcess {
     spec: NodeSpec,
@@ -91,7 +90,8 @@ pub struct NodeProcess {
     /// The binary of another release. `None` stands for the workspace's own.
     program: Option<PathBuf>,
     child: Option<Child>,
-    /// The exit status if the process ended by itself, until the caller takes it.
+    /// The exit status of a process that exited on its own. Kept until `take_own_end` is
+    /// called.
     own_end: Option<ExitStatus>,
 }
 
@@ -127,7 +127,8 @@ impl NodeProcess {
         self.child.is_some()
     }
 
-    /// Whether the process does not run, or has ended by itself.
+    /// Whether the process is not running: it was never started, was stopped, or exited on its
+    /// own.
     pub fn has_ended(&mut self) -> bool {
         match &mut self.child {
             None => true,
@@ -175,8 +176,7 @@ impl NodeProcess {
         };
         let mut command = match &self.spec.namespace {
             None => Command::new(node),
-            // nsenter replaces itself with the node, so that the process id is the
-            // node's.
+            // nsenter execs the node, so the child's process id is the node's.
             Some(namespace) => {
                 let mut command = Command::new("nsenter");
                 command.arg(format!("--net={}", path(namespace).display()));
@@ -286,8 +286,8 @@ impl NodeProcess {
     /// When the operating system refuses.
     pub fn pause(&self) -> Result<(), ProcessError> {
         self.signal(Signal::STOP)?;
-        // The threads stop one by one, and one that waits for its disk stops only
-        // afterwards. `waitid` has no time limit, so it is polled.
+        // The threads stop one by one, and a thread in disk I/O stops only when the I/O
+        // completes. `waitid` has no time-out, so it is polled.
         let still_runs = |pid| {
             let stopped = WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
             matches!(waitid(WaitId::Pid(pid), stopped), Ok(None))
@@ -324,8 +324,8 @@ impl NodeProcess {
             .map_err(|source| ProcessError::io("waiting for huntlog-node", source))
     }
 
-    /// Runs `huntlog-node inspect --verify` on the data directory and returns its
-    /// findings as JSON. The node must not run.
+    /// Runs `huntlog-node inspect --verify` on the data directory and returns its findings as
+    /// JSON. The node has to be stopped.
     ///
     /// # Errors
     /// When the directory cannot be inspected.
@@ -373,8 +373,8 @@ impl Drop for NodeProcess {
         if self.signal(Signal::KILL).is_ok()
             && let Ok(process) = process
         {
-            // Nothing more can be done, whether the process has ended or takes too
-            // long.
+            // Ignore the result: if the process does not exit in time, nothing more can be
+            // done.
             let _ = poll(
                 &mut [PollFd::new(&process, PollFlags::IN)],
                 Some(&DROP_LIMIT),

@@ -17,7 +17,7 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// The reason why no disk can be slowed down on this machine, if none can.
+    /// Returns the reason why this machine cannot throttle disks, or `None` if it can.
     pub fn unavailable() -> Option<&'static str> {
         let limit = Path::new(CONTROLLER).join(LIMIT);
         LoopDisk::unavailable().or((!limit.exists()).then_some("there is no cgroup v1 blkio"))

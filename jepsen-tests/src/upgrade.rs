@@ -1,7 +1,7 @@
-//! A rolling upgrade of a real cluster under load, from the binaries of an earlier
-//! release to those of this one. The nodes are upgraded one by one, the leader last,
-//! and one node is also downgraded and upgraded again. Then the cluster is finalized.
-//! Operations that must be refused before or after finalizing are tried too.
+//! A rolling upgrade of a real cluster under load, from the binaries of an earlier release to
+//! those of this one. The nodes are upgraded one by one, the leader last, and one node is also
+//! downgraded and upgraded again. Then the upgrade is finalized. Before and after finalizing,
+//! the run also checks that operations invalid at that stage are refused.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,14 +24,13 @@ use crate::run::excuses::Excuses;
 
 /// The number of events that the load appends per second.
 const RATE: u64 = 20_000;
-/// The lowest allowed number of events acknowledged per second between the steps.
+/// The minimum throughput between the steps of the upgrade, in acknowledged events per second.
 const RATE_MIN: u64 = RATE / 10 * 9;
 /// The longest allowed time in which a session gets no acknowledgement.
 const STALL_MAX: Duration = Duration::from_secs(1);
-/// The same limit when processes are killed. A kill costs an election and the start of
-/// a node.
+/// The stall limit for runs that kill processes. A kill costs an election and a node restart.
 const STALL_MAX_KILLED: Duration = Duration::from_secs(3);
-/// The time within which a refused command has to succeed.
+/// The time limit for retrying a refused command.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The time for which the nodes keep working after each step.
 const WORK: Duration = Duration::from_secs(3);
@@ -50,8 +49,8 @@ pub struct Plan {
     /// The duration of the load. The steps of the upgrade must end before the load
     /// does.
     pub time: Duration,
-    /// The seed for kills: some nodes are killed instead of stopped, and others are
-    /// killed in addition.
+    /// The seed for random kills; `None` for no kills. With a seed, some restarts kill the node
+    /// instead of stopping it, and some steps include an extra kill.
     pub kills: Option<u64>,
 }
 
@@ -94,12 +93,12 @@ struct Upgrade {
     random: Option<StdRng>,
     kills: u32,
     steps: Vec<(String, Duration)>,
-    /// The wall times at which the nodes were left to work for [`WORK`], in ns since 1970.
+    /// The start of each undisturbed [`WORK`] period, in ns since 1970.
     left_alone_ns: Vec<u64>,
     _dir: TempDir,
 }
 
-/// A batch of the load, as its ledger has it.
+/// An acknowledged batch, as recorded in the load's ledger.
 #[derive(Debug, Deserialize)]
 struct Acknowledged {
     session: String,
@@ -173,8 +172,8 @@ async fn end_load(load: Child) -> Result<Value, UpgradeError> {
         .map_err(|error| wrong(format!("the load's summary is no JSON: {error}")))
 }
 
-/// Reads the acknowledged batches, but for the last one, which ends the hunt: its session
-/// has waited for the others.
+/// Reads the acknowledged batches, except the last. That batch ends the hunt and waits for all
+/// other sessions first, which would look like a stall.
 fn read_ledger(ledger: &Path) -> Result<Vec<Acknowledged>, UpgradeError> {
     let text = std::fs::read_to_string(ledger)
         .map_err(|source| ProcessError::io("reading the ledger", source))?;
@@ -187,8 +186,8 @@ fn read_ledger(ledger: &Path) -> Result<Vec<Acknowledged>, UpgradeError> {
     Ok(batches)
 }
 
-/// The number of events acknowledged per second in the times of [`WORK`] that began at
-/// `left_alone_ns`.
+/// The number of events acknowledged per second during the [`WORK`] periods. `left_alone_ns`
+/// has their start times.
 fn rate_between_steps(batches: &[Acknowledged], left_alone_ns: &[u64]) -> u64 {
     let left_alone = |batch: &&Acknowledged| {
         let mut since = left_alone_ns
@@ -270,7 +269,7 @@ impl Upgrade {
         self.ask_at(&self.cluster.endpoints(), arguments).await
     }
 
-    /// Runs a command of huntctl as [`Self::ask`] does, and lets it begin at `endpoints`.
+    /// Does the same as [`Self::ask`], with `endpoints` as huntctl's initial endpoints.
     async fn ask_at(
         &self,
         endpoints: &[String],
@@ -306,10 +305,9 @@ impl Upgrade {
         }
     }
 
-    /// Starts the load, and waits until a hundredth of its events are acknowledged. This
-    /// takes a while, because the load plans all events before it sends the first. Returns
-    /// the load's process, and the wall time at which the hundredth was reached, in ns
-    /// since 1970.
+    /// Starts the load, and waits until 1% of its events are acknowledged. This takes a while,
+    /// because the load plans all events before it sends the first. Returns the load's process,
+    /// and the wall time at which 1% was reached, in ns since 1970.
     async fn begin_load(
         &self,
         time: Duration,
@@ -367,7 +365,8 @@ impl Upgrade {
             self.take(next, &new, "upgraded").await?;
             taken.push(next);
             if taken.len() == 2 {
-                // An upgraded node names the node that is left, even if that one leads.
+                // An upgraded node refuses to finalize and names the remaining old node, even
+                // if the old node is the leader.
                 let upgraded = [self.cluster.node(next).spec().client_address()];
                 let left = (1..=3)
                     .find(|id| !taken.contains(id))

@@ -1,5 +1,5 @@
-//! Values in the log, as clients append and read them in runs and in the simulation.
-//! Each value is an event of a hunt, and the hunt is its key.
+//! The values that test clients append and read, in real and simulated runs. Each value is
+//! stored as an event, and the event's hunt serves as the key.
 
 use huntlog_client::event;
 use huntlog_client::proto::event::Kind;
@@ -58,8 +58,8 @@ pub(crate) struct EntryPosition {
 }
 
 impl EntryPosition {
-    /// The place of an event with this revision and offset; none if the event is not a
-    /// value.
+    /// Returns the position of the event with this revision and offset; `None` if the event is
+    /// not a value.
     pub(crate) fn new(revision: u64, offset: u64) -> Option<Self> {
         Some(Self {
             in_key: entries(revision).checked_sub(1)?,
@@ -68,15 +68,15 @@ impl EntryPosition {
     }
 }
 
-/// The open appends of one batch, which are answered together.
+/// The pending appends of one batch, which are answered together.
 pub(crate) struct Batch<'a> {
     op: fn(Append) -> Op,
     open: Vec<(OpenOp<'a>, Append)>,
 }
 
 impl<'a> Batch<'a> {
-    /// Begins an operation for each of `appends`, with one client each. `op` makes it
-    /// an append or a resend.
+    /// Begins an operation for each of `appends`, with one client each. `op` decides whether
+    /// the operations are recorded as appends or as resends.
     pub(crate) fn invoke(
         clients: &'a mut [Client],
         appends: Vec<Append>,
@@ -92,8 +92,9 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Ends the operations with the outcomes of their events. Returns the appends with
-    /// their offsets, and the place of the last; none unless all were accepted.
+    /// Completes the operations with the outcomes of their events. Returns the appends with
+    /// their offsets, and the position of the last append. Returns `None` unless all were
+    /// accepted.
     pub(crate) fn answered(
         self,
         outcomes: Option<&Vec<EventOutcome>>,
@@ -131,7 +132,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// The places of `count` events, if all were accepted.
+/// The positions of `count` events, if all were accepted.
 fn places(outcomes: &[EventOutcome], count: usize) -> Option<Vec<EntryPosition>> {
     let place = |outcome: &EventOutcome| match outcome.outcome.as_ref()? {
         Outcome::Accepted(accepted) => EntryPosition::new(accepted.revision, accepted.offset),
@@ -169,7 +170,8 @@ mod tests {
         }
     }
 
-    /// The kinds of the recorded ends, and the offsets of those that are ok.
+    /// Completes a batch with `end`. Returns the kind of each completion in the history, and
+    /// its offset if it succeeded.
     fn recorded(end: impl FnOnce(Batch<'_>)) -> (Vec<Kind>, Vec<Option<u64>>) {
         let recorder = Recorder::new(|| 0);
         let mut clients: Vec<Client> = (0..3).map(|_| recorder.client()).collect();

@@ -1,5 +1,5 @@
-//! Benchmark of a client's message on its way to the log's own form: decode the protobuf,
-//! check it, encode the command. `cargo bench -p huntlog-node --bench wire`.
+//! Benchmark of converting a client's message to the log's encoding: decode the protobuf, check
+//! it, encode the command. `cargo bench -p huntlog-node --bench wire`.
 #![allow(missing_docs, reason = "criterion's macros make public functions")]
 
 use bytes::Bytes;

@@ -94,8 +94,8 @@ const _: () = assert!(ID_BYTES_MAX == huntlog_machine::limits::ID_BYTES_MAX);
 const _: () = assert!(PAGE_ITEMS_DEFAULT <= PAGE_ITEMS_MAX);
 const _: () = assert!(SESSION_NONCE_BYTES_MIN <= SESSION_NONCE_BYTES_MAX);
 
-// A definition has room for the maximum number of clues, with the longest ids, even if each
-// requires another clue.
+// The size limit of a definition allows the maximum number of clues, even if all ids have the
+// maximum length and each clue has one prerequisite.
 const _: () = assert!(
     huntlog_machine::limits::CLUES_MAX * (3 + 2 * ID_FIELD_BYTES + 2 * (32 + 2))
         <= DEFINITION_BYTES_MAX
@@ -136,7 +136,8 @@ pub const HUNT_BYTES_MAX: usize = DEFINITION_BYTES_MAX
 /// because clients count them to find the next page.
 pub const SCOREBOARD_BYTES_MAX: usize = SCOREBOARD_ROWS_MAX * SCOREBOARD_ROW_BYTES_MAX
     + huntlog_machine::limits::CLUES_MAX * CLUE_STATS_BYTES_MAX;
-/// Maximum size of a player, with each clue solved or open and each treasure won.
+/// Maximum size of a player's state in a response. In the worst case it lists every clue and
+/// every treasure.
 pub const PLAYER_BYTES_MAX: usize = TEXT_BYTES_MAX
     + SCOREBOARD_ROW_BYTES_MAX
     + (huntlog_machine::limits::CLUES_MAX + huntlog_machine::limits::TREASURES_MAX)
@@ -146,18 +147,20 @@ const _: () = assert!(HUNT_BYTES_MAX + ANSWER_HEAD_BYTES_MAX <= ANSWER_BYTES_MAX
 const _: () = assert!(SCOREBOARD_BYTES_MAX + ANSWER_HEAD_BYTES_MAX <= ANSWER_BYTES_MAX);
 const _: () = assert!(PLAYER_BYTES_MAX + ANSWER_HEAD_BYTES_MAX <= ANSWER_BYTES_MAX);
 const _: () = assert!(PAGE_BYTES_MAX + ANSWER_HEAD_BYTES_MAX <= ANSWER_BYTES_MAX);
-// A definition from before this limit can be too large because of its answer hashes. It is
-// then returned without them. The rest always fits, because it was sent in one event.
+// A definition that predates `DEFINITION_BYTES_MAX` can exceed it because of its answer hashes.
+// It is then returned without the hashes. The rest always fits, because it was sent in one
+// event.
 const _: () = assert!(EVENT_BYTES_MAX <= DEFINITION_BYTES_MAX);
 
-/// Minimum size of an answer that is counted until the client has received it. Smaller
-/// answers take no more memory than the open requests of a connection do anyway.
+/// Responses below this size do not count towards the limits on unread responses, because they
+/// take no more memory than the open requests themselves.
 pub const UNTAKEN_BYTES_COUNTED_MIN: usize = 64 * KIB;
 /// Maximum size of the untaken answers of one connection: those that the client has not
 /// received yet. An answer that would exceed it is refused.
 pub const UNTAKEN_BYTES_PER_CONNECTION_MAX: usize = 32 * MIB;
-/// Maximum size of all untaken answers of a node. Pages of events count too, but are never
-/// refused: they have budgets of their own, which are included here.
+/// Maximum size of all answers that a node's clients have not read yet. Pages of events
+/// count towards it, but only their own budgets limit them. This total includes those
+/// budgets.
 pub const UNTAKEN_BYTES_MAX: usize =
     128 * MIB + READ_BUFFERS_BYTES_MAX + SUBSCRIBER_BUFFERS_BYTES_MAX;
 
@@ -171,8 +174,8 @@ const _: () = assert!(4 * UNTAKEN_BYTES_PER_CONNECTION_MAX <= UNTAKEN_BYTES_MAX)
 pub const DESCRIPTORS_RESERVED: usize = huntlog_storage::limits::OPEN_SEGMENTS_MAX
     + DESCRIPTORS_OF_FILES
     + PEER_CONNECTIONS_PER_MEMBER * (MEMBERS_MAX - 1);
-/// File descriptors that belong to neither a segment nor a peer. An idle node has about 25
-/// open in all.
+/// File descriptors reserved for everything except segments and peer connections. An idle node
+/// has about 25 descriptors open in total.
 const DESCRIPTORS_OF_FILES: usize = 48;
 /// Usual number of connections to each other member at once: one for entries, one for
 /// heartbeats, and one for snapshots, forwarded requests or forwarded reads.
@@ -199,24 +202,25 @@ pub const CONNECTION_SILENT_MIN: Duration = Duration::from_secs(30);
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of open requests and streams on one client connection.
 pub const CLIENT_STREAMS_PER_CONNECTION_MAX: u32 = 4096;
-/// Maximum number of requests on one connection that the client has cancelled before this
-/// node has handled them. With more, the connection is closed, as a protection against
-/// floods. The limit is high because a node that was stalled receives many cancellations at
-/// once: those of all requests whose deadlines have passed meanwhile. They can fill a
-/// mebibyte, which tokio lets a connection read before its requests are handled.
+/// Maximum number of requests on one connection that the client has cancelled before this node
+/// has handled them. Beyond it the connection is closed, as a protection against floods. The
+/// limit is high because a node that resumes after a stall receives the cancellations of all
+/// expired requests at once. tokio lets the connection's task read a mebibyte of such requests
+/// before any handler runs.
 pub const RESETS_PENDING_MAX: usize = 16_384;
 /// Maximum number of streams that the transport itself resets in the lifetime of one
-/// connection. Normally it just ignores the rest of a refused request. Only above fifty
-/// refused requests a second does it reset streams, which then count. A higher limit costs
-/// memory, because resets are queued for a client that reads nothing.
+/// connection. Normally the transport ignores the remaining frames of a refused request. If
+/// more than fifty requests are refused per second, it resets their streams instead, which
+/// counts towards this limit. A higher limit costs memory, because resets queue up for a client
+/// that reads nothing.
 pub const RESETS_OF_ERRORS_MAX: usize = 16_384;
 /// Minimum number of bytes that a cancelled request takes on a connection: its headers, a
 /// message, and the reset.
 const GIVEN_UP_REQUEST_BYTES_MIN: usize = 64;
 /// Flow-control window of one stream on the client port.
 pub const CLIENT_STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-/// Flow-control window of one client connection: the bytes that a client can send before
-/// this node takes them.
+/// Flow-control window of one client connection: the bytes that a client can send before it has
+/// to wait for this node to read them.
 pub const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Silence after which a client is sent a keepalive ping.
 pub const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -226,12 +230,12 @@ pub const CLIENT_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const REQUEST_DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
 /// Maximum deadline of a request. A later one is shortened to it.
 pub const REQUEST_DEADLINE_MAX: Duration = Duration::from_secs(300);
-/// Extra time that a forwarding node waits for the answer to a batch of an `AppendStream`,
-/// so that the leader's own timeout comes first. The leader's answer says more.
+/// Extra time that a forwarding node waits for the answer to a batch of an `AppendStream`. This
+/// lets the leader time out first, and the leader's error is more informative.
 pub const FORWARD_ANSWER_GRACE: Duration = Duration::from_secs(1);
-/// Time that a deposed leader has to answer forwarded requests. A leader that hangs does
-/// not break its connections, so without this limit callers would wait for it instead of
-/// asking the next one.
+/// Time allowed for a deposed leader to answer forwarded requests. A hung leader keeps its
+/// connections open, so without this limit callers would wait for it instead of asking the new
+/// leader.
 pub const DEPOSED_ANSWER_GRACE: Duration = Duration::from_millis(200);
 
 const _: () = assert!(MIB / GIVEN_UP_REQUEST_BYTES_MIN <= RESETS_PENDING_MAX);
@@ -247,8 +251,8 @@ pub const IN_FLIGHT_BYTES_MAX: usize = 64 * MIB;
 /// Maximum size of the unanswered appends of one connection, so that one client cannot take
 /// the whole budget.
 pub const IN_FLIGHT_BYTES_PER_CONNECTION_MAX: usize = 8 * MIB;
-/// Size that even the smallest append is counted with. Its bookkeeping (waiter, queue
-/// slots, spans) takes more memory than its bytes.
+/// Minimum number of bytes charged to the budget for one append. A small append's bookkeeping
+/// (waiter, queue slots, spans) takes more memory than its payload.
 pub const IN_FLIGHT_BYTES_PER_APPEND_MIN: usize = KIB;
 /// Maximum number of unanswered appends on a node, if each is counted with
 /// [`IN_FLIGHT_BYTES_PER_APPEND_MIN`].
@@ -261,17 +265,17 @@ pub const APPEND_STREAM_IN_FLIGHT_BATCHES_MAX: usize = 4096;
 pub const ENTRY_BYTES_TARGET: usize = MIB;
 /// Number of events up to which the proposer puts waiting commands into one entry.
 pub const ENTRY_EVENTS_TARGET: usize = 4096;
-/// Maximum size of one batch in the log's own encoding. It is usually smaller than the
-/// request. But hashing makes a definition with short answers larger, and an attempt is
-/// logged as typed and in its normal form. So the size is checked again after encoding.
+/// Maximum size of one batch in the log's own encoding. The encoded batch is usually smaller
+/// than the request, but can be larger: short answers in a definition become hashes, and an
+/// attempt is logged both as typed and normalised. So the size is checked again after encoding.
 pub const COMMAND_BYTES_MAX: usize = CLIENT_MESSAGE_BYTES_MAX;
-/// Interval at which the proposer checks for a quorum while entries in flight have no
-/// answer.
+/// Interval at which the proposer checks that it still has a quorum, while it waits for entries
+/// in flight.
 pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Time without contact after which a leader counts as gone. For a follower, this is
-/// contact with the leader. For the leader, it is contact with a quorum. If the leader's
-/// lease is longer, the lease is used instead. Requests that wait for the leader then get
-/// an error, because without a quorum no new leader is elected.
+/// Time without contact after which a leader counts as gone. For a follower, this is contact
+/// with the leader. For the leader, it is contact with a quorum. If the leader's lease is
+/// longer, the lease is used instead. After this time, requests that wait for the leader fail.
+/// They could otherwise wait for ever, because no new leader is elected without a quorum.
 pub const LEADER_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Time without contact from any leader after which a drained node stands for election. A
 /// node in service would have been elected by then.
@@ -282,13 +286,13 @@ pub const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// yet.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 
-/// Maximum size of one outcome in the answer to a batch: two ids, some numbers, framing,
-/// and the names of unlocked clues that always have room. Further names count towards
+/// Maximum size of one outcome in the answer to a batch: two ids, some numbers, framing, and a
+/// fixed allowance for names of unlocked clues. Names beyond the allowance count towards
 /// [`UNLOCKED_BYTES_PER_ANSWER`].
 pub const OUTCOME_BYTES_MAX: usize =
     2 * ID_BYTES_MAX + 64 + huntlog_machine::limits::UNLOCKED_BYTES_PER_EVENT_MIN;
-/// Maximum size of the names of further unlocked clues in the answer to a batch, for all
-/// outcomes together.
+/// Extra room for names of unlocked clues in the answer to a batch. It is shared by all
+/// outcomes that exceed their own allowance.
 pub const UNLOCKED_BYTES_PER_ANSWER: usize = MIB;
 
 // The answer to the largest batch fits gRPC's default limit.
@@ -299,19 +303,19 @@ const _: () = assert!(
 const _: () = assert!(
     huntlog_machine::Limits::DEFAULT.unlocked_bytes_per_entry <= UNLOCKED_BYTES_PER_ANSWER as u64
 );
-// The storage takes the largest record.
+// The largest record fits the storage's limit.
 const _: () =
     assert!(huntlog_machine::limits::RECORD_BYTES_MAX <= huntlog_storage::limits::RECORD_BYTES_MAX);
 // The largest append fits the share of one connection.
 const _: () = assert!(CLIENT_MESSAGE_BYTES_MAX <= IN_FLIGHT_BYTES_PER_CONNECTION_MAX);
 const _: () = assert!(IN_FLIGHT_BYTES_PER_CONNECTION_MAX <= IN_FLIGHT_BYTES_MAX);
-// Bytes that flow control lets a client send ahead do not exceed its share.
+// A connection's flow-control window does not exceed its share of the append budget.
 const _: () =
     assert!(CLIENT_CONNECTION_WINDOW_BYTES as usize <= IN_FLIGHT_BYTES_PER_CONNECTION_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX <= IN_FLIGHT_BYTES_PER_CONNECTION_MAX);
 const _: () = assert!(ENTRY_BYTES_TARGET <= ENTRY_BYTES_MAX);
-// A batch above the target size gets its own entry. Even the largest batch leaves room in
-// it for the entry's header and its directory, which names every hunt once.
+// A batch above the target size gets its own entry. Even with the largest batch, the entry has
+// room for its header and its directory, which names every hunt once.
 const _: () =
     assert!(BATCH_EVENTS_MAX * (ID_BYTES_MAX + 20) <= ENTRY_BYTES_MAX - COMMAND_BYTES_MAX);
 const _: () = assert!(BATCH_EVENTS_MAX <= ENTRY_EVENTS_TARGET);
@@ -320,20 +324,20 @@ const _: () = assert!(SESSION_IN_FLIGHT_BATCHES_MAX <= APPEND_STREAM_IN_FLIGHT_B
 
 // --- The log and its readers ------------------------------------------------
 
-/// Size of each of two caches of the newest log entries. One is in the storage: entries are
-/// applied and replicated from it. The other has the applied entries, for live subscribers
-/// and readers.
+/// Size of each of the two caches for the newest log entries. The storage's cache serves
+/// replication and the state machine. The other cache holds applied entries for live
+/// subscribers and readers.
 pub const TAIL_CACHE_BYTES: usize = 32 * MIB;
 
-/// Maximum size of the records that one step of a reader or of a replay loads. A larger
-/// record is loaded alone. The size of the entries is no guide, because a record can be a
-/// thousand times as large as its entry.
+/// Maximum size of the records that a reader or a replay loads at once. A larger record is
+/// loaded alone. Limiting the entries is not enough, because a record can be a thousand times
+/// as large as its entry.
 pub const RECORDS_READ_BYTES_MAX: usize = 4 * MIB;
-/// Maximum number of simultaneous disk reads of a partition's log, for readers and
-/// subscribers. Each has entries and records of one step in memory.
+/// Maximum number of simultaneous disk reads of a partition's log, for readers and subscribers.
+/// Each read holds one chunk of entries and their records in memory.
 pub const DISK_READS_MAX: usize = 4;
-/// Maximum size of the entries that a partition's readers keep in memory from one message
-/// to the next. Entries beyond it are read again.
+/// Maximum size of the entries that a partition's readers keep in memory from one message to
+/// the next. An entry that does not fit is read from disk again.
 pub const ENTRIES_KEPT_BYTES_MAX: usize = 32 * MIB;
 
 /// Maximum number of open `Read` streams on a node.
@@ -359,11 +363,11 @@ pub const SUBSCRIBERS_MAX: usize = 4096;
 pub const READER_BUFFER_BYTES_MAX: usize = MIB;
 /// Maximum size of the messages prepared for all subscribers of a node together.
 pub const SUBSCRIBER_BUFFERS_BYTES_MAX: usize = 128 * MIB;
-/// Time after which a reader or subscriber that takes nothing is disconnected, with the
-/// offset to resume from.
+/// Time that a reader or subscriber may leave its messages unread. Its stream then ends with an
+/// error that gives the offset to resume from.
 pub const READER_STALL_MAX: Duration = Duration::from_secs(30);
-/// Interval at which a delivery that waits for room looks for clients that take nothing,
-/// and closes their connections.
+/// Interval at which stalled clients are disconnected while another stream waits for room in
+/// the message budget.
 pub const STALLED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time between two progress messages to a subscriber.
 pub const SUBSCRIBE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -372,7 +376,8 @@ const _: () = assert!(
     FORWARDED_READS_MAX * FORWARDED_READ_WINDOW_BYTES as usize
         <= FORWARDED_READS_WINDOW_BYTES as usize
 );
-// Entries of the usual size that are being proposed can be replicated from memory.
+// All entries in flight fit the cache if they have the usual size, so they can be replicated
+// from memory.
 const _: () = assert!(ENTRIES_IN_FLIGHT_MAX * ENTRY_BYTES_TARGET <= TAIL_CACHE_BYTES);
 const _: () = assert!(READ_MESSAGE_BYTES_TARGET <= READER_BUFFER_BYTES_MAX);
 const _: () = assert!(READER_BUFFER_BYTES_MAX <= SUBSCRIBER_BUFFERS_BYTES_MAX);
@@ -381,15 +386,15 @@ const _: () = assert!(READER_BUFFER_BYTES_MAX <= READ_BUFFERS_BYTES_MAX);
 // the other half.
 const _: () = assert!(READ_MESSAGE_BYTES_MAX <= SUBSCRIBER_BUFFERS_BYTES_MAX / 2);
 const _: () = assert!(READ_MESSAGE_BYTES_MAX <= READ_BUFFERS_BYTES_MAX / 2);
-// Half of the budget has room for a message of the usual size to every reader.
+// Half of the budget is enough to hold one message of the usual size for each reader.
 const _: () = assert!(READS_MAX * READ_MESSAGE_BYTES_TARGET <= READ_BUFFERS_BYTES_MAX / 2);
-// A message has room for all effects of one event beside the event.
+// A message has room for one event and all of its effects.
 const _: () = assert!(
     EVENT_BYTES_MAX + UNLOCKED_BYTES_PER_ANSWER
         <= READ_MESSAGE_BYTES_MAX - READ_MESSAGE_BYTES_TARGET
 );
 const _: () = assert!(READ_MESSAGE_BYTES_MAX <= ANSWER_BYTES_MAX);
-// The event that creates the largest hunt can be read.
+// The event that creates the largest hunt fits into a message to a reader.
 const _: () = assert!(
     READ_MESSAGE_BYTES_TARGET + DEFINITION_BYTES_MAX + 2 * ANSWER_HEAD_BYTES_MAX
         <= READ_MESSAGE_BYTES_MAX
@@ -402,23 +407,23 @@ const _: () = assert!(
 pub const VOTERS_MAX: usize = 7;
 /// Maximum number of members in a cluster, learners included.
 pub const MEMBERS_MAX: usize = 2 * VOTERS_MAX;
-/// Maximum number of ids of removed members that are stored. Beyond it the lowest ids are
-/// dropped, and every id below the stored ones counts as used.
+/// Maximum length of the list of removed members' ids. Beyond it the lowest ids are dropped,
+/// and every id below the lowest listed one counts as used.
 pub const RETIRED_IDS_MAX: usize = 1024;
-/// Maximum number of entries that a learner can lack when it is promoted. A voter that
-/// lacks more would hold up commits.
+/// Maximum number of entries by which a learner may lag when it is promoted. A voter that lags
+/// further would hold up commits.
 pub const PROMOTE_LAG_ENTRIES_MAX: u64 = 1_000;
 /// Deadline for the answer to a membership change. The change itself can finish later.
 pub const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of connections on the peer port: a few from each member, and dead ones
 /// that keepalive has not closed yet.
 pub const PEER_CONNECTIONS_MAX: usize = 256;
-/// Maximum number of open requests and streams on one peer connection. Every unary append
-/// that a follower forwards is one.
+/// Maximum number of open requests and streams on one peer connection. Each unary append that a
+/// follower forwards counts as one request.
 pub const PEER_STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 /// The shortest Raft timer that the configuration accepts, in milliseconds.
 pub const RAFT_TIMER_MIN_MS: u64 = 5;
-/// Deadline of a short question to another node, such as a hello.
+/// Deadline of a short request to another node, such as a hello.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pause before a background job that has failed is tried again. It doubles with each further
@@ -436,16 +441,16 @@ pub const CLOCK_FRESH: Duration = Duration::from_secs(10);
 /// Maximum difference between an entry's time stamp and the voters' median clock. A node
 /// whose own clock differs by more reports a warning.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
-/// Longest step of the log's time that causes no warning. The warning about a longer step
-/// names the hunts that become due.
+/// Largest jump in the log's time that causes no warning. The warning about a larger jump names
+/// the hunts that it starts or ends.
 pub const TIME_STEP_TOLD: Duration = Duration::from_hours(24);
-/// Longest step of the log's time without an operator's consent. A step cannot be undone,
+/// Largest jump in the log's time without an operator's consent. A jump cannot be undone,
 /// because the log's time never goes back.
 pub const TIME_STEP_MAX: Duration = Duration::from_hours(400 * 24);
 /// Latest time that the log reaches without an operator's consent: the beginning of the
 /// year 2100, in milliseconds since 1970.
 pub const LOG_TIME_MAX_MS: u64 = 4_102_444_800_000;
-/// Maximum number of hunts that the warning about a long step names.
+/// Maximum number of hunts named in the warning about a jump in the log's time.
 pub const HUNTS_DUE_NAMED_MAX: usize = 10;
 
 // A reading of a peer's clock stays valid even if the next few exchanges fail.
@@ -459,10 +464,11 @@ const _: () = assert!(TIME_STEP_TOLD.as_millis() < TIME_STEP_MAX.as_millis());
 pub const RETRY_DELAY_OVERLOADED: Duration = Duration::from_millis(100);
 /// Retry delay while no leader is known: a fraction of an election.
 pub const RETRY_DELAY_NO_LEADER: Duration = Duration::from_millis(50);
-/// Retry delay for opening a session when there are too many: one must become idle first.
+/// Retry delay when the session limit is reached. No new session can be opened until an
+/// existing one becomes idle.
 pub const RETRY_DELAY_SESSIONS_FULL: Duration = Duration::from_secs(10);
-/// Maximum size of the faulty fields and their faults in one answer. Details are sent in
-/// headers, of which clients accept 8 KiB.
+/// Maximum total size of the field paths and fault texts in one error. These details are sent
+/// in headers, and clients accept only 8 KiB of headers.
 pub const FAULT_DETAILS_BYTES_MAX: usize = 2 * KIB;
 /// Maximum number of faults reported per request. Further ones are dropped.
 pub const FAULTS_MAX: usize = 256;
@@ -494,7 +500,8 @@ const _: () = assert!(
         + DRAIN_TIMEOUT.as_millis()
         < STOP_TIMEOUT.as_millis()
 );
-// Appends held back are answered before their deadline, whichever node takes over.
+// Appends that are held back during a leadership transfer are answered before the default
+// deadline, whichever node takes over.
 const _: () = assert!(
     HELD_APPENDS_WAIT_MAX.as_millis() + LEADER_TRANSFER_TIMEOUT.as_millis()
         < REQUEST_DEADLINE_DEFAULT.as_millis()
@@ -509,15 +516,14 @@ const _: () = assert!(
 /// Maximum number of connections on the admin port. At the limit, the one that has been
 /// idle for longest is closed to make room for the next.
 pub const ADMIN_CONNECTIONS_MAX: usize = 256;
-/// Time without an answer after which an admin connection is closed.
+/// Time after which an admin connection is closed if this node has sent nothing on it.
 pub const ADMIN_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for open admin requests to end when the node stops.
 pub const ADMIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 // --- Log lines ---------------------------------------------------------------
 
-/// Maximum size of the lines that wait for standard error. Further ones are dropped, and
-/// counted.
+/// Maximum size of the lines queued for standard error. Further lines are dropped and counted.
 pub const LOG_QUEUE_BYTES_MAX: usize = 4 * MIB;
 /// Memory that a waiting line takes in addition to its bytes.
 pub const LOG_LINE_OVERHEAD_BYTES: usize = 64;
@@ -528,34 +534,35 @@ pub const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum size of the newest log lines that are kept in memory.
 pub const LOG_RING_BYTES_MAX: usize = 4 * MIB;
-/// Maximum size of the newest lines about slow requests: about two thousand.
+/// Maximum size of the lines about slow requests that are kept in memory: enough for about two
+/// thousand lines.
 pub const SLOW_RING_BYTES_MAX: usize = MIB;
 /// Size at which a line that is kept in memory is cut.
 pub const RING_LINE_BYTES_MAX: usize = 16 * KIB;
 /// Maximum number of slow requests logged in a second. Further ones are only counted.
 pub const SLOW_LINES_PER_SECOND_MAX: usize = 10;
-/// Interval at which the metrics are put aside, for the doctor to compare with.
+/// Interval at which a copy of the metrics is saved, as a baseline for `huntctl doctor`.
 pub const EARLIER_METRICS_INTERVAL: Duration = Duration::from_mins(5);
 /// Maximum number of segments, and of snapshots, that a node's description lists.
 pub const DESCRIBED_FILES_MAX: usize = 4_096;
 
 const _: () = assert!(RING_LINE_BYTES_MAX <= PAGE_BYTES_MAX);
-// A file's name has 255 bytes at most.
+// Both lists of files fit into one answer. A file's name has at most 255 bytes.
 const _: () = assert!(2 * DESCRIBED_FILES_MAX * 280 + MIB <= ANSWER_BYTES_MAX);
 
 // --- The disk ---------------------------------------------------------------
 
 /// Interval at which the retention is applied.
 pub const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum for the retention by size: two segments.
+/// Smallest size limit that the retention accepts: two segments.
 pub const RETENTION_BYTES_MIN: u64 = 128 << 20;
-/// Age of an unfinished write from which the disk counts as hung. The node then warns, and
-/// a leader hands over to a node whose disk works. On a busy disk that three nodes share,
-/// the longest sync took less than a tenth of this time.
+/// Time after which an unfinished write means that the disk is hung. The node then warns, and a
+/// leader hands over to a node whose disk works. On a busy disk shared by three nodes, the
+/// longest measured sync is under a tenth of this time.
 pub const WRITE_AGE_MAX: Duration = Duration::from_secs(1);
 /// Interval at which the age of unfinished writes is checked.
 pub const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Free disk space below which the node warns: some minutes of a busy log.
+/// Free disk space below which the node warns. A busy log fills it in a few minutes.
 pub const DISK_FREE_BYTES_WARNING: u64 = 1 << 30;
 
 /// Speed at which a scrub reads sealed segments. It is low, to leave the disk to the log

@@ -86,7 +86,7 @@ fn unwritten(error: &std::io::Error) -> ExitStatus {
     ExitStatus::Environment
 }
 
-/// Writes messages to standard error, and gives up if nobody reads them.
+/// Writes messages to standard error. Gives up after a timeout if the write blocks.
 fn complain(messages: impl IntoIterator<Item: Display>) {
     if let Ok(errors) = LogQueue::start(std::io::stderr(), Default::default()) {
         for message in messages {
@@ -175,7 +175,7 @@ async fn run_node(
             node.shutdown().await;
             ExitStatus::Success
         }
-        // A failed node does not hand over leadership or stop in order. Everything
+        // A failed node does not hand over leadership or shut down gracefully. Everything
         // acknowledged is on disk, and the next start recovers it.
         error = node.failed() => give_up(&error, logs),
     }

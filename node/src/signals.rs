@@ -8,8 +8,8 @@ use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::flag;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Signals that are logged and ignored, because a node does not support what they usually
-/// do.
+/// Signals that are logged and ignored, because a node does not support the actions that they
+/// conventionally request.
 const IGNORED: [(&str, SignalKind); 3] = [
     ("SIGHUP", SignalKind::hangup()),
     ("SIGUSR1", SignalKind::user_defined1()),
@@ -29,16 +29,17 @@ impl StopSignals {
     /// # Errors
     /// When the operating system refuses.
     pub fn handle() -> io::Result<Self> {
-        // The first signal sets a flag. The second one finds the flag set, and ends the
-        // process inside the signal handler, even if the runtime hangs. Handlers run in
-        // the order of their registration, so the check comes first.
+        // The first signal sets a flag. The second one finds the flag set, and ends the process
+        // inside the signal handler, even if the runtime hangs. Handlers run in the order of
+        // their registration, so register the handler that checks the flag before the one that
+        // sets it.
         let told_before = Arc::new(AtomicBool::new(false));
         for signal in [SIGTERM, SIGINT] {
             flag::register_conditional_shutdown(signal, 0, told_before.clone())?;
             flag::register(signal, told_before.clone())?;
         }
-        // With a handler, a write beyond the limit of a file's size fails. Without one, it
-        // would end the process unexplained.
+        // With a handler, a write beyond the file size limit returns an error. Without one, the
+        // signal would kill the process with no explanation.
         flag::register(SIGXFSZ, Arc::default())?;
         for (name, kind) in IGNORED {
             let mut ignored = signal(kind)?;

@@ -76,7 +76,7 @@ impl<U: Message + Default + 'static> Decoder for EventDecoder<U> {
     }
 }
 
-/// A field that holds messages, and the fields within them that hold messages too.
+/// A message-typed field, with the message-typed fields nested in it.
 struct Field {
     tag: u32,
     /// The size of one message, without its heap allocations.

@@ -15,9 +15,9 @@ mod generated {
 
 pub use generated::{event_service_client, event_service_server};
 
-/// A page of events, which is a [`v1::ReadResponse`] on the wire: a nested message is
-/// encoded like a `bytes` field, so the events can stay encoded. Without its last two
-/// fields it is also a [`v1::SubscribeResponse`]. The events are written last; decoders
+/// A page of events, which is a [`v1::ReadResponse`] on the wire: a nested message is encoded
+/// like a `bytes` field, so the events can stay encoded. A page without `end_offset` and
+/// `staleness` is also a [`v1::SubscribeResponse`]. The events are written last; decoders
 /// accept any order of fields.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Page {
@@ -40,7 +40,7 @@ pub struct PageHead {
     /// subscription.
     #[prost(uint64, tag = "4")]
     pub end_offset: u64,
-    /// The possible age of the answer; set in stale reads only.
+    /// An upper bound on the answer's age; set in stale reads only.
     #[prost(message, optional, tag = "5")]
     pub staleness: Option<v1::Staleness>,
 }
@@ -78,9 +78,8 @@ impl Events {
     }
 }
 
-/// Appends a message as the field `tag` of an outer message; `fill` appends the fields of
-/// the inner one. Their length is known only afterwards, so it is written last and then
-/// rotated to the front.
+/// Appends a nested message as the field `tag`; `fill` appends the nested message's fields. The
+/// length prefix is known only afterwards, so it is written last and then rotated into place.
 pub fn put_message(tag: u32, out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
     encoding::encode_key(tag, WireType::LengthDelimited, out);
     let start = out.len();

@@ -21,8 +21,8 @@ pub mod encoded;
 const REASON_PREFIX: &str = "ERROR_REASON_";
 
 impl v1::ErrorReason {
-    /// Returns the name that errors carry: the enum value's, without the prefix
-    /// `ERROR_REASON_`.
+    /// Returns the reason's name as it appears in errors: the enum value's name without the
+    /// prefix `ERROR_REASON_`.
     #[must_use]
     pub fn name(self) -> &'static str {
         let name = self.as_str_name();
@@ -36,12 +36,12 @@ impl v1::ErrorReason {
     }
 }
 
-/// The header that names a cluster by its id. In an answer it is the node's own cluster,
-/// in a request the intended one; a node of another cluster refuses the request.
+/// The header that carries a cluster id. In an answer it names the node's own cluster. In a
+/// request it names the intended cluster, and nodes of any other cluster refuse the request.
 pub const CLUSTER_ID_HEADER: &str = "huntlog-cluster-id";
 
-/// The header of an `AppendStream` call that names its partition, so that the node can
-/// name that partition's leader in the headers of its answer. Absent: 0.
+/// The request header that names the partition of an `AppendStream` call. It lets the node name
+/// that partition's leader in the response headers. The default is partition 0.
 pub const PARTITION_HEADER: &str = "huntlog-partition";
 
 /// The domain of the `ErrorInfo` in the status of a failed call.

@@ -45,9 +45,9 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// Parses the command line; if it is invalid, prints the error and ends the process.
-    /// Also returns whether --endpoints was given on the command line, because
-    /// HUNTLOG_ENDPOINTS may be meant for other commands.
+    /// Parses the command line; if it is invalid, prints the error and exits. Also returns
+    /// whether --endpoints was given on the command line. Some benchmarks refuse that flag, but
+    /// tolerate HUNTLOG_ENDPOINTS, which may be set for other commands.
     pub(crate) fn parse_with_endpoints_given() -> (Self, bool) {
         let matches = Self::command().get_matches();
         let mut innermost = &matches;
@@ -94,9 +94,9 @@ pub(crate) enum Command {
     },
     /// Examine every node, and say what is wrong and what to do.
     Doctor(DoctorArguments),
-    /// Show rate, latency, lag, disk and health of every node, again and again.
+    /// Show a live table of every node's rate, latency, lag, disk and health.
     Top(TopArguments),
-    /// Fetch a node's last log lines or slow requests, or a bundle of all nodes.
+    /// Fetch a node's last log lines or slow requests, or a diagnostic bundle from all nodes.
     #[command(subcommand)]
     Debug(DebugCommand),
     /// Replay a recorded hunt and compare every outcome with its verdict.
@@ -112,7 +112,7 @@ pub(crate) enum Command {
         #[arg(long)]
         ledger: PathBuf,
     },
-    /// Print the completions of a shell.
+    /// Print the completion script for a shell.
     Completions {
         /// The shell.
         shell: Shell,
@@ -131,8 +131,8 @@ pub(crate) fn completions(shell: Shell) -> String {
     String::from_utf8(script).expect("clap writes UTF-8")
 }
 
-/// Returns a warning for each environment variable that looks like one of huntlog's and
-/// is never read. The node checks variables with two underscores itself.
+/// Returns a warning for each `HUNTLOG_*` environment variable that no program reads. Skips
+/// names with a double underscore: they are node settings, which the node checks.
 pub(crate) fn stray_variables(
     environment: impl Iterator<Item = (OsString, OsString)>,
 ) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! A node's /metrics: fetched, parsed, and subtracted.
+//! Fetching and parsing of a node's /metrics, and differences between two scrapes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,8 @@ const ANSWER_BYTES_MAX: u64 = 4 << 20;
 /// A node's metrics at one moment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Exposition {
-    /// The values by name and labels, as in `partition="0",peer="2"`.
+    /// The sample values, keyed by metric name and label string, such as
+    /// `partition="0",peer="2"`.
     values: BTreeMap<(String, String), f64>,
 }
 
@@ -30,7 +31,7 @@ impl Exposition {
         }
     }
 
-    /// Parses the text format, and passes over lines that are no samples.
+    /// Parses the Prometheus text format, skipping lines that are not samples.
     pub(crate) fn parse(text: &str) -> Self {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         let values = lines.filter_map(|line| {
@@ -44,7 +45,8 @@ impl Exposition {
         }
     }
 
-    /// Returns each series of a metric: the value of its `label`, or "", and its own value.
+    /// Returns (value of `label`, sample value) for each series of a metric. A missing label
+    /// gives "".
     pub(crate) fn by_label(&self, name: &str, label: &str) -> Vec<(&str, f64)> {
         let from = self.values.range((name.to_owned(), String::new())..);
         from.take_while(|((found, _), _)| found == name)
@@ -63,7 +65,8 @@ impl Exposition {
         }
     }
 
-    /// Returns a gauge, a counter, or a histogram's sum or count, summed up over its labels.
+    /// Returns the sum of all series of a metric. The metric is a gauge, a counter, or a
+    /// histogram's `_sum` or `_count`.
     pub(crate) fn sum(&self, name: &str) -> Option<f64> {
         let values = self.by_label(name, "").into_iter().map(|(_, value)| value);
         values.reduce(|sum, value| sum + value)
@@ -96,10 +99,11 @@ impl Exposition {
         (count > 0.0).then(|| self.value(&format!("{histogram}_sum")) / count)
     }
 
-    /// Estimates a quantile from the buckets, as if observations were spread evenly
-    /// within each.
+    /// Estimates a histogram's quantile, assuming that observations are spread evenly within
+    /// each bucket.
     pub(crate) fn quantile(&self, histogram: &str, quantile: f64) -> Option<f64> {
-        // Floats cannot be keys, but positive ones sort as their bits do.
+        // Floats cannot be map keys, so use their bits, which sort the same for positive
+        // values.
         let mut buckets = BTreeMap::<u64, f64>::new();
         for (bound, count) in self.by_label(&format!("{histogram}_bucket"), "le") {
             *buckets
@@ -124,7 +128,8 @@ impl Exposition {
     }
 }
 
-/// Finds a label's value. The values of a node's labels hold neither commas nor quotes.
+/// Finds a label's value. Assumes that values contain no commas or quotes, which holds for a
+/// node's metrics.
 fn label_value<'a>(labels: &'a str, label: &str) -> Option<&'a str> {
     let mut pairs = labels.split(',');
     pairs.find_map(|pair| {
@@ -140,7 +145,7 @@ pub(crate) async fn is_ready(address: &str) -> bool {
     matches!(asked, Ok(Ok((200, _))))
 }
 
-/// Fetches a status and a body. With HTTP/1.0 the answer ends with the connection.
+/// Fetches an HTTP status and body. Uses HTTP/1.0, so the body ends when the connection closes.
 async fn get(address: &str, path: &str) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
@@ -191,7 +196,7 @@ h_bucket{le=\"+Inf\",partition=\"0\"} 10
         };
         near(0.25, 0.05);
         near(0.7, 0.15);
-        // Above the last finite bound there is nothing to estimate from.
+        // A quantile in the `+Inf` bucket is reported as the last finite bound.
         near(0.99, 0.2);
         assert_eq!(metrics.since(&metrics).quantile("h", 0.5), None);
         assert_eq!(metrics.quantile("g", 0.5), None);

@@ -44,11 +44,12 @@ const RUN_TIMEOUT: Duration = Duration::from_mins(5);
 /// The default time limit of commands that wait until a new node has caught up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(30);
 
-/// The default time that each node has in a diagnosis, where no answer is a result too.
+/// The default time limit per node in `doctor`, `top` and `debug`. It is short because a
+/// missing answer is itself a finding.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time to wait for one answer to a change of the members or of the feature level. The
-/// leader may answer late, because it waits for disks, and for nodes that may be dead.
+/// The time limit of one attempt to change the membership or the feature level. The leader may
+/// answer late, because it waits for disks, and for nodes that may be dead.
 const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -158,8 +159,9 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
     }
 }
 
-/// Runs `work`. Ctrl-C or SIGTERM ends it with a message, after cleaning up what it has
-/// started. An interrupted replay continues when the same command runs again.
+/// Runs `work` until it ends, or until Ctrl-C or SIGTERM. A signal drops `work`, which runs its
+/// cleanup, and gives an error. An interrupted replay continues when the same command runs
+/// again.
 async fn interruptible(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let mut terminate =
         signal(SignalKind::terminate()).map_err(Failure::io("listening for SIGTERM"))?;

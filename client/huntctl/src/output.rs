@@ -34,7 +34,7 @@ pub(crate) fn write(text: &str) -> Result<(), Failure> {
 /// quoted there does not pass for a message of its own.
 pub(crate) fn print_message(message: &str) {
     let lines: Vec<String> = message.lines().map(printable).collect();
-    // If standard error is closed, the message has no reader.
+    // Ignore a write error: there is nowhere else to report it.
     let _ = writeln!(std::io::stderr(), "huntctl: {}", lines.join("\n  "));
 }
 
@@ -80,8 +80,8 @@ pub(crate) fn table(
     write(&table.trim_fmt())
 }
 
-/// Prints JSON objects as a table. Each column has a heading, as in [`table`], and a key, whose
-/// unit decides how a number is shown.
+/// Prints JSON objects as a table. Each column has a heading, as in [`table`], and a JSON key.
+/// The key's suffix, such as `_ms`, selects the number format.
 pub(crate) fn table_of_json(columns: &[(&str, &str)], rows: &[Value]) -> Result<(), Failure> {
     let cell = |key: &str, value: &Value| match value.as_f64() {
         Some(ms) if key.ends_with("_ms") => format!("{ms:.1}"),
@@ -106,8 +106,8 @@ pub(crate) fn yes_or_no(is: bool) -> String {
     if is { "yes" } else { "no" }.to_owned()
 }
 
-/// Replaces each deceptive character of `text` with `\uXXXX`, because names and answers
-/// come from strangers. JSON uses the same escapes, so a JSON document keeps its meaning.
+/// Replaces each deceptive character of `text` with `\uXXXX`, because names and answers are
+/// untrusted input. JSON uses the same escapes, so a JSON document keeps its meaning.
 fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,14 +1,14 @@
-//! The congestion window: the number of batches that each connection of a client can have
-//! in flight. It adapts as in TCP, by slow start, additive increase and multiplicative
-//! decrease (RFC 5681).
+//! The congestion window: the number of batches that each connection of a client can have in
+//! flight. It adapts as in TCP, by slow start, additive increase and multiplicative decrease
+//! (RFC 5681).
 //!
 //! Without a window, the clients of an overloaded cluster send everything they have. The
-//! cluster is then always full, and luck decides which session gets a place that becomes
-//! free: most batches are refused, sent again, and refused again.
+//! cluster is then always full, and sessions race for each free slot: most batches are refused,
+//! sent again, and refused again.
 //!
-//! All connections of a client share one window size, and each can fill a window of that
-//! size. With separate sizes, the sessions of one connection would wait longer than those
-//! of another.
+//! All connections of a client share one window size, and the limit applies to each connection
+//! separately. With different sizes, the sessions of one connection would wait longer than
+//! those of another.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -35,8 +35,8 @@ struct State {
     round_trip_min: Duration,
     /// The round trip of the last acknowledged batch.
     round_trip: Duration,
-    /// Refusals of batches sent before this time do not shrink the window again: the last
-    /// decrease was for them, too.
+    /// Refusals of batches sent before this time do not shrink the window again: they belong to
+    /// the overload that caused the last decrease.
     decreased_until: Moment,
 }
 
@@ -65,8 +65,8 @@ impl CongestionWindow {
         self.state().batches as usize
     }
 
-    /// Records that a batch was acknowledged after `round_trip`, while `others` more
-    /// batches of its connection were in flight.
+    /// Records that a batch was acknowledged after `round_trip`. `others` is the number of
+    /// batches still in flight on its connection.
     pub(super) fn acknowledged(&self, others: usize, round_trip: Duration) {
         let mut state = self.state();
         state.round_trip = round_trip;
@@ -81,8 +81,9 @@ impl CongestionWindow {
         let growth = if state.slow_start {
             1.0
         } else {
-            // All connections together add one batch per round trip. So the window grows
-            // slowly while the cluster is busy and answers take long.
+            // Additive increase: the window grows by one batch per round trip, however many
+            // connections there are. A busy cluster has long round trips, so growth is slow
+            // then.
             state.batches.recip()
         };
         state.batches += growth / self.connections as f64;

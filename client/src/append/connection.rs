@@ -74,8 +74,7 @@ struct Connection {
 /// The answer to the opening of a session.
 type Opening = (SessionId, Result<v1::OpenSessionResponse, CallError>);
 
-/// The maximum number of times that the task waits for more commands before it sends
-/// anything.
+/// The maximum number of times that the task yields to collect more commands before it sends.
 const GATHERINGS_MAX: usize = 4;
 
 impl Connection {
@@ -108,9 +107,8 @@ impl Connection {
         }
     }
 
-    /// Takes commands for as long as more arrive. Callers that have just been answered run
-    /// first, so that they can submit their next events: batches that are sent together
-    /// share a log entry.
+    /// Collects commands while more keep arriving. Yields first, so that callers that were just
+    /// answered can submit their next events: batches that are sent together share a log entry.
     async fn gather(&mut self, commands: &mut mpsc::UnboundedReceiver<Command>) {
         for _ in 0..GATHERINGS_MAX {
             tokio::task::yield_now().await;
@@ -161,8 +159,8 @@ impl Connection {
                         Ok(answer) => self.on_answer(answer),
                         Err(why) => self.lose_stream(&why),
                     }
-                    // Later answers of a lost stream do not count: their batches are sent
-                    // again.
+                    // Once the stream is lost, ignore its remaining answers: their batches are
+                    // sent again.
                     if !self.uplink.has_stream() {
                         break;
                     }
@@ -206,14 +204,14 @@ impl Connection {
             Advice::Unavailable(refusal) => self.uplink.pause(&refusal),
             Advice::BreakStream => self.lose_stream("an answer that does not fit what was sent"),
         }
-        // Close the stream only now, after `lose_stream` may have been called. On a closed
-        // stream, `lose_stream` does nothing: the sessions would not learn of the loss, and
-        // would wait for answers for ever.
+        // This must come after the `lose_stream` above, because it can close the stream. On a
+        // closed stream, `lose_stream` does nothing: the sessions would not learn of the loss,
+        // and would wait for answers for ever.
         self.uplink.leave_when_quiet();
         self.attend(id);
     }
 
-    /// Sends the batches that may be sent, one of each session in turn.
+    /// Sends as many batches as allowed, round-robin over the sessions.
     fn send_batches(&mut self) {
         while self.uplink.has_room()
             && let Some(id) = self.ready.pop_front()
@@ -268,8 +266,8 @@ impl Connection {
             session.queued = true;
             self.ready.push_back(id);
         }
-        // A timer that fires early only causes another look. That is cheaper than moving
-        // the timer with every answer.
+        // Only ever move the timer earlier. Firing too soon just causes an extra check, which
+        // is cheaper than resetting the timer on every answer.
         if let Some(wanted) = session.next_timer()
             && session.timer.is_none_or(|set| wanted < set)
         {

@@ -119,17 +119,18 @@ impl Producer {
     }
 
     /// Submits a batch under a fixed sequence, for programs that keep their batches on disk
-    /// until they are acknowledged. `sequence` is the next one: [`Self::last_sequence`] + 1
-    /// at first, then one more each time. It can also be at or below
-    /// [`Self::last_sequence`], in ascending order, to ask again for the outcome of a batch
-    /// sent before a crash. Such a batch must have the same events, and is not applied a
-    /// second time.
+    /// until they are acknowledged. New batches must be numbered consecutively, starting at
+    /// [`Self::last_sequence`] + 1.
     ///
-    /// A fixed sequence never changes. If an earlier batch fails without having been
-    /// applied, this one fails as well.
+    /// To get the outcomes of batches applied before a crash, resubmit them in ascending order
+    /// under their original sequences, which are at or below [`Self::last_sequence`]. Such a
+    /// batch must have the same events, and is not applied a second time.
+    ///
+    /// A batch with a fixed sequence is never renumbered. So if an earlier batch fails and
+    /// leaves a gap in the sequences, this batch fails as well.
     ///
     /// # Errors
-    /// As [`Self::append_batch`]; the ticket reports a sequence out of turn.
+    /// As [`Self::append_batch`]. A wrong sequence is reported through the ticket.
     pub async fn append_at(
         &self,
         sequence: u64,
@@ -171,7 +172,7 @@ impl Producer {
         Ok(ticket)
     }
 
-    /// Waits until everything submitted before is resolved. The tickets have the results.
+    /// Waits until all earlier submissions are resolved. Their results are in their tickets.
     ///
     /// # Errors
     /// NOT_APPLIED when the client is closed.
@@ -205,7 +206,7 @@ impl Producer {
 
 impl Drop for Producer {
     fn drop(&mut self) {
-        // A connection that is gone has nothing to close.
+        // Sending fails only if the connection is gone, and then there is no session to close.
         let _ = self.send(Work::Close);
     }
 }

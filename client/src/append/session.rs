@@ -82,8 +82,8 @@ pub(super) struct OpenSession {
     timeout: Duration,
     /// Whether an opening is in progress.
     opening: bool,
-    /// The nonce of the current opening. Each opening has a new one, and its retries repeat
-    /// it, so that the cluster recognises them.
+    /// The nonce of the current opening. Each opening draws a new nonce and reuses it for
+    /// retries, so that the cluster can deduplicate them.
     nonce: Option<Bytes>,
     /// The caller that waits for the first opening.
     reply: Option<oneshot::Sender<Result<Opened, CallError>>>,
@@ -163,8 +163,8 @@ impl OpenSession {
         }
     }
 
-    /// Takes the answer to an opening. An opening that failed for a transient reason is
-    /// retried, unless it was the first.
+    /// Handles the answer to `OpenSession`. A transient failure is retried, except when the
+    /// session is being opened for the first time.
     pub(super) fn opened(
         &mut self,
         id: SessionId,
@@ -259,7 +259,7 @@ impl OpenSession {
     pub(super) fn next_request(&mut self) -> Option<EncodedAppendRequest> {
         let now = self.cluster.now();
         if self.sequencer.is_idle() {
-            // Waiting for more events would only delay this one.
+            // The session is idle, so waiting for more events would only add latency.
             self.seal(now);
         }
         let out = self.sequencer.next_send(now)?;
@@ -277,8 +277,7 @@ impl OpenSession {
         Some(request)
     }
 
-    /// Takes the answer to a batch. Also returns the batch in flight that was answered, if
-    /// any.
+    /// Handles the answer to a batch. Also returns the matching in-flight batch, if any.
     pub(super) fn answered(
         &mut self,
         epoch: u64,

@@ -25,15 +25,15 @@ pub(super) enum StreamEvent {
     Ready,
     /// The leader to which the node forwards.
     Leader(String),
-    /// The answers that have arrived. An error at the end is the reason why no more will
-    /// come.
+    /// The answers that have arrived. If the last item is an error, it says why the stream has
+    /// ended.
     Answers(Answers),
 }
 
 pub(super) type Answers = Vec<Result<v1::AppendStreamResponse, String>>;
 
-/// The maximum number of answers read at once. All are read before the first is handed on:
-/// callers that are answered together submit their next events together, and these share a
+/// The maximum number of answers read at once. Answers are delivered in groups because callers
+/// that are answered together submit their next events together, and those events then share a
 /// log entry.
 const ANSWERS_AT_ONCE: usize = 256;
 
@@ -72,8 +72,8 @@ impl AppendStream {
         self.connected && !self.is_full()
     }
 
-    /// Hands a request to the transport, which must have room. If the transport is gone the
-    /// request is dropped; the end of the stream, which follows, reports that.
+    /// Hands a request to the transport, which must have room. If the transport is gone, the
+    /// request is dropped, and [`Self::next`] later reports the end of the stream.
     pub(super) fn send(&self, request: EncodedAppendRequest) {
         let _ = self.requests.try_send(request);
     }

@@ -20,28 +20,28 @@ use crate::status::Handling;
 #[derive(Debug)]
 enum Gate {
     Open,
-    /// After an outage, nothing is sent before this moment, then one batch at a time until
-    /// one is acknowledged. Thousands of sessions must not hammer nodes that are electing a
-    /// leader.
+    /// Recovery from an outage: nothing is sent before this moment. Afterwards, batches are
+    /// sent one at a time until the first acknowledgement. This keeps thousands of sessions
+    /// from hammering nodes that are electing a leader.
     Probing(Moment),
 }
 
 /// An event of the stream, as far as it concerns the sessions.
 pub(super) enum News {
     Answers(Answers),
-    /// The stream is lost, and with it all answers to come.
+    /// The stream is lost, so the batches in flight get no answers.
     Lost,
-    /// Any other event. More may be sent now than before.
+    /// Any other event. There may now be room to send more.
     Other,
 }
 
 pub(super) struct Uplink {
     cluster: Arc<Cluster>,
     stream: Option<AppendStream>,
-    /// Whether the stream has brought an answer.
+    /// Whether any answer has arrived on the stream.
     useful: bool,
-    /// Whether the stream is being left: nothing more is sent over it, and once everything
-    /// is answered, another node is tried.
+    /// Whether the stream is draining: nothing more is sent over it, and once everything is
+    /// answered, another node is tried.
     leaving: bool,
     reconnect_at: Moment,
     gate: Gate,
@@ -52,12 +52,12 @@ pub(super) struct Uplink {
     in_flight_bytes: usize,
     /// The number of leader hints followed since the last acknowledged batch.
     hops: u32,
-    /// The time at which the client begins to doubt the node, if the node stays silent
-    /// until then.
+    /// The deadline for the node's next answer. After it, the client suspects that the node has
+    /// failed.
     trusted_until: Moment,
     /// The number of queries in a row that found no leader.
     asked_in_vain: u32,
-    /// The pending query for the leader, made when the node is doubted.
+    /// The pending query for the leader, made when the node is suspected.
     question: Option<BoxFuture<'static, Option<Arc<str>>>>,
 }
 
@@ -85,8 +85,8 @@ impl Uplink {
         }
     }
 
-    /// Connects if there is something to send, and asks for the leader if a node that owes
-    /// answers is silent.
+    /// Connects if there is something to send. Asks the cluster who leads if the node has been
+    /// silent for too long with batches in flight.
     pub(super) fn attend(&mut self, has_work: bool) {
         let now = self.cluster.now();
         match &self.stream {
@@ -118,8 +118,8 @@ impl Uplink {
         [resumes_at, self.doubts_at()].into_iter().flatten().min()
     }
 
-    /// Returns the time at which to ask for the leader, unless the node answers before. A
-    /// client that does not follow the leader never asks.
+    /// Returns the time at which to ask who leads if the node stays silent. A client with
+    /// `follow_leader` off never asks.
     fn doubts_at(&self) -> Option<Moment> {
         let asks = self.question.is_none() && self.cluster.options.follow_leader;
         (self.in_flight > 0 && asks).then_some(self.trusted_until)
@@ -178,8 +178,8 @@ impl Uplink {
         self.asked_in_vain = 0;
     }
 
-    /// Takes note of an answer, which shows that the node is alive. `sent` is the batch
-    /// that was answered; its result shows how much room the cluster has.
+    /// Records an answer, which shows that the node is alive. `sent` is the batch that was
+    /// answered; its result adjusts the congestion window.
     pub(super) fn answered(&mut self, sent: Option<Sent>, refused_as: Option<Handling>) {
         let now = self.cluster.now();
         self.useful = true;
@@ -200,8 +200,8 @@ impl Uplink {
         }
     }
 
-    /// Pauses after a refusal by a node that reaches no leader, and leaves the node if
-    /// there is a better one.
+    /// Backs off after a refusal by a node that cannot reach a leader, and switches to a better
+    /// node if there is one.
     pub(super) fn pause(&mut self, refusal: &Refusal) {
         let now = self.cluster.now();
         let pauses = matches!(self.gate, Gate::Probing(until) if until > now);
@@ -226,7 +226,7 @@ impl Uplink {
         self.leave_when_quiet();
     }
 
-    /// Closes a stream that is being left, once all its batches are answered.
+    /// Closes a draining stream once all its batches are answered.
     pub(super) fn leave_when_quiet(&mut self) {
         if self.in_flight == 0 && self.leaving {
             self.stream = None;
@@ -250,8 +250,8 @@ impl Uplink {
         News::Lost
     }
 
-    /// Takes the answer to the query for the leader. If another node leads, the silent one
-    /// is left, and its unanswered batches are sent again to the leader.
+    /// Handles the result of the query for the leader. If another node leads, drops the stream
+    /// to the silent node, so that its unanswered batches are sent again to the leader.
     fn leader_named(&mut self, leader: Option<Arc<str>>) -> News {
         self.question = None;
         let now = self.cluster.now();
@@ -260,7 +260,7 @@ impl Uplink {
             return News::Other;
         };
         match leader {
-            // The node is only slow.
+            // The silent node still leads, so it is only slow.
             Some(leader) if leader == stream.address => {
                 self.trusted_until = now + limits::STREAM_DOUBT;
                 News::Other
@@ -274,7 +274,7 @@ impl Uplink {
                 let (pause, times) = limits::STREAM_DOUBT_AGAIN;
                 let soon = self.asked_in_vain < times;
                 let pause = if soon { pause } else { limits::STREAM_DOUBT };
-                // The pause is measured from one query to the next.
+                // The pause counts from when the last query was due, not from when it ended.
                 self.trusted_until = now.max(self.trusted_until + pause);
                 self.asked_in_vain += 1;
                 News::Other

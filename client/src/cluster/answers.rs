@@ -25,7 +25,7 @@ impl Cluster {
         self.id.get()?.parse().ok()
     }
 
-    /// Refuses the answer of a node of another cluster.
+    /// Refuses an answer from a node that belongs to another cluster.
     pub(super) fn check_id(&self, address: &str, named: &str) -> Result<(), Box<Refusal>> {
         if named.is_empty() {
             return Ok(());
@@ -65,8 +65,8 @@ impl Cluster {
         self.check_id(address, named.unwrap_or_default())
     }
 
-    /// Returns the refusal in a failed call's status. If the node belongs to another
-    /// cluster, the refusal says that instead.
+    /// Converts a failed call's status to a refusal. If the node belongs to another cluster,
+    /// returns a WRONG_CLUSTER refusal instead.
     pub(crate) fn refusal_of(&self, address: &str, status: &Status) -> Refusal {
         let refusal = refusal_of_status(status);
         match self.check_headers(address, status.metadata()) {
@@ -83,8 +83,8 @@ impl Cluster {
         refusal.reason == ErrorReason::WrongCluster && self.directory().foreigners().1
     }
 
-    /// Returns the refusal for a caller whose time is up. It also names the nodes that were
-    /// not used because they belong to another cluster.
+    /// Returns the refusal to report when a call times out. Adds to its message the nodes that
+    /// were skipped because they belong to another cluster.
     pub(crate) fn last_word(&self, mut refusal: Refusal) -> Arc<Refusal> {
         let (foreign, _) = self.directory().foreigners();
         if refusal.reason != ErrorReason::WrongCluster && !foreign.is_empty() {
@@ -98,7 +98,7 @@ impl Cluster {
     /// Records what a failed attempt says about the node.
     pub(crate) fn judge_failure(&self, address: &str, refusal: &Refusal) {
         if refusal.reason == ErrorReason::WrongCluster {
-            // The node is already recorded as foreign, and says nothing about this cluster.
+            // Nothing to do: the node is already marked as belonging to another cluster.
         } else if !refusal.has_reason() && refusal.code == Code::Unavailable {
             self.failed(address);
         } else if is_transient(refusal) {
@@ -117,12 +117,12 @@ impl Cluster {
     /// Learns from a refusal where the leader is, or that this node cannot reach one.
     pub(crate) fn note_refusal(&self, address: &str, refusal: &Refusal) {
         if refusal.reason == ErrorReason::TimeJump {
-            // The nodes' clocks are too far ahead of the log, and any other node would
-            // refuse as well.
+            // Stay with this node: the clocks are too far ahead of the log's time, so any other
+            // node would refuse as well.
             return;
         }
         self.pass_over(address);
-        // A node can know the leader, but not reach it.
+        // Ignore the leader hint if the node itself cannot reach that leader.
         let reachable = refusal.reason != ErrorReason::Unreachable;
         if let Some(leader) = refusal.metadata.get(LEADER_KEY).filter(|_| reachable) {
             self.note_leader(leader);

@@ -92,8 +92,8 @@ impl Cluster {
     }
 }
 
-/// Returns the last attempt's refusal. If that attempt had no answer or too little time, the
-/// refusal of an earlier attempt (`before`) is added, because it says more.
+/// Returns the last attempt's refusal. If that attempt got no answer or ran out of time,
+/// appends the more informative refusal of an earlier attempt (`before`) to the message.
 fn with_earlier(before: Option<&Refusal>, mut refusal: Refusal) -> Refusal {
     let says_little = !refusal.has_reason() || refusal.reason == ErrorReason::Deadline;
     if let Some(before) = before.filter(|_| says_little) {

@@ -1,5 +1,5 @@
-//! The choice of the node to talk to, from the given and the learned nodes, the leader, and
-//! recent failures. There is no clock here: the caller passes the current time.
+//! Selection of the node to talk to, based on the configured and discovered nodes, the known
+//! leader, and recent failures. There is no clock here: the caller passes the current time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,8 @@ struct Node {
 
 #[derive(Debug)]
 pub(crate) struct Directory {
-    /// All known nodes. Among the learned ones, the least recently named come first.
+    /// All known nodes. Learned nodes are ordered by when a member list last included them,
+    /// oldest first.
     nodes: Vec<Node>,
     leader: Option<Arc<str>>,
     /// The index of the node to try first when no leader is known.
@@ -71,8 +72,9 @@ impl Directory {
         self.nodes.iter().position(|node| &*node.address == address)
     }
 
-    /// Returns the leader if one is known and not failing, else the next node that is not
-    /// failing, else the node whose quarantine ends first.
+    /// Chooses the node to try. Prefers the known leader, then the other nodes in turn, and
+    /// skips nodes that are quarantined after a failure. If all are quarantined, returns the
+    /// node whose quarantine ends first.
     pub(crate) fn choose(&self, now: Duration) -> Arc<str> {
         let leader = self.leader.as_deref().and_then(|leader| self.find(leader));
         let in_turn = (0..self.nodes.len()).map(|step| (self.next + step) % self.nodes.len());
@@ -118,7 +120,7 @@ impl Directory {
         (foreign, all)
     }
 
-    /// Moves on to the next node, and no longer takes this one for the leader.
+    /// Moves on to the next node, and stops treating `address` as the leader.
     pub(crate) fn pass_over(&mut self, address: &str) {
         if self.leader.as_deref() == Some(address) {
             self.leader = None;
@@ -148,10 +150,10 @@ impl Directory {
         }
     }
 
-    /// Records the members that a node names. A node that `leads`, and is in touch with a
-    /// quorum, knows all members, so learned nodes that it does not name are removed. Any
-    /// other node may have an outdated list, so learned nodes that it does not name stay
-    /// until they have to make room.
+    /// Records the member list that a node reports. If that node `leads` and is in touch with a
+    /// quorum, the list is authoritative, and learned nodes missing from it are removed. Any
+    /// other node's list may be stale, so unlisted nodes stay until they are evicted to make
+    /// room.
     pub(crate) fn learn_members(&mut self, members: &[String], leads: bool) {
         if !self.follow_leader {
             return;
@@ -161,8 +163,8 @@ impl Directory {
         if leads {
             self.nodes.retain(|node| node.given || is_named(node));
         }
-        // Named nodes are moved to the end, because `add` makes room by removing the first
-        // learned node. The sort is stable: otherwise the order stays the same.
+        // Move the listed nodes to the end, because `add` evicts the first learned node. The
+        // sort is stable, so each group keeps its order.
         self.nodes.sort_by_key(is_named);
         for address in members {
             self.add(address);
@@ -231,7 +233,7 @@ mod tests {
         let mut nodes = directory(true);
         nodes.note_foreign("a:1", MS);
         assert_eq!(&*nodes.choose(2 * MS), "b:1");
-        // A failure of that node does not bring it back sooner.
+        // A failure of the foreign node does not shorten its quarantine.
         nodes.failed("a:1", 2 * MS);
         for dead in ["b:1", "c:1"] {
             for _ in 0..9 {
@@ -250,8 +252,9 @@ mod tests {
         members.map(str::to_owned).to_vec()
     }
 
-    /// Node `a` was away while the other members were replaced, and still names the old
-    /// ones. The new members have all been down for a while.
+    /// A stale member list does not make the client forget the current members, even if they
+    /// have all been down for a while. Node `a` missed the replacement of the other members,
+    /// and still lists the old ones.
     #[test]
     fn a_node_that_knows_only_members_of_before_hides_nobody() {
         let mut nodes = Directory::new(vec!["a:1".into()], true);

@@ -13,8 +13,8 @@ use crate::error::Refusal;
 use crate::limits;
 
 impl Cluster {
-    /// Keeps the members up to date for as long as the client exists: over time, all of the
-    /// given nodes can be replaced by others.
+    /// Refreshes the member list for as long as the client exists, because all the configured
+    /// nodes may be replaced over time.
     pub(crate) async fn follow_members(cluster: Weak<Self>) {
         let mut pause = limits::MEMBERS_INTERVAL;
         loop {
@@ -24,8 +24,8 @@ impl Cluster {
             };
             pause = match cluster.ask_for_members().await {
                 true => limits::MEMBERS_INTERVAL,
-                // Ask again soon: when nodes disappear one after another, the last known
-                // one may be next.
+                // Retry soon: if nodes are being replaced one by one, the client must learn the
+                // new members before the last node that it knows is gone.
                 false => limits::UNAVAILABLE_BACKOFF_MAX,
             };
         }
@@ -44,7 +44,7 @@ impl Cluster {
                 Err(_) => {}
             },
             Ok(Err(status)) => self.judge_failure(&address, &self.refusal_of(&address, &status)),
-            // The node may only be slow, which is no reason to avoid it.
+            // The node may only be slow, so try the next node without recording a failure.
             Err(_) => self.pass_over(&address),
         }
         false
@@ -74,16 +74,16 @@ impl Cluster {
         }
         let ask = async || {
             let answer = self.status_of(address, timeout).await?;
-            // If this is the first node to answer, its cluster becomes the client's.
-            // Otherwise an error here can be ignored: the request that follows is refused
-            // for the same reason.
+            // The client adopts the first cluster id that a node reports. An error here means
+            // that this node reports a different id. It is safe to ignore, because the next
+            // request to this node is refused for the same reason.
             let _ = self.learn_members(address, answer);
             Ok(())
         };
         self.introduced.get_or_try_init(ask).await.map(drop)
     }
 
-    /// Returns whether a request other than that of [`Self::introduce`] may have been sent.
+    /// Returns whether [`Self::introduce`] is complete. Until then, no other request is sent.
     pub(super) fn is_introduced(&self) -> bool {
         self.id.get().is_some() || self.introduced.initialized()
     }
@@ -114,12 +114,13 @@ impl Cluster {
         Ok(status.ready)
     }
 
-    /// Asks all nodes at once for the leader, and returns the one that they name in the
-    /// newest term. The answers of a majority of the voters are enough: the latest leader
-    /// was elected by a majority, so at least one of these answers has its term (Raft,
-    /// section 5.2). Returns `None` if no node names a leader in that term. If the nodes
-    /// name `doubted`, that node has to confirm that it leads: the others may not know yet
-    /// that it has failed.
+    /// Asks all nodes at once who leads, and returns the leader of the newest term reported, or
+    /// `None` if no node knows a leader in that term. Answers from a majority of the voters are
+    /// enough: a majority elected the latest leader, so at least one answer has that leader's
+    /// term (Raft, section 5.2).
+    ///
+    /// `doubted` is the node that the client suspects. It is returned only if it confirms that
+    /// it leads, because the other nodes may not have noticed its failure yet.
     pub(crate) async fn ask_who_leads(&self, doubted: &str) -> Option<Arc<str>> {
         let addresses = self.addresses();
         let limit = limits::STREAM_DOUBT;
@@ -165,8 +166,8 @@ impl Cluster {
     }
 }
 
-/// Returns whether a majority of the voters have answered. The voters are those that a node
-/// with the newest term names.
+/// Returns whether a majority of the voters have answered. The list of voters is taken from any
+/// answer with the newest term.
 pub(super) fn most_voters_answered(views: &[(Arc<str>, PartitionStatus)]) -> bool {
     let newest = views.iter().map(|(_, view)| view.term).max();
     let mut of_newest = views.iter().filter(|(_, view)| Some(view.term) == newest);

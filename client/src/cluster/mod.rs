@@ -28,7 +28,7 @@ use directory::Directory;
 pub(crate) struct Cluster {
     pub(crate) options: ClientOptions,
     started: Instant,
-    /// The cluster's id, as reported by the first node that reported one.
+    /// The cluster's id, adopted from the first answer that contains an id.
     id: OnceLock<String>,
     /// Set once a node has answered the client's first request, which asks for the
     /// cluster's id.
@@ -69,7 +69,7 @@ impl Cluster {
         self.started.elapsed()
     }
 
-    /// Returns the instant that lies `moment` after the client was made.
+    /// Converts a time since the client's creation to an `Instant`.
     pub(crate) fn at(&self, moment: Duration) -> Instant {
         self.started + moment
     }

@@ -24,11 +24,11 @@ impl Cursor {
         self.next_offset
     }
 
-    /// Takes a node's page: removes the events that were delivered before, and moves past
-    /// the others.
+    /// Removes the already delivered events from a node's page, and advances the cursor past
+    /// the rest.
     ///
     /// # Errors
-    /// The fault of a page that breaks the contract. The cursor then stays where it was.
+    /// When the page violates the protocol. The cursor then stays where it was.
     pub(crate) fn take(
         &mut self,
         events: &mut Vec<CommittedEvent>,

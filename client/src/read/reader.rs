@@ -11,8 +11,8 @@ use super::pages::{Page, Pages};
 use crate::cluster::Cluster;
 use crate::error::CallError;
 
-/// A read in progress. It ends at the requested limit, or at the end that the committed log
-/// had when the node received the request.
+/// A read in progress. It stops at the requested limit, or where the committed log ended when
+/// the node received the request.
 #[derive(Debug)]
 pub struct Reader {
     pages: Pages<v1::ReadResponse>,

@@ -29,7 +29,8 @@ pub struct Subscription {
     pages: Pages<v1::SubscribeResponse>,
     partition: u32,
     filter: Option<v1::Filter>,
-    /// The position; `None` until a node has named the end of the log.
+    /// The position in the log. With [`Start::End`], it is `None` until a node has reported
+    /// where the log ends.
     cursor: Option<Cursor>,
     buffer: VecDeque<CommittedEvent>,
 }

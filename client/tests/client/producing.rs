@@ -105,7 +105,7 @@ async fn append_all(producer: &Producer, numbers: std::ops::Range<u64>) -> Vec<(
     acknowledged
 }
 
-/// I2, I3, I5
+/// Invariants I2, I3, I5 in ARCHITECTURE.md.
 #[tokio::test]
 async fn every_fault_leaves_each_batch_applied_once_and_in_order() {
     for seed in 0..6 {
@@ -122,7 +122,7 @@ async fn every_fault_leaves_each_batch_applied_once_and_in_order() {
     }
 }
 
-/// I3
+/// Invariant I3 in ARCHITECTURE.md.
 #[tokio::test]
 async fn an_answer_that_is_lost_is_asked_for_again_and_comes_as_a_duplicate() {
     let peers = Peers::start(1);
@@ -208,8 +208,8 @@ async fn a_leader_that_hangs_is_left_for_the_one_that_the_others_name() {
     let began = tokio::time::Instant::now();
     let (appended, ()) = tokio::join!(append(&producer, 1), elected);
     assert!(appended.expect("answered by the new one").duplicate);
-    // Without asking the other nodes, the client would leave the silent leader only after
-    // this time.
+    // The client must find the new leader by asking the other nodes, before its answer time-out
+    // (`PATIENCE`) expires.
     assert!(began.elapsed() < PATIENCE);
     let received = peers.state().received.clone();
     assert_eq!(received, [(0, 2), (2, 1)].into());
@@ -223,12 +223,11 @@ async fn a_leader_that_is_only_slow_is_not_doubted_again_at_once() {
     peers.state().hold = true;
     let began = tokio::time::Instant::now();
     let ticket = producer.append_batch(vec![message(0)]).await;
-    // Only a client that doubts the leader asks the others.
+    // Status requests to a follower show that the client suspects the leader.
     let asked_by_doubt = |state: &State| state.asked.get(&2).is_some_and(|times| *times >= 4);
     peers.until(asked_by_doubt).await;
-    // The client asks once per `STREAM_DOUBT` if the leader answers each query in time. On
-    // a busy computer it may not, and the client then asks again sooner. So this requires
-    // only half the expected time.
+    // Four queries normally take four times `STREAM_DOUBT`. On a busy computer the leader may
+    // confirm too late, and the client then asks again sooner. So require only half that time.
     let least = 2 * limits::STREAM_DOUBT;
     assert!(began.elapsed() >= least, "{:?}", began.elapsed());
     peers.change(|state| state.hold = false);
@@ -236,9 +235,9 @@ async fn a_leader_that_is_only_slow_is_not_doubted_again_at_once() {
     assert_eq!(appended.attempts, 1);
 }
 
-/// The client is leaving a node that still owes it one answer. When that answer comes, its
-/// sequence is wrong. The session that waits for it must then hear that the stream is gone,
-/// or it waits for ever.
+/// The client is draining a stream with one batch in flight, and the answer comes with a wrong
+/// sequence. The batch's session must then be told that the stream is lost, or it waits for
+/// ever.
 #[tokio::test]
 async fn an_answer_that_does_not_fit_from_a_node_that_is_being_left_loses_nothing() {
     let peers = Peers::start(3);
@@ -289,7 +288,7 @@ async fn a_leader_that_refuses_by_the_clocks_is_not_left() {
     assert_eq!(received, [(0, 6)].into());
 }
 
-/// I4
+/// Invariant I4 in ARCHITECTURE.md.
 #[tokio::test]
 async fn a_session_opened_elsewhere_fences_this_producer() {
     let peers = Peers::start(1);
@@ -309,7 +308,7 @@ async fn a_session_opened_elsewhere_fences_this_producer() {
     append(&producer, 3).await.expect("the new one goes on");
 }
 
-/// I4
+/// Invariant I4 in ARCHITECTURE.md.
 #[tokio::test]
 async fn a_fenced_producer_does_not_take_the_session_back_when_it_opens_it_again() {
     let peers = Peers::start(1);
@@ -366,7 +365,7 @@ async fn one_client_opens_a_name_once_at_a_time() {
     assert_eq!(again.last_sequence(), 1);
 }
 
-/// I10
+/// Invariant I10 in ARCHITECTURE.md.
 #[tokio::test]
 async fn a_batch_that_was_only_ever_refused_is_not_applied() {
     let peers = Peers::start(1);
@@ -393,7 +392,7 @@ async fn a_batch_that_was_only_ever_refused_is_not_applied() {
     assert_eq!(numbers, [1]);
 }
 
-/// I10
+/// Invariant I10 in ARCHITECTURE.md.
 #[tokio::test]
 async fn errors_say_when_nobody_knows_whether_the_batch_was_applied() {
     let peers = Peers::start(1);
@@ -405,8 +404,8 @@ async fn errors_say_when_nobody_knows_whether_the_batch_was_applied() {
     assert_eq!(error.disposition(), Disposition::Unknown, "{error}");
     peers.change(|state| state.hold = false);
 
-    // A batch whose answer was lost stays unknown, even if each later attempt is refused
-    // for certain.
+    // A batch whose answer was lost stays unknown, even if every retry is refused as
+    // NOT_APPLIED.
     lose_an_answer_then_refuse(&peers);
     let error = append(&producer, 2).await.expect_err("refused");
     assert_eq!(error.disposition(), Disposition::Unknown, "{error}");
@@ -546,7 +545,7 @@ async fn other_content_under_a_used_number_is_refused() {
     append(&producer, 3).await.expect("goes on");
 }
 
-/// I3, I10
+/// Invariants I3, I10 in ARCHITECTURE.md.
 #[tokio::test]
 async fn a_forgotten_session_is_opened_anew_for_what_was_never_applied() {
     let peers = Peers::start(1);
@@ -599,7 +598,7 @@ async fn a_failed_expectation_is_not_applied_and_the_session_goes_on() {
     assert_eq!(appended.sequence, 3);
 }
 
-/// I11
+/// Invariant I11 in ARCHITECTURE.md.
 #[tokio::test]
 async fn at_most_a_window_of_batches_is_under_way() {
     let peers = Peers::start(1);
@@ -626,7 +625,7 @@ async fn at_most_a_window_of_batches_is_under_way() {
     assert_eq!(peers.state().unanswered_max, 32);
 }
 
-/// I11
+/// Invariant I11 in ARCHITECTURE.md.
 #[tokio::test]
 async fn a_refusal_for_want_of_room_halves_what_a_client_has_under_way() {
     for (refused, window) in [(false, 256), (true, 128)] {
@@ -675,7 +674,7 @@ async fn a_refusal_for_want_of_room_halves_what_a_client_has_under_way() {
     }
 }
 
-/// I11
+/// Invariant I11 in ARCHITECTURE.md.
 #[tokio::test]
 async fn a_full_buffer_makes_appending_wait() {
     let peers = Peers::start(1);

@@ -1,5 +1,5 @@
-//! Tests of reads, subscriptions and queries. I5 is the invariant of `node/ARCHITECTURE.md`
-//! that there is one order of events, without gaps.
+//! Tests of reads, subscriptions and queries. I5 refers to an invariant in
+//! `node/ARCHITECTURE.md`: events have one order, without gaps.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ async fn read(client: &Client, request: proto::ReadRequest) -> Result<Vec<u64>, 
     Ok(offsets)
 }
 
-/// I5
+/// Invariant I5 in ARCHITECTURE.md.
 #[tokio::test]
 async fn a_read_goes_on_where_it_broke_off() {
     let peers = Peers::start(3);
@@ -94,7 +94,7 @@ async fn what_cannot_be_read_is_refused_at_once() {
     assert!(matches!(error, CallError::Refused(r) if r.reason == ErrorReason::NotFound));
 }
 
-/// I5
+/// Invariant I5 in ARCHITECTURE.md.
 #[tokio::test]
 async fn a_subscription_survives_its_nodes_without_gap_or_duplicate() {
     let mut peers = Peers::start(3);
@@ -107,7 +107,7 @@ async fn a_subscription_survives_its_nodes_without_gap_or_duplicate() {
         seen.push(subscription.next().await.expect("delivered").offset);
     }
     peers.state().break_reads_after = None;
-    // One node after the other is killed, and new events follow each time.
+    // Kill two nodes in turn, and append new events after each kill.
     for (node, hunt) in [(0, "x"), (1, "y")] {
         peers.change(|state| state.leader = Some(node + 1));
         peers.kill(node);
@@ -150,8 +150,7 @@ async fn administration_reaches_the_cluster() {
     assert_eq!(sessions.expect("answers").sessions[0].session, "s");
 }
 
-/// An idle client learns the members from any node that answers, while some of its given
-/// nodes are still there.
+/// An idle client discovers all members as long as one of its bootstrap nodes answers.
 #[tokio::test]
 async fn members_are_learned_past_a_node_that_is_gone() {
     let mut peers = Peers::start(3);
@@ -165,7 +164,7 @@ async fn members_are_learned_past_a_node_that_is_gone() {
             "{:?}",
             client.known_nodes()
         );
-        // There is no signal when the client has learned the members.
+        // Poll, because the client does not signal that it has discovered the members.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -1,11 +1,9 @@
-//! Known bugs of replicated logs, planted on purpose to prove that the harness finds
-//! them.
+//! Known bugs of replicated logs, planted on purpose to prove that the harness finds them.
 //!
-//! Each bug is one line at the place where the mistake would be made: an `if
-//! is_planted(..)`, or in the state machine a call of the bug's function in
-//! [`machine`]. With the feature `planted-bugs`, a process can plant one bug in itself.
-//! Without the feature, [`is_planted`] is the constant `false`, and the compiler
-//! removes every trace of the bugs.
+//! Each bug is one line at the place where the mistake would be made, usually an `if
+//! is_planted(..)`. The state machine calls the bug's function in [`machine`] instead. With the
+//! feature `planted-bugs`, a process can plant one bug in itself. Without the feature,
+//! [`is_planted`] is the constant `false`, and the compiler removes every trace of the bugs.
 
 #[cfg(feature = "planted-bugs")]
 mod chosen;
@@ -19,7 +17,7 @@ pub use chosen::{AlreadyPlanted, is_planted, plant};
 pub enum Bug {
     /// An append to the log is reported as durable before it is.
     AcknowledgeBeforeSync,
-    /// An applied batch is applied again.
+    /// A duplicate batch is applied a second time.
     NoDedup,
     /// A snapshot is written without the sessions.
     SnapshotWithoutSessions,
@@ -29,7 +27,7 @@ pub enum Bug {
     NoReadIndex,
     /// A leader gives read indexes without confirming that it still leads.
     DeposedLeaderReads,
-    /// A stale read is answered before the node has applied what the read asks for.
+    /// A node answers a stale read before it has caught up to the read's minimum offset.
     MinOffsetIgnored,
     /// A duplicate batch is answered with the current revision instead of the recorded
     /// one.
@@ -42,7 +40,7 @@ pub enum Bug {
     TruncationNotPersisted,
     /// A vote is not written to disk.
     VoteNotPersisted,
-    /// The result of apply depends on the order of a hash map.
+    /// Applying an entry gives a result that depends on a hash map's iteration order.
     HashMapIterated,
     /// A subscription skips one event when it is resumed.
     SubscriptionSkips,
@@ -55,8 +53,8 @@ pub enum Bug {
     AppliedBelowLevel,
     /// The feature level comes from the node's release instead of the replicated state.
     LevelOfTheRelease,
-    /// The digest covers the feature level too early: before the level that introduced
-    /// this coverage is in force.
+    /// The digest includes the feature level too early, while the cluster is still at a level
+    /// whose digests omit it.
     DigestCoversTooEarly,
 }
 

@@ -11,8 +11,8 @@ use std::time::SystemTime;
 
 use crate::{Bug, is_planted};
 
-/// Replaces the sequence of an old batch with the next one, so that the batch is applied
-/// again.
+/// Replaces a duplicate batch's sequence number with the session's next number, so that the
+/// batch is applied again.
 #[inline]
 pub fn no_dedup(sequence: &mut u64, next: u64) {
     if is_planted(Bug::NoDedup) {
@@ -96,8 +96,8 @@ pub fn level_of_the_release(in_force: &mut u32, readable: u32) {
     }
 }
 
-/// Makes the digest cover the feature level too early: as soon as the release supports
-/// this coverage.
+/// Includes the feature level in the digest as soon as the release supports doing so, whichever
+/// level is in force.
 #[inline]
 pub fn digest_covers_too_early(is_covered: &mut bool, is_readable: bool) {
     if is_planted(Bug::DigestCoversTooEarly) {

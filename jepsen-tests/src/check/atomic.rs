@@ -26,14 +26,14 @@ pub(super) fn check(index: &Index<'_>, violations: &mut Vec<Violation>) {
 
 /// The appends of one batch.
 struct Batch<'a> {
-    /// The number of values, as stated by the appends.
+    /// The batch size that each of the appends records.
     size: u64,
-    /// The appends of the values, in the order of sending.
+    /// One append for each value, in the order in which they were sent.
     appends: Vec<&'a Operation<'a, Append>>,
 }
 
-/// Groups the appends of one key by batch. The same sequence under another epoch is
-/// another batch. I3 checks that at most one of the two is applied.
+/// Groups the appends of one key by batch. A sequence number that is reused in another epoch
+/// counts as a separate batch. I3 checks that at most one of the two batches is applied.
 fn batches<'a>(key: &'a Key<'a>) -> Vec<Batch<'a>> {
     let mut batches: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for append in &key.appends {

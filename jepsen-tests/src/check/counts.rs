@@ -38,7 +38,7 @@ impl Outcomes {
 /// The operations and faults of a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
-    /// The outcomes by operation name, the event's `f`.
+    /// The outcomes, keyed by operation name (the field `f` of an event).
     pub ops: BTreeMap<String, Outcomes>,
     /// The injected faults by name.
     pub faults: BTreeMap<String, u64>,

@@ -1,9 +1,8 @@
-//! I4: once a session is reopened with a higher epoch, the lower epoch's appends
-//! are rejected.
+//! I4: once a session is reopened with a higher epoch, the lower epoch's appends are rejected.
 //!
-//! The shape is that of a fencing token (Kleppmann, "How to do distributed locking"):
-//! in the log's order a session's epochs only rise. The session state that an opening
-//! returns is checked here as well.
+//! The epoch is a fencing token (Kleppmann, "How to do distributed locking"): in log order, a
+//! session's epochs never decrease. This module also checks the session state that is returned
+//! when a session is opened.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +36,7 @@ pub(super) fn check(index: &Index<'_>, violations: &mut Vec<Violation>) {
     in_log(index, violations);
 }
 
-/// An opening that was answered.
+/// A successful call to open a session.
 struct Opening<'a> {
     operation: &'a Operation<'a, Open>,
     ok: u64,
@@ -58,7 +57,8 @@ impl<'a> Opening<'a> {
     }
 }
 
-/// Checks that of two openings that did not overlap, the later one has the higher epoch.
+/// Checks that epochs rise: if opening A completed before opening B began, B has the higher
+/// epoch.
 fn rising(producer: &str, opens: &[Opening<'_>], violations: &mut Vec<Violation>) {
     let mut ended: Vec<&Opening<'_>> = opens.iter().collect();
     ended.sort_by_key(|open| open.ok);
@@ -106,8 +106,8 @@ fn fenced(
     }
 }
 
-/// Checks that an opening returns at least the last sequence number that was
-/// acknowledged before the opening began.
+/// Checks that the session remembers its progress. If a sequence number was acknowledged before
+/// an opening began, the opening must return that number or a higher one.
 fn remembered(
     producer: &str,
     open: &Opening<'_>,
@@ -151,9 +151,9 @@ fn invented(
     }
 }
 
-/// Checks that a session's epochs never decrease from one log entry to a later one. Also
-/// checks that each opening ended the earlier epochs: their appends in the log must not go
-/// beyond the last sequence number that the opening returned.
+/// Checks that a session's epochs never decrease in log order. Also checks that each opening
+/// fenced the earlier epochs. An opening returns the session's last sequence number, and no
+/// append from an earlier epoch may be in the log with a higher number.
 fn in_log(index: &Index<'_>, violations: &mut Vec<Violation>) {
     for (name, key) in &index.keys {
         let mut by_offset: Vec<(u64, u64, &Operation<'_, Append>)> = key

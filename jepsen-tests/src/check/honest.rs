@@ -99,7 +99,7 @@ mod tests {
             "1 > read h 0
              1 ok read h 0 = 0:17",
         );
-        // The value of another key.
+        // The read returns a value that was appended to another key.
         assert_violates(
             I10,
             "0 > append g p0 1 17

@@ -1,4 +1,5 @@
-//! A history's operations, paired and grouped by key, treasure and session.
+//! A history's operations: invocations paired with their completions, then grouped by key,
+//! treasure and session.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,12 +8,12 @@ use crate::history::{
     Append, Claim, Event, History, Kind, Op, Open, Process, Read, StaleRead, Who,
 };
 
-/// An operation: its invocation, its end if there is one, and its content. The content
-/// is the answer if the operation is ok, and the request otherwise.
+/// An operation: an invocation paired with its completion, if any. `op` holds the answer if the
+/// operation succeeded, and the request otherwise.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Operation<'a, T> {
     pub(super) invoked: u64,
-    /// The index and kind of the end; none when the outcome is unknown.
+    /// The index and kind of the completion event; `None` if the outcome is unknown.
     pub(super) ended: Option<(u64, Kind)>,
     pub(super) op: &'a T,
 }
@@ -48,8 +49,8 @@ pub(super) struct Seen<'a> {
     pub(super) entries: &'a [(u64, u64)],
 }
 
-/// An answer that gives the offset of an appended value. It answers the append itself,
-/// or a resend of the batch.
+/// An acknowledgement, which gives the offset of an appended value. It can be the answer to the
+/// original append or to a resend.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Acknowledgement<'a> {
     pub(super) invoked: u64,
@@ -67,7 +68,7 @@ pub(super) struct Key<'a> {
     pub(super) stale_reads: Vec<Operation<'a, StaleRead>>,
     /// The entries delivered to each subscription, in order.
     pub(super) subscriptions: BTreeMap<&'a str, Vec<Seen<'a>>>,
-    /// The entries shown to any reader, in order.
+    /// The entries shown to all readers together, in order.
     pub(super) seen: Vec<Seen<'a>>,
     /// The position of each value's append in `appends`.
     by_value: HashMap<u64, usize>,
@@ -96,7 +97,7 @@ impl<'a> Key<'a> {
             .map(|&position| &self.appends[position])
     }
 
-    /// The first offset that retention has not released, as far as the reads show.
+    /// The first offset that retention has not deleted, as far as the reads show.
     pub(super) fn first_kept(&self) -> u64 {
         let given_up = self.reads.iter().filter(|read| read.op.given_up);
         given_up.map(|read| read.op.from).max().unwrap_or_default()
@@ -112,8 +113,8 @@ impl<'a> Key<'a> {
             .max_by_key(|read| read.invoked)
     }
 
-    /// The offset of each value that was read or acknowledged, with an event that shows
-    /// it.
+    /// Maps each value that was read or acknowledged to its offset, and to an event that shows
+    /// this offset.
     pub(super) fn offsets(&self) -> BTreeMap<u64, (u64, u64)> {
         let mut offsets = BTreeMap::new();
         for seen in &self.seen {
@@ -236,7 +237,7 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// Pairs the clients' invocations with their ends, in the order of invocations.
+/// Pairs each client invocation with its completion, in invocation order.
 fn pairs(events: &[Event]) -> Vec<(&Event, Option<&Event>)> {
     let mut pairs: Vec<(&Event, Option<&Event>)> = Vec::new();
     let mut open: HashMap<u64, usize> = HashMap::new();
@@ -254,7 +255,7 @@ fn pairs(events: &[Event]) -> Vec<(&Event, Option<&Event>)> {
     pairs
 }
 
-/// Builds a violation that these events show.
+/// Builds a violation with `events` as its evidence.
 pub(super) fn violation(
     invariant: Invariant,
     events: impl IntoIterator<Item = u64>,

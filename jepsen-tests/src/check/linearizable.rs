@@ -1,11 +1,11 @@
-//! I6: reads and appends are linearizable. A stale read is at most as stale as its
-//! request allows.
+//! I6: reads and appends are linearizable. A stale read is at most as stale as its request
+//! allows.
 //!
-//! Source: Herlihy and Wing, "Linearizability" (1990). In general a checker has to
-//! search for a linearization. Here an answer gives the place of its operation in the
-//! order. An append at offset o takes the key's length from o to o + 1. A read that saw
-//! the length e comes after the first e appends and before the next one. A
-//! linearization exists if and only if these places never contradict real time: if one
+//! Source: Herlihy and Wing, "Linearizability" (1990). In general a checker has to search for a
+//! linearization. No search is needed here, because each answer reveals the operation's
+//! position in the total order. An append at offset o takes the key's length from o to o + 1. A
+//! read that saw the length e comes after the first e appends and before the next one. A
+//! linearization exists if and only if these positions never contradict real time: if one
 //! operation ended before another began, it also comes first in the order.
 
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ pub(super) fn check(index: &Index<'_>, violations: &mut Vec<Violation>) {
     }
 }
 
-/// The place of an operation in the order. A read that saw the length e has 2e. An
-/// append at offset o has 2o + 1, which is between the lengths o and o + 1.
+/// An operation's position in the total order. A read that saw the length e is at 2e. An append
+/// at offset o is at 2o + 1, between the reads that saw the lengths o and o + 1.
 type OrderKey = u64;
 
 struct Placed {
     place: OrderKey,
     invoked: u64,
-    /// The index of the end, if the end is known.
+    /// The index of the completion event; `None` if the outcome is unknown.
     ended: Option<u64>,
     what: String,
 }
@@ -55,7 +55,7 @@ fn real_time(name: &str, key: &Key<'_>, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Lists the operations with a known place, in the order of invocations.
+/// Lists the operations whose position is known, sorted by invocation.
 fn placed(key: &Key<'_>) -> Vec<Placed> {
     let offsets: BTreeMap<u64, (u64, u64)> = key.offsets();
     let mut ended: BTreeMap<u64, u64> = BTreeMap::new();

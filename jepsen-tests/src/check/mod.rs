@@ -66,7 +66,7 @@ pub struct Judgement {
 }
 
 impl Judgement {
-    /// The verdict. A violation counts however little was done.
+    /// The verdict. A violation makes a history invalid even if it has too few operations.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         if !self.violations.is_empty() {

@@ -45,9 +45,9 @@ fn values(name: &str, key: &Key<'_>, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Checks that a session's sequence belongs to one value or to the values of one batch.
-/// If a producer is fenced before it gets an answer, the next owner of the session can
-/// use the same sequence for another value. At most one of the two values is applied.
+/// Checks that at most one batch is applied for each session and sequence number. Two can be
+/// sent: if a producer is fenced before it gets an answer, the session's next owner can reuse
+/// the sequence number for other values.
 fn sequences(index: &Index<'_>, violations: &mut Vec<Violation>) {
     let mut applied: BTreeMap<(&str, u64), (&str, u64, u64)> = BTreeMap::new();
     for (name, key) in &index.keys {

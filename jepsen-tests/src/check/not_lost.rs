@@ -1,8 +1,8 @@
 //! I2: every value that was acknowledged or shown to a reader is in every later read.
 //!
-//! Source: Raft, section 5.4 (leader completeness). The checker is the "set full" idea
-//! of Jepsen: every acknowledged element is in the final read. If an earlier read lacks
-//! a value that was acknowledged before the read began, that violates I6.
+//! Source: Raft, section 5.4 (leader completeness). Like Jepsen's "set full" checker, this one
+//! looks for every acknowledged value in the final read. Earlier reads that miss an already
+//! acknowledged value are reported under I6.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,7 @@ fn in_drained_subscription(
     let entries = || polls.iter().flat_map(|poll| poll.entries);
     let delivered: BTreeSet<u64> = entries().map(|&(_, value)| value).collect();
     let last = polls.last().map(|poll| poll.event);
-    // Retention may release entries before a slow subscription gets them.
+    // Retention may delete entries before a slow subscription gets them.
     let first_kept = key.first_kept();
     for answer in key.acknowledgements() {
         if answer.offset >= first_kept && !delivered.contains(&answer.op.v) {

@@ -88,9 +88,8 @@ fn agreement(name: &str, answers: &[Answer<'_>], violations: &mut Vec<Violation>
     }
 }
 
-/// Checks each list of winners. Nobody is in it twice, and it is within the limit. It has a
-/// winner for each claim that was answered before the list was requested, until the limit
-/// is reached.
+/// Checks that each list of winners has no duplicates and is within the limit. If n claims were
+/// answered before the list was requested, it must have at least min(n, limit) winners.
 fn enough(
     name: &str,
     treasure: &Treasure<'_>,
@@ -128,8 +127,7 @@ fn enough(
     }
 }
 
-/// Checks that a winner has claimed the treasure, and that not all of the winner's
-/// claims failed.
+/// Checks that the winner made at least one claim on the treasure that did not fail.
 fn claimed(
     name: &str,
     treasure: &Treasure<'_>,

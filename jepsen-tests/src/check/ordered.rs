@@ -66,8 +66,8 @@ fn no_gaps(name: &str, key: &Key<'_>, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Checks that a subscription begins at the first offset, unless retention has released
-/// that, and that each poll continues where the previous one stopped.
+/// Checks that each poll of a subscription continues where the previous poll stopped. The first
+/// poll must begin at the first offset, unless retention has deleted that offset.
 fn subscriptions(name: &str, key: &Key<'_>, violations: &mut Vec<Violation>) {
     for (sub, polls) in &key.subscriptions {
         let begins = polls.first().filter(|_| key.first_kept() == 0);
@@ -101,7 +101,7 @@ fn sequences(name: &str, key: &Key<'_>, violations: &mut Vec<Violation>) {
         };
         let seq = append.op.seq;
         let before = last.insert(&append.op.producer, (seq, event));
-        // A repeated sequence is judged by I3.
+        // A repeated sequence number is left to the checker of I3.
         if let Some((earlier, earlier_event)) = before.filter(|(earlier, _)| *earlier > seq) {
             let what = format!(
                 "offset {offset} of {name} is {} {seq}, after {earlier}",

@@ -1,7 +1,7 @@
 //! A cross-check against an independent checker: Porcupine's search for a linearization
-//! (Athalye, "Testing distributed systems for linearizability"; the crate
-//! `porcupine-rs`). [`linearizable`](super::linearizable) and its neighbours reach
-//! their verdicts without a search, and the search has to agree.
+//! (Athalye, "Testing distributed systems for linearizability"; the crate `porcupine-rs`). Our
+//! own checkers, such as [`linearizable`](super::linearizable), do not search. Porcupine has to
+//! agree with their verdicts.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,7 +18,7 @@ use super::tests::{MINIMUM, valid_history};
 use super::{Verdict, judge};
 use crate::history::{Event, History, Kind, Op, Read};
 
-/// The time to search one key before its result counts as unknown.
+/// The time limit for searching one key. After a time-out the result is unknown.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// The model of a key: the values appended to it.
@@ -98,7 +98,7 @@ fn searched(history: &History) -> BTreeMap<String, CheckResult> {
             .map(|(invoked, ended, op)| Operation {
                 client_id: None,
                 call_time: time(invoked),
-                // An operation without an end may happen after everything else.
+                // An operation that never completed may take effect after all others.
                 return_time: ended.map_or(i64::MAX, time),
                 op,
                 metadata: None,
@@ -147,7 +147,7 @@ fn changed(mut events: Vec<Event>, at: prop::sample::Index, how: u8) -> Vec<Even
             end: Some(end),
             ..
         }) => match how % 3 {
-            // An earlier state of the same log.
+            // Make the read stale by dropping its last entry.
             0 if !entries.is_empty() => {
                 entries.pop();
                 *end -= 1;

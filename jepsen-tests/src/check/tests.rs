@@ -1,5 +1,5 @@
-//! Whole histories: those generated from a correct log have to pass, and the same
-//! histories with one falsified answer have to fail.
+//! Tests on whole histories. A history generated from a correct log has to pass, and has to
+//! fail once one of its answers is falsified.
 
 use proptest::prelude::*;
 
@@ -11,7 +11,7 @@ pub(super) const MINIMUM: Minimum = Minimum {
     faults: 0,
 };
 
-/// One client's next step: it begins an operation, lets it happen, or ends it.
+/// One client's next step: its operation is invoked, takes effect, or completes.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     client: usize,
@@ -28,7 +28,7 @@ struct World {
     next_value: u64,
     /// The number of entries delivered to the one subscription.
     polled: usize,
-    /// Whether a client polls. A subscription belongs to one client at a time.
+    /// Whether a poll is in progress. Only one client at a time may poll the subscription.
     polling: bool,
 }
 
@@ -185,8 +185,9 @@ impl World {
         self.push(process, Kind::Ok, answer);
     }
 
-    /// Loses the answer of an operation that has happened, so that its outcome is unknown.
-    /// Only a poll is still answered, because the next poll does not repeat its entries.
+    /// Drops the answer of an operation that has taken effect, so that its outcome is unknown.
+    /// A poll's answer is never dropped, because no later poll would deliver those entries
+    /// again.
     fn lose_answer(&mut self, client: usize) {
         if matches!(self.clients[client].open, Some((Op::Poll(_), _))) {
             return self.end(client);
@@ -194,7 +195,7 @@ impl World {
         self.end_unknown(client);
     }
 
-    /// Ends an operation that did not happen, as refused or as unknown.
+    /// Completes an operation that never took effect. It is recorded as refused or as unknown.
     fn end_unanswered(&mut self, step: Step) {
         if step.choice.is_multiple_of(2) {
             return self.end_unknown(step.client);
@@ -314,7 +315,7 @@ fn falsified(events: &[Event], at: prop::sample::Index, how: u8) -> Option<Vec<E
                 // A gap.
                 1 => drop(entries.remove(0)),
                 2 => entries.push(entries[last]),
-                // Another order, or a gap at the end.
+                // Swap two values. If there is only one entry, drop it instead.
                 _ if last > 0 => {
                     let first = entries[0].1;
                     entries[0].1 = entries[last].1;

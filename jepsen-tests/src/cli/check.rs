@@ -17,10 +17,10 @@ const SHOWN: usize = 20;
 pub(super) struct Arguments {
     /// The history: JSON lines, as `run` and `sim` write them.
     history: PathBuf,
-    /// The number of answered operations below which there is no verdict.
+    /// The minimum number of answered operations needed for a verdict.
     #[arg(long, default_value_t = 1)]
     min_ok: u64,
-    /// The number of injected faults below which there is no verdict.
+    /// The minimum number of injected faults needed for a verdict.
     #[arg(long, default_value_t = 0)]
     min_faults: u64,
 }
@@ -45,7 +45,7 @@ pub(super) fn read(path: &Path) -> Result<History, Failure> {
         .map_err(|error| Failure::usage(format!("{shown} is no history: {error}")))
 }
 
-/// The ending that reports a verdict to the shell.
+/// Maps a verdict to the command's exit status.
 pub(super) fn ending(verdict: Verdict) -> Ending {
     match verdict {
         Verdict::Valid => Ending::Valid,

@@ -58,7 +58,7 @@ impl From<Ending> for ExitCode {
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// The ending that reports the failure.
+    /// The exit status for this failure.
     pub ending: Ending,
     message: String,
 }

@@ -17,8 +17,7 @@ use crate::run::{
     Fault, Mix, Nemesis, Outcome, Plan, RunError, Spread, Summary, Workload, execute,
 };
 
-/// The nemeses of the table's rows. A mix has one row for all the faults that it draws
-/// from.
+/// The nemeses, one for each row of the table. A mix of faults takes a single row.
 const NEMESES: [Nemesis; 16] = [
     Nemesis::Mix(Mix::None),
     Nemesis::Mix(Mix::Kill),

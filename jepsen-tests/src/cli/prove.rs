@@ -150,7 +150,7 @@ fn prove(bug: Bug, arguments: &Arguments, controls: &Controls, interrupts: &Inte
     row.into_inner().expect("no thread panicked")
 }
 
-/// The results of the same seeds without the bug. If a seed fails even then, its
+/// Control runs: the same seeds without the bug. If a seed also fails without the bug, its
 /// failure with the bug proves nothing.
 #[derive(Default)]
 struct Controls {
@@ -178,8 +178,8 @@ impl Controls {
     }
 }
 
-/// The distinct kinds of violations: an invariant, or a node's failure. A run without a
-/// verdict has found nothing.
+/// The distinct kinds of violations in `outcome`. A kind is a broken invariant or a node's
+/// failure. "No verdict" does not count as a violation.
 fn kinds(outcome: &Outcome) -> Vec<String> {
     let mut kinds = Vec::new();
     for violation in &outcome.violations {
@@ -201,7 +201,7 @@ pub(super) fn plant(bug: Bug) -> Result<(), Failure> {
     huntlog_planted::plant(bug).map_err(Failure::usage)
 }
 
-/// Plants `bug` in this process.
+/// Always fails, because this build has no bugs to plant.
 #[cfg(not(feature = "planted-bugs"))]
 pub(super) fn plant(_: Bug) -> Result<(), Failure> {
     require_bugs()

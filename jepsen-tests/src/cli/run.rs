@@ -28,8 +28,8 @@ pub(super) struct Arguments {
     /// The number of nodes: 3 or 5.
     #[arg(long, default_value_t = 3, value_parser = nodes)]
     nodes: u64,
-    /// The seed of the faults and their times; random when it is not given. Real
-    /// processes repeat a run only roughly.
+    /// The seed of the faults and their times; random when it is not given. With real
+    /// processes, a seed reproduces a run only approximately.
     #[arg(long)]
     seed: Option<u64>,
     /// The directory for the results. It must be empty, or must not exist yet.

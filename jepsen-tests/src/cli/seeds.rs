@@ -1,5 +1,5 @@
-//! Seeds, each run in a process of its own: a simulation takes over its process's
-//! clocks, and a process that hangs must not hold up the others.
+//! Runs each seed in a separate process, because a simulation takes over its process's clocks,
+//! and a seed that hangs must not hold up the others.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
@@ -16,12 +16,13 @@ use super::ending::{Ending, Failure};
 use crate::interrupt::{Interrupted, Interrupts};
 use crate::sim::Outcome;
 
-/// The real time that a seed's process can take, in addition to the time that it
-/// simulates. A process that takes longer counts as hung.
+/// The real time allowed for a seed's process, on top of the simulated duration. A process that
+/// takes longer counts as hung.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// The interval between checks of a process and of the signals.
+/// The interval between polls for a process's exit and for signals.
 const POLL: Duration = Duration::from_millis(5);
-/// The prefix of a violation that only says that too little has happened.
+/// The prefix of a message that is listed among the violations, but only means that too little
+/// happened for a verdict.
 pub(super) const NO_VERDICT: &str = "no verdict";
 
 /// A range of seeds, the last one included.
@@ -72,7 +73,7 @@ pub(super) enum NoOutcome {
     Interrupted(#[from] Interrupted),
 }
 
-/// The ending of a seed with these violations.
+/// Maps a seed's violations to an exit status.
 pub(super) fn ending(violations: &[String]) -> Ending {
     let endings = violations.iter().map(|what| match what.split_once(": ") {
         Some((NO_VERDICT, _)) => Ending::NoVerdict,
@@ -81,8 +82,8 @@ pub(super) fn ending(violations: &[String]) -> Ending {
     endings.fold(Ending::Valid, Ending::or_worse)
 }
 
-/// Makes the kernel kill this process when `parent` ends, however `parent` ends.
-/// `parent` started this process to run a seed, and nobody else would end it.
+/// Makes the kernel kill this process when `parent` dies for any reason. `parent` started this
+/// process to run a seed, and nobody else would clean it up.
 pub(super) fn end_with(parent: i32) -> Result<(), Failure> {
     set_parent_process_death_signal(Some(Signal::KILL))
         .map_err(|error| Failure::failed(format!("asking to end with {parent}: {error}")))?;
@@ -123,8 +124,8 @@ impl SeedRun {
         format!("huntlog-jepsen {} --trace", self.arguments().join(" "))
     }
 
-    /// Runs the seed in a process of its own, which writes its history to the file
-    /// `history`, if given. The process is killed if the calling thread ends first.
+    /// Runs the seed in a child process, which writes its history to the file `history`, if
+    /// given. The child is killed if the calling thread ends first.
     pub(super) fn spawn(
         self,
         history: Option<&Path>,

@@ -130,8 +130,8 @@ impl Arguments {
     }
 }
 
-/// Runs a seed in a process of its own, or with `--twice` in two. A difference between
-/// the two traces is a violation.
+/// Runs a seed in a child process. With `--twice` it runs the seed again in a second process,
+/// and a difference between the two traces is a violation.
 fn child(arguments: &Arguments, seed: u64, interrupts: &Interrupts) -> Result<Outcome, NoOutcome> {
     let spawn = || {
         let run = arguments.run_of(seed);

@@ -141,8 +141,8 @@ fn ok_ops(ops: &BTreeMap<String, Outcomes>) -> u64 {
     ops.values().map(|outcomes| outcomes.ok).sum()
 }
 
-/// Prints the operations by outcome, then every count, and at the end the names of
-/// everything that never happened.
+/// Prints the operations by outcome, then the counters. Finally lists the operations that never
+/// succeeded and the counters that stayed at zero.
 fn print_counts<'a>(
     ops: &'a BTreeMap<String, Outcomes>,
     counts: impl Iterator<Item = (&'a str, u64)>,

@@ -49,7 +49,7 @@ impl History {
 }
 
 impl EdnForm {
-    /// The name and the value of an operation, if this checker knows it.
+    /// The name and value of the event's operation; `None` if this checker does not support it.
     fn op(self, event: &Event) -> Option<(&'static str, String)> {
         let ok = event.kind == Kind::Ok;
         match (self, &event.op) {

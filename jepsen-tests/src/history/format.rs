@@ -19,7 +19,7 @@ pub enum HistoryError {
     Line {
         /// The line's number, from 1.
         line: u64,
-        /// The fault.
+        /// The problem with the line.
         fault: LineFault,
     },
     /// The file is empty.
@@ -30,7 +30,7 @@ pub enum HistoryError {
     Io(#[from] io::Error),
 }
 
-/// A fault of a line.
+/// The reason why a line is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LineFault {
     /// The JSON does not follow the format.
@@ -69,13 +69,13 @@ pub enum LineFault {
     /// A process ends an operation without having invoked one.
     #[error("process {0} has no operation open that could end")]
     NotOpen(u64),
-    /// The operation that ends is not the one that is open.
+    /// A completion does not match the operation that its process invoked.
     #[error("process {0} ends another operation than it began")]
     OtherOperation(u64),
     /// A process continues after an operation with an unknown outcome.
     #[error("process {0} goes on after an info; a client goes on under a new number")]
     Retired(u64),
-    /// A value is appended to a key twice, which readers could not tell apart.
+    /// A value is appended to a key twice. Readers could not tell the two appends apart.
     #[error("value {v} is appended to {key} twice; each value of a key is its own")]
     ValueTwice {
         /// The key.
@@ -132,7 +132,8 @@ impl History {
     /// Reads a history.
     ///
     /// # Errors
-    /// With the number of the first invalid line.
+    /// When the input is unreadable, empty or invalid. For invalid input, the error gives the
+    /// number of the first bad line.
     pub fn read(from: impl BufRead) -> Result<Self, HistoryError> {
         let mut order = Order::default();
         let mut events = Vec::new();
@@ -238,8 +239,8 @@ fn value<T: DeserializeOwned>(json: Value) -> Result<T, LineFault> {
 }
 
 fn from_json<T>(parsed: serde_json::Result<T>) -> Result<T, LineFault> {
-    // The position is cut off: each line is parsed alone, so that serde_json always
-    // says line 1.
+    // Strip the position from the message. Each line is parsed separately, so serde_json always
+    // reports line 1.
     parsed.map_err(|error| {
         let text = error.to_string();
         let words = text.split(" at line ").next().unwrap_or(&text);

@@ -1,7 +1,6 @@
-//! The record of the clients' requests and the cluster's answers. Each event is the
-//! beginning or end of one operation, in the order in which the harness saw them. The
-//! file is JSON lines with the op maps of Jepsen, so that independent checkers can
-//! judge it too.
+//! The record of the clients' requests and the cluster's answers. Each event is the beginning
+//! or end of one operation. Events are in the order in which the harness saw them. The file has
+//! one Jepsen op map per line, as JSON, so that independent checkers can judge it too.
 
 mod edn;
 mod format;
@@ -18,8 +17,8 @@ pub use recorder::{Client, OpenOp, Recorder};
 /// The process that does an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Process {
-    /// A client, which has at most one open operation. Its number is not used again
-    /// once the outcome of one of its operations is unknown.
+    /// A client, which has at most one operation in flight. Its number is retired after an
+    /// operation with an unknown outcome.
     Client(u64),
     /// The process that injects the faults.
     Nemesis,
@@ -44,11 +43,11 @@ pub enum Kind {
 pub struct Event {
     /// The event's position in the history, from 0.
     pub index: u64,
-    /// The nanoseconds since the start of the run, by the harness's one clock.
+    /// The nanoseconds since the start of the run. All events use the harness's clock.
     pub time_ns: u64,
     /// The process that the event belongs to.
     pub process: Process,
-    /// The type: the beginning or a kind of end.
+    /// The type: invoke, ok, fail or info.
     pub kind: Kind,
     /// The operation.
     pub op: Op,
@@ -66,9 +65,9 @@ impl History {
     /// Makes a history of `events`.
     ///
     /// # Errors
-    /// At the first event that breaks the format. Indexes have to be 0, 1, 2 and so on,
-    /// and time must not go back. Each process has at most one open operation, and none
-    /// after one with an unknown outcome. No value is appended to a key twice.
+    /// When an event breaks one of these rules. Indexes are 0, 1, 2 and so on, and time never
+    /// goes back. Each process has at most one open operation, and invokes nothing more after
+    /// an unknown outcome. No value is appended to a key twice.
     pub fn new(events: Vec<Event>) -> Result<Self, HistoryError> {
         let mut order = format::Order::default();
         for (position, event) in events.iter().enumerate() {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub enum Op {
     /// An append of one value to a key by a producer.
     Append(Append),
-    /// A repeated append: the producer sends a batch again that was already applied.
+    /// A repeated append: the producer resends a batch that was already applied.
     Resend(Append),
     /// A linearizable read of a key's entries.
     Read(Read),
@@ -16,7 +16,7 @@ pub enum Op {
     StaleRead(StaleRead),
     /// A request for the new entries of a subscription to a key.
     Poll(Poll),
-    /// An opening of a producer's session, which fences the producer that had it open.
+    /// A call that opens a session. It fences the session's previous producer.
     Open(Open),
     /// A player claims a treasure.
     Claim(Claim),
@@ -41,8 +41,8 @@ pub struct Append {
     /// The epoch of the session, in workloads that reopen sessions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
-    /// The number of values in the batch, if there is more than one. All are of the
-    /// same key, and each is an operation of its own.
+    /// The number of values in the batch, if there is more than one. All values go to the same
+    /// key, and each is recorded as a separate operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<u64>,
     /// Answer: the position among the key's entries, from 0.
@@ -61,11 +61,11 @@ pub struct Read {
     /// The node that was asked, if the client chose one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
-    /// Whether retention has released the entries before `from`. The read then covers
-    /// everything that is left.
+    /// Whether retention has deleted the entries before `from`. The read then covers everything
+    /// that is left.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub given_up: bool,
-    /// Answer: (offset, value) from `from` on.
+    /// Answer: the (offset, value) pairs, starting at the offset `from`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<Vec<(u64, u64)>>,
     /// Answer: the number of entries of the key.
@@ -86,7 +86,7 @@ pub struct StaleRead {
     /// The node that was asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
-    /// Answer: (offset, value) from `from` on.
+    /// Answer: the (offset, value) pairs, starting at the offset `from`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<Vec<(u64, u64)>>,
     /// Answer: the number of entries on the node.
@@ -103,7 +103,7 @@ pub struct Poll {
     pub key: String,
     /// The subscription.
     pub sub: String,
-    /// Answer: (offset, value), in the order of delivery.
+    /// Answer: the (offset, value) pairs, in the order of delivery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<Vec<(u64, u64)>>,
 }

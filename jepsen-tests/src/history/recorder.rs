@@ -1,4 +1,4 @@
-//! Recording of many concurrent clients.
+//! Records the operations of many concurrent clients.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -99,8 +99,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Begins an operation. The caller has to end it with its outcome. If it is
-    /// dropped, for example with its task, the outcome is unknown.
+    /// Begins an operation, which the caller has to end through the returned handle. If the
+    /// handle is dropped, for example because its task is aborted, the outcome is unknown.
     pub fn invoke(&mut self, op: Op) -> OpenOp<'_> {
         let process = Process::Client(self.number);
         let op = op.invocation();

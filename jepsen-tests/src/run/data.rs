@@ -4,9 +4,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-/// The directory of a run's nodes. Dropping this value removes the nodes' data, however
-/// the run ends. It has to be created before the nodes, so that it is dropped after
-/// them.
+/// A guard that removes the nodes' data when dropped, no matter how the run ends. It has to be
+/// created before the nodes, so that it is dropped after them.
 #[derive(Debug)]
 pub(super) struct NodeData(PathBuf);
 

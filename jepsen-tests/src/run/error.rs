@@ -16,7 +16,7 @@ pub enum RunError {
     /// The machine lacks a requirement.
     #[error("this machine lacks something: {0}")]
     Requirement(String),
-    /// The nemesis needs network namespaces, and all nodes are on loopback addresses.
+    /// The nemesis needs network namespaces, but the nodes run on loopback addresses.
     #[error("the nemesis {0} comes between nodes, which needs each in a network namespace")]
     Loopback(String),
     /// The directory for the results is not empty.

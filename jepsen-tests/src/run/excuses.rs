@@ -1,5 +1,6 @@
-//! Excuses for a node that ends or logs at level ERROR. A fault excuses the nodes that
-//! it hits while it persists and for a while longer. Everything else is a finding.
+//! Excuses: periods in which a node is allowed to exit or to log certain errors. A node that is
+//! hit by a fault is excused during the fault and for a short time afterwards. An exit or error
+//! without an excuse is reported as a finding.
 
 use std::process::ExitStatus;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,13 +16,12 @@ const MARGIN: Duration = Duration::from_secs(10);
 /// The exit statuses and log lines that a fault explains.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Expected {
-    /// Exit statuses. They never include a signal that the harness has not sent, nor a
-    /// panic's status.
+    /// The allowed exit statuses. A panic's status is never allowed, nor is death by a signal
+    /// that the harness did not send.
     pub(crate) statuses: &'static [i32],
-    /// Lines at level ERROR.
+    /// The allowed log lines at level ERROR.
     pub(crate) errors: &'static [&'static [Said]],
-    /// Places in the source files of dependencies where a task can panic while the node
-    /// ends.
+    /// Source locations in dependencies where a panic is allowed while the node exits.
     pub(crate) panics: &'static [&'static str],
 }
 
@@ -62,8 +62,8 @@ struct WrongClock {
 }
 
 impl WrongClock {
-    /// The real time at which `node` logged the timestamp `stamp`, if its clock was
-    /// wrong then.
+    /// Converts a timestamp in the log of `node` to real time. Returns `None` if the result is
+    /// outside this period, or if the period is another node's.
     fn real(&self, node: u64, stamp: SystemTime) -> Option<SystemTime> {
         let by = Duration::from_secs(self.ahead_s.unsigned_abs().into());
         let real = match self.ahead_s > 0 {
@@ -104,7 +104,7 @@ impl Excuses {
         }));
     }
 
-    /// Ends the excuse `expected` of `nodes`.
+    /// Ends the period in which `expected` is excused on `nodes`.
     pub(crate) fn end(&self, nodes: &[u64], expected: &'static Expected) {
         let now = SystemTime::now();
         let mut all = self.all();
@@ -138,7 +138,7 @@ impl Excuses {
         }
     }
 
-    /// Whether a fault explains that `node` has just ended with this status.
+    /// Whether a fault explains why `node` has just exited with this status.
     pub(crate) fn explain_end(&self, node: u64, status: ExitStatus) -> bool {
         let now = SystemTime::now();
         let all = self.all();
@@ -148,8 +148,8 @@ impl Excuses {
             .is_some_and(|code| holding.any(|excuse| excuse.expected.statuses.contains(&code)))
     }
 
-    /// Returns the excuses for the log of `node`, which has to be read from its first
-    /// line on.
+    /// Returns a checker for the log of `node`. Pass it every line in order, starting with the
+    /// first.
     pub(crate) fn of_log(&self, node: u64) -> LogExcuses<'_> {
         LogExcuses {
             excuses: self,
@@ -158,8 +158,8 @@ impl Excuses {
         }
     }
 
-    /// Whether `explain` accepts any excuse that `node` had at the time `at`. That time
-    /// is by the node's clock, which may have been wrong.
+    /// Whether `explain` accepts at least one excuse that `node` had at the time `at`. `at`
+    /// comes from the node's clock, which may have been wrong.
     fn any(&self, node: u64, at: SystemTime, explain: impl Fn(&Expected) -> bool) -> bool {
         let clocks = self.clocks();
         let really = clocks.iter().filter_map(|clock| clock.real(node, at));
@@ -190,8 +190,8 @@ pub(crate) struct LogExcuses<'a> {
 }
 
 impl LogExcuses<'_> {
-    /// Whether `line` reports an error or a panic that no fault explains. It has to be
-    /// the next line of the log.
+    /// Whether `line` reports an error or a panic that no fault explains. Lines have to be
+    /// passed in log order.
     pub(crate) fn is_unexpected(&mut self, line: &str) -> bool {
         // A line that is not JSON has no level.
         let fields = serde_json::from_str(line).unwrap_or(Value::Null);

@@ -31,8 +31,8 @@ pub enum Mix {
     Pause,
     /// One of the five network partitions each time.
     Partition,
-    /// Any fault each time, except disk-lying. In up to a third of the cases, a light fault
-    /// persists meanwhile: lost packets, delays, a clock that jumps or a slow disk.
+    /// A random fault each time, except disk-lying. Up to a third of the faults overlap with a
+    /// light fault: packet loss, delays, a clock jump or a slow disk.
     All,
 }
 
@@ -42,25 +42,25 @@ pub enum Mix {
 pub enum Fault {
     /// SIGKILL to the leader.
     KillLeader,
-    /// SIGKILL to as many nodes as the quorum can spare.
+    /// SIGKILL to as many nodes as can fail without losing the quorum.
     KillMinority,
-    /// SIGKILL to one node more than the quorum can spare.
+    /// SIGKILL to just enough nodes to lose the quorum.
     KillMajority,
     /// SIGKILL to every node at once.
     KillAll,
     /// SIGSTOP to the leader, SIGCONT later.
     PauseLeader,
-    /// SIGSTOP to as many nodes as the quorum can spare, SIGCONT later.
+    /// SIGSTOP to as many nodes as can fail without losing the quorum, SIGCONT later.
     PauseMinority,
     /// The leader and the other nodes cannot reach each other.
     PartitionLeader,
-    /// The nodes are split in two halves, the smaller one with or without the leader.
+    /// The nodes are split into two halves. The leader can be on either side.
     PartitionHalves,
     /// Frames between the leader and the others pass in one direction only.
     PartitionOneWay,
     /// The leader is cut off and reconnected several times a second.
     PartitionFlapping,
-    /// Two halves of the nodes cannot reach each other, but one more node reaches both.
+    /// Two groups of nodes cannot reach each other, but one node between them reaches both.
     PartitionBridge,
     /// A tenth to a third of all frames between nodes are lost.
     PacketLoss,
@@ -78,13 +78,13 @@ pub enum Fault {
     DiskSlow,
     /// fdatasync fails on a node.
     DiskFailing,
-    /// fdatasync does nothing on any node and reports success; then the power of all nodes
-    /// is cut. No cluster survives this. If such a run passes, the checks do not work.
+    /// On every node, fdatasync reports success without syncing; then all nodes lose power. No
+    /// cluster survives this. If such a run passes, the checks do not work.
     DiskLying,
     /// A byte of a node's log is changed while the node is down.
     Damage,
-    /// A node restarts with an empty data directory under its old id, which the cluster
-    /// has to refuse.
+    /// A node restarts under its old id with an empty data directory. The cluster has to refuse
+    /// the node.
     Emptied,
     /// Every node is stopped gracefully and restarted, one after another.
     RollingRestart,
@@ -106,7 +106,7 @@ impl Nemesis {
         }
     }
 
-    /// The tools and rights that the nemesis needs.
+    /// The tools and privileges that the nemesis needs.
     pub(crate) fn requirements(self) -> Vec<Requirement> {
         let faults = self.faults().into_iter();
         let mut needed: Vec<Requirement> = faults.flat_map(Fault::requirements).copied().collect();
@@ -149,7 +149,7 @@ impl Fault {
         all.filter(|fault| *fault != Self::DiskLying)
     }
 
-    /// The faults that can end more than half of the nodes.
+    /// The faults that can kill a majority of the nodes.
     pub(crate) const ENDING_MANY: [Self; 5] = [
         Self::KillMajority,
         Self::KillAll,
@@ -166,18 +166,19 @@ impl Fault {
         Self::DiskSlow,
     ];
 
-    /// Whether `self`, a light fault, can persist while `other` begins and ends.
-    /// Neither may undo the other or make it miss a deadline.
+    /// Whether the light fault `self` can stay active while `other` is injected and healed.
+    /// Neither fault may undo the other or make it miss a deadline.
     pub(super) fn goes_with(self, other: Self) -> bool {
         let of_the_bridge = Self::PARTITIONS.contains(&other) || other == Self::PacketLoss;
         match self {
-            // The bridge has only one set of rules. The deadlines of a restart and of a
-            // refusal are meant for a network without losses.
+            // The bridge has only one set of rules at a time. The deadlines for a rolling
+            // restart and for refusing an emptied node assume that no packets are lost.
             Self::PacketLoss => {
                 !of_the_bridge && !matches!(other, Self::RollingRestart | Self::Emptied)
             }
             Self::Delay | Self::ClockJump => other != self,
-            // strace ends with the process, and only one strace can be attached.
+            // This fault uses strace. `other` must not end the process, because strace would
+            // exit too. Nor may `other` use strace, because only one strace can be attached.
             Self::DiskSlow => {
                 of_the_bridge
                     || matches!(

@@ -1,5 +1,5 @@
-//! The end of a run. After healing, the cluster has to work and to agree, and its logs
-//! must have no unexpected errors.
+//! The final checks of a run. After healing, the nodes have to accept writes and agree on their
+//! state, and their logs must have no unexpected errors.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ use crate::cluster::Cluster;
 use crate::node::NodeProcess;
 use crate::values::definition;
 
-/// The time after healing within which the cluster has to be whole again.
+/// The time limit for the cluster to recover fully after healing.
 const LIVE_LIMIT: Duration = Duration::from_secs(60);
-/// The minimum time for reading everything, which follows [`LIVE_LIMIT`].
+/// The minimum time allowed for the final reads, on top of [`LIVE_LIMIT`].
 const READ_LIMIT: Duration = Duration::from_secs(120);
 /// The minimum time that the nodes get to agree on what they have applied.
 const AGREE_LIMIT: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ const LINES: usize = 5;
 /// The deadlines after healing.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Deadlines {
-    /// The deadline for the cluster to be whole again and for every client to end its
+    /// The deadline for the cluster to recover fully and for every client to finish its
     /// operations.
     pub(super) live: Instant,
     /// The deadline for reading everything.
@@ -44,7 +44,7 @@ impl Deadlines {
         let live = Instant::now() + LIVE_LIMIT;
         Self {
             live,
-            // A long run has much to read.
+            // A longer run writes more, so it gets more time for reading.
             read: live + READ_LIMIT.max(plan.time),
         }
     }
@@ -81,7 +81,7 @@ async fn appends(stage: &Stage, node: &NodeClient, deadline: Instant) -> Option<
     ))
 }
 
-/// Appends the creation of a hunt, in a session of the same name.
+/// Appends an event that creates the hunt `name`. The session is called `name` too.
 async fn append(stage: &Stage, node: &NodeClient, name: &str) -> Result<(), String> {
     let opened = stage.heard_call(node.client.session(name).await);
     let session = opened.map_err(|error| error.to_string())?;
@@ -101,7 +101,7 @@ async fn append(stage: &Stage, node: &NodeClient, name: &str) -> Result<(), Stri
 
 /// Checks that by the deadline all nodes have the same digest at the same log index.
 pub(super) async fn agreed(cluster: &Cluster, deadline: Instant) -> Vec<Finding> {
-    // The nodes get this time even if the deadline has passed.
+    // The nodes get at least `AGREE_LIMIT`, even if the deadline has passed.
     let left = deadline
         .saturating_duration_since(Instant::now())
         .max(AGREE_LIMIT);
@@ -114,7 +114,7 @@ pub(super) async fn agreed(cluster: &Cluster, deadline: Instant) -> Vec<Finding>
     }
 }
 
-/// Finds the unexplained end of a node and the unexplained errors in its log.
+/// Reports a node's exit and the errors in its log, unless a fault explains them.
 pub(super) fn loud(node: &mut NodeProcess, excuses: &Excuses) -> Vec<Finding> {
     let id = node.spec().id;
     let mut findings = Vec::new();

@@ -1,17 +1,17 @@
-//! Findings of a run that its history does not show.
+//! Findings: problems in a run that are not visible in its history.
 
 use std::fmt;
 
 use serde::Serialize;
 
-/// The number of clients or keys that are named. The others are counted.
+/// The maximum number of clients or keys that a message lists. The rest are only counted.
 const NAMED: usize = 10;
 
 /// A failure of the cluster or the harness that the history does not show.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", content = "what", rename_all = "kebab-case")]
 pub enum Finding {
-    /// The cluster was not whole again in time after healing.
+    /// The cluster did not recover fully in time after healing.
     NotLive(String),
     /// Nodes differ in what they have applied (I7).
     Diverged(String),
@@ -19,7 +19,7 @@ pub enum Finding {
     UnexpectedError(String),
     /// A node ended in a way that no fault explains.
     Ended(String),
-    /// A node accepted or overlooked something that it has to refuse (I12).
+    /// A node carried on despite a problem that has to stop it, such as a failed sync (I12).
     Accepted(String),
     /// A refusal lacks the information that its client needs (I10), or an answer breaks
     /// the contract.
@@ -42,7 +42,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Names the first of many, and counts the others.
+/// Lists the first [`NAMED`] names, and says how many more there are.
 pub(super) fn names(all: &[String]) -> String {
     let (named, more) = all.split_at(all.len().min(NAMED));
     let named = named.join(", ");

@@ -25,7 +25,7 @@ impl Journal {
     pub(crate) fn note(&self, text: impl AsRef<str>) {
         let seconds = self.started.elapsed().as_secs_f64();
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        // The journal is only for people, so that a lost line does not matter.
+        // The journal is only for people, so a lost line does not matter.
         let _ = writeln!(file, "{seconds:8.3} {}", text.as_ref());
     }
 }

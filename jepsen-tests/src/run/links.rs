@@ -22,10 +22,11 @@ use crate::network::Network;
 
 /// The nodes' peer port, as in their configurations.
 const PEER_PORT: u16 = 7651;
-/// The first port of the links.
+/// The first of the ports on which the harness relays connections.
 const FIRST_PORT: u16 = 20_000;
-/// The maximum number of pieces in flight in one direction of a connection. At this
-/// limit the sender has to wait: backpressure, as from a full TCP window.
+/// The maximum number of pieces in flight in one direction of a connection. A piece is the
+/// bytes of one socket read. At this limit the sender has to wait: backpressure, as from a full
+/// TCP window.
 const PIECES: usize = 256;
 const PIECE_BYTES: usize = 16 << 10;
 
@@ -68,8 +69,8 @@ pub(crate) struct Links {
 #[derive(Debug)]
 struct Made {
     next_port: u16,
-    /// The relaying tasks by node. Those of a node relay its connections with the nodes
-    /// that were added before it.
+    /// The relay tasks by node. A node's tasks relay the connections between it and all older
+    /// nodes.
     tasks: BTreeMap<u64, JoinSet<()>>,
 }
 
@@ -100,7 +101,7 @@ impl Links {
             for (from, to) in [(other, new), (new, other)] {
                 let port = made.next_port;
                 made.next_port += 1;
-                // A listener of the standard library needs no await under the lock.
+                // Bind with the standard library, to avoid an await while the lock is held.
                 let listener = std::net::TcpListener::bind((Network::HARNESS, port))?;
                 listener.set_nonblocking(true)?;
                 let listener = TcpListener::from_std(listener)?;
@@ -113,8 +114,8 @@ impl Links {
         Ok(())
     }
 
-    /// Forgets a node that has left, so that nodes added later get no links to it. Its
-    /// links with nodes that were added after it remain until those leave.
+    /// Forgets a removed node, so that future nodes get no links to it. An existing link to
+    /// a newer node stays until that node is removed too.
     pub(crate) fn remove_node(&self, id: u64) {
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         made.tasks.remove(&id);
@@ -132,7 +133,7 @@ impl Links {
     }
 }
 
-/// Adds a table for the outgoing connections of the node `id`.
+/// Adds an nftables table for redirecting the outgoing connections of the node `id`.
 fn add_table(network: &Network, id: u64) -> Result<(), CommandError> {
     nft(
         network,

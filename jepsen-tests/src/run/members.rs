@@ -33,7 +33,7 @@ const ATTEMPTS: u32 = 6;
 /// Replaces members until the load stops.
 pub(super) struct Replacer {
     pub(super) stage: Arc<Stage>,
-    /// The client for membership changes. Its time-out is long enough for one.
+    /// The client for membership changes, which need a longer time-out.
     pub(super) client: Client,
     pub(super) cluster: Arc<Mutex<Cluster>>,
     pub(super) network: Option<Arc<std::sync::Mutex<Network>>>,
@@ -84,8 +84,8 @@ impl Replacer {
         repeat(|| client.promote_member(new, false)).await?;
         let old = self.everybody().await.into_iter().min();
         let old = old.ok_or("there are no members")?;
-        // The node may learn of its removal, and end, before `remove_member` returns. So it
-        // is excused first.
+        // Excuse the node's exit first: it may learn of its removal and exit before
+        // `remove_member` returns.
         self.excuses
             .begin(&[old], &MEMBER_LEAVES, SystemTime::now());
         repeat(|| client.remove_member(old, false)).await?;

@@ -9,19 +9,18 @@ use super::plan::{Plan, Workload};
 use crate::check::{Counts, Minimum};
 use crate::names::name_of;
 
-/// The frequency of a kind of operation.
+/// A class of operations, by how often they occur. Each class has its own minimum.
 #[derive(Debug, Clone, Copy)]
 enum Kind {
-    /// The main operations of a workload. The minimum for each of them is a quarter of the
-    /// minimum for all operations together.
+    /// A workload's main operations. The minimum for each is a quarter of the overall minimum.
     Write,
-    /// Operations that are done at a fraction of the rate.
+    /// Operations that make up a fraction of the run's request rate.
     Paced,
     /// Operations at intervals that do not depend on the rate.
     Timed,
 }
 
-/// The name of a member's replacement in a history.
+/// The fault name under which a history records the replacement of a member.
 pub(super) const REPLACED: &str = "replace-member";
 /// The minimum for each kind, however short or slow a run is.
 const LEAST: u64 = 2;
@@ -51,8 +50,9 @@ fn kinds(workload: Workload) -> Vec<(&'static str, Kind)> {
 }
 
 impl Plan {
-    /// The minimum for a verdict: a twentieth of the operations offered, and a fault
-    /// every twenty seconds.
+    /// The minimum for a verdict. At least 5% of the planned operations must succeed, and no
+    /// fewer than 100. Unless the nemesis is `none`, it must inject one fault per 20 seconds of
+    /// the run, and at least one.
     #[must_use]
     pub fn minimum(&self) -> Minimum {
         let seconds = self.time.as_secs();
@@ -65,7 +65,8 @@ impl Plan {
         }
     }
 
-    /// The minimum of ok operations for each kind, by its name in a history.
+    /// The minimum number of ok operations of each kind, keyed by the operation's name in the
+    /// history.
     #[must_use]
     pub fn minimum_of_kinds(&self) -> BTreeMap<&'static str, u64> {
         let all = self.minimum().ok_ops;
@@ -90,8 +91,8 @@ impl Plan {
                 ));
             }
         }
-        // The replacements of members are also faults in the history, and do not count
-        // here.
+        // Count only the nemesis's faults. The history also records member replacements as
+        // faults.
         let landed = |name: &str| counts.faults.get(name).copied().unwrap_or_default();
         let faults = self.nemesis.faults();
         let injected: u64 = faults.iter().map(|fault| landed(&name_of(fault))).sum();

@@ -65,8 +65,8 @@ pub fn execute(plan: Plan, interrupts: &Interrupts) -> Result<Summary, RunError>
     if let Some(missing) = plan.missing() {
         return Err(missing);
     }
-    // The run moves its thread into a network namespace, and threads that it starts
-    // inherit that. It gets a thread of its own, so that the caller stays outside.
+    // Use a separate thread, so that the caller stays in its network namespace. The run moves
+    // its thread into another namespace, which new threads inherit.
     let interrupts = interrupts.clone();
     std::thread::spawn(move || on_own_thread(plan, &interrupts))
         .join()
@@ -74,8 +74,7 @@ pub fn execute(plan: Plan, interrupts: &Interrupts) -> Result<Summary, RunError>
 }
 
 fn on_own_thread(plan: Plan, interrupts: &Interrupts) -> Result<Summary, RunError> {
-    // A signal does not interrupt the check for the requirements, so one may have come
-    // meanwhile.
+    // A signal may have arrived during the requirements check, which cannot be interrupted.
     interrupts.check()?;
     fs::create_dir_all(&plan.out)
         .map_err(RunError::io(format!("making {}", plan.out.display())))?;
@@ -107,7 +106,7 @@ fn on_own_thread(plan: Plan, interrupts: &Interrupts) -> Result<Summary, RunErro
             result = perform(plan, network) => result,
         }
     });
-    // Remaining tasks hold nodes, disks and the network.
+    // Shut down the remaining tasks, so that they release the nodes, disks and network.
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
 }
@@ -135,7 +134,8 @@ async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunErr
         stage: Arc::clone(&stage),
         cluster: Arc::clone(&cluster),
         network: network.clone(),
-        // The links carry the connections until the end, not only during faults.
+        // Keep the links alive until the run ends: they carry the connections even when no
+        // fault is active.
         links: links.clone(),
         excuses: Arc::clone(&excuses),
         journal: Arc::clone(&journal),

@@ -41,8 +41,8 @@ pub struct Plan {
     pub rate: u32,
     /// The number of nodes.
     pub nodes: u64,
-    /// The seed of the faults and their times. Real processes repeat a run only
-    /// roughly.
+    /// The seed of the faults and their times. With real processes, a seed reproduces a run
+    /// only approximately.
     pub seed: u64,
     /// The directory for the results.
     pub out: PathBuf,

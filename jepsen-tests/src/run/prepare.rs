@@ -1,4 +1,4 @@
-//! The preparation of a cluster with the equipment that its nemesis needs.
+//! Prepares a cluster with the disks, clocks and network links that its nemesis needs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,12 +22,12 @@ const DISK_BYTES: u64 = 1 << 30;
 /// write to the log needs more space.
 pub(super) const SCARCE_BYTES: u64 = 48 << 20;
 
-/// The file that sets the clock offset of the node with files in `dir`.
+/// The file that sets a node's clock offset. `dir` is the node's directory.
 pub(super) fn clock_file(dir: &Path) -> PathBuf {
     dir.join("clock")
 }
 
-/// The environment that is made before the first node starts.
+/// The cluster and its network, set up before the first node starts.
 pub(super) struct Prepared {
     pub(super) cluster: Cluster,
     pub(super) network: Option<Arc<Mutex<Network>>>,

@@ -53,7 +53,8 @@ fn namespaces_missing() -> Option<String> {
     // and removed again.
     static PROBED: OnceLock<Option<String>> = OnceLock::new();
     let probe = || {
-        // A leftover of an earlier process with the same id would be in the way.
+        // Namespaces left by an earlier process with the same process id would cause a name
+        // clash.
         Network::remove_leftovers();
         let made = Network::create(1).and_then(|network| network.set_rules(&[]));
         made.err()
@@ -69,7 +70,7 @@ fn namespaces_missing() -> Option<String> {
     })
 }
 
-/// Finds the first missing tool. Each is given with its package.
+/// Finds the first missing tool. `tools` holds (tool, package) pairs.
 fn tools_missing(tools: &[(&str, &str)]) -> Option<String> {
     let mut tools = tools.iter();
     tools.find_map(|(tool, package)| tool_missing(tool, package))

@@ -19,8 +19,8 @@ use super::plan::Plan;
 use crate::answers::{fault_of_append, fault_of_call, fault_of_status};
 use crate::history::Recorder;
 
-/// The time-out of an append over all attempts. It is longer than any fault that leaves
-/// a quorum, so that most retries end in an answer.
+/// The time-out of an append, including retries. It outlasts every fault that leaves the quorum
+/// intact, so that most retried appends get an answer.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time-out for a request to a single node. A dead or unreachable node holds up a
 /// worker for this long.
@@ -118,9 +118,8 @@ impl Stage {
         self.next_value.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The number of operations to prepare for clients that begin `rate` operations per
-    /// second. It is one and a half times as many as fit into the plan's time, because
-    /// the load begins earlier and ends later.
+    /// The number of operations to prepare for, at `rate` operations per second. It includes a
+    /// margin of 50%, because the load runs longer than the plan's time.
     pub(crate) fn enough_ops(&self, rate: u32) -> u64 {
         let ops = u64::from(rate) * self.plan.time.as_secs().max(1);
         ops + ops / 2
@@ -175,10 +174,10 @@ impl Stage {
         nodes.push(Arc::new(new));
     }
 
-    /// Returns a random number generator for the worker `name`, the same for the same
-    /// seed.
+    /// Returns a random number generator for the worker `name`, determined by the run's seed
+    /// and the name.
     pub(crate) fn random(&self, name: &str) -> SmallRng {
-        // FNV-1a: one random sequence for each name.
+        // Hash the name with FNV-1a, so that each worker gets its own random sequence.
         let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });
@@ -197,13 +196,13 @@ impl Stage {
     /// Waits until the workers are told to stop.
     pub(crate) async fn until_stopped(&self) {
         let mut stop = self.stop.subscribe();
-        // The sender lives as long as the stage.
+        // This cannot fail, because the sender lives as long as `self`.
         let _ = stop.wait_for(|stopped| *stopped).await;
     }
 }
 
-/// The pace of a worker, which begins operations at its share of the rate. A worker
-/// that falls behind, as in a fault, does not catch up.
+/// A rate limiter that holds one worker to its share of the total rate. A worker that falls
+/// behind, for example during a fault, does not catch up.
 pub(crate) struct Pace(tokio::time::Interval);
 
 impl Pace {
@@ -214,7 +213,8 @@ impl Pace {
         Self(interval)
     }
 
-    /// Makes the next pause `ops` times as long, after a turn with `ops` operations.
+    /// Accounts for a turn that did `ops` operations, by making the next pause `ops` times as
+    /// long.
     pub(crate) fn took(&mut self, ops: usize) {
         let ops = u32::try_from(ops).unwrap_or(u32::MAX);
         if ops > 1 {

@@ -31,9 +31,9 @@ pub(super) struct Coverage {
     pub(super) bounds_judged: u64,
     /// Digests confirmed by a second node.
     pub(super) states_compared: u64,
-    /// Forgotten sessions whose idle time is known.
+    /// Expired sessions whose idle time could be checked.
     pub(super) forgettings_judged: u64,
-    /// Checks of deleted history against the retention.
+    /// The number of times that deleted history was checked against the retention policy.
     pub(super) retention_judged: u64,
     /// Reads of a node's log from its first retained offset to its end.
     pub(super) kept_read: u64,
@@ -42,9 +42,9 @@ pub(super) struct Coverage {
     pub(super) stale_reads: u64,
     pub(super) polls: u64,
     pub(super) claims: u64,
-    /// Right answers whose unlocked clues are named in the outcome.
+    /// Correct answers whose outcome names the unlocked clues.
     pub(super) unlocked_by_name: u64,
-    /// Right answers that unlocked too many clues to name, so that some are only counted.
+    /// Correct answers that unlocked too many clues to name, so that some are only counted.
     pub(super) unlocked_by_number: u64,
     /// Reads and subscriptions of offsets that retention had deleted.
     pub(super) given_up: u64,
@@ -52,9 +52,9 @@ pub(super) struct Coverage {
     pub(super) announced: u64,
     /// Batches refused because the feature level they need was not in force.
     pub(super) levels_refused: u64,
-    /// Leaderships after the first one of each partition.
+    /// Leader changes, not counting each partition's first leader.
     pub(super) leader_changes: u64,
-    /// Samples at which two partitions had different leaders.
+    /// Checks that found two partitions with different leaders.
     pub(super) leaders_apart: u64,
     /// Elections called by followers because the leader's connection had broken.
     pub(super) successions: u64,
@@ -72,7 +72,7 @@ pub(super) struct Coverage {
     pub(super) log_truncated: u64,
     pub(super) segments_lost: u64,
     pub(super) segments_stalled: u64,
-    /// Segments that arrived after their sender had lost the connection.
+    /// TCP segments that arrived after their sender had lost the connection.
     pub(super) segments_late: u64,
     pub(super) connections_reset: u64,
     pub(super) requests_repeated: u64,

@@ -12,9 +12,10 @@ use super::trace::Panic;
 const ASSERTION: &str = "read_log_entries received reversed range";
 const FILE: &str = "replication/stream_state.rs";
 
-/// Returns whether `panic` is the assertion described above, in a deposed leader. Such a
-/// node has truncated its log. The log now ends before the last entry sent, with an entry
-/// from the newer leadership of another node. Neither can happen to a node while it leads.
+/// Returns whether `panic` is the assertion described above, in a deposed leader. Two
+/// conditions must hold: the node's log was truncated and now ends before the last entry sent,
+/// and the log's last entry comes from another, newer leader. Neither can happen to a node
+/// while it leads.
 pub(super) fn is_of_a_deposed_leader(panic: &Panic) -> bool {
     if !panic.text.contains(ASSERTION) || !panic.text.contains(FILE) || !panic.has_cut_its_log {
         return false;
@@ -73,7 +74,7 @@ mod tests {
 
     #[test]
     fn nothing_else_is() {
-        // Node 1 itself is the newer leader, and a leader must not lose entries.
+        // The node that panics is the new leader, not the deposed one, so this is a real bug.
         assert!(!is_of_a_deposed_leader(&panic(1, OF_ANOTHER)));
         // The two log ids are from one leadership, in the wrong order, or incomplete.
         assert!(!is_of_a_deposed_leader(&panic(3, "(T4-N2.261, T4-N2.255]")));

@@ -15,8 +15,8 @@ use super::random::Random;
 
 /// The size at which segments are sealed: small, so that a short run has several.
 pub(super) const SEGMENT_BYTES: u64 = 64 << 10;
-/// The polling interval for work that comes without a notification (records, a released
-/// segment).
+/// The polling interval for storage work that sends no notification, such as pending records or
+/// a released segment.
 const IDLE: Duration = Duration::from_millis(20);
 const USUAL_SYNC: Range<Duration> = Duration::from_micros(200)..Duration::from_millis(2);
 
@@ -30,7 +30,7 @@ pub(super) struct Disk {
 
 struct State {
     random: Random,
-    /// The duration of a write and its sync, by the fault that slows it down.
+    /// The active slowdowns, keyed by fault: the time that a write and its sync take.
     slow: BTreeMap<u64, Range<Duration>>,
     /// Counts of openings and repairs so far.
     counts: Counts,
@@ -45,8 +45,7 @@ impl State {
     }
 }
 
-/// The number of times that a disk was opened, and the numbers of repairs made while
-/// opening it.
+/// Counts how often a disk was opened, and the repairs made while opening it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     pub(super) opened: u64,
@@ -67,7 +66,7 @@ impl Disk {
         }
     }
 
-    /// Makes a write and its sync take `sync`, until `fault` is over.
+    /// Makes each write and its sync take a time in the range `sync`, until `fault` is over.
     pub(super) fn slow_down(&self, fault: u64, sync: Range<Duration>) {
         self.state.lock().slow.insert(fault, sync);
     }
@@ -77,17 +76,18 @@ impl Disk {
         self.state.lock().slow.remove(&fault);
     }
 
-    /// Makes a sync fail, after `after` more syncs.
+    /// Lets the next `after` syncs succeed, and makes the following sync fail.
     pub(super) fn fail_a_sync(&self, after: u64) {
         self.files.fail_sync_after(after);
     }
 
-    /// Returns the number of syncs that have failed on request.
+    /// Returns the number of injected sync failures so far.
     pub(super) fn syncs_failed(&self) -> u64 {
         self.files.syncs_failed()
     }
 
-    /// Cuts the power in the middle of an operation, after `operations` more of them.
+    /// Cuts the power in the middle of the nth mutating disk operation from now, where n is
+    /// `operations`.
     pub(super) fn stop_after(&self, operations: u64) {
         self.files.crash_after(operations);
     }
@@ -106,11 +106,11 @@ impl Disk {
         self.state.lock().counts
     }
 
-    /// Returns what would remain on the disk if the power were cut now: the partition's log
-    /// entry at `index`, and the retained part of its log.
+    /// Reports what would survive if the power were cut now: whether the disk would hold the
+    /// partition's entry at `index`, and how much of the log it would retain.
     ///
     /// # Errors
-    /// When the data that would remain cannot be opened.
+    /// When the surviving data cannot be opened.
     pub(super) fn would_hold(
         &self,
         partition: u32,
@@ -193,7 +193,8 @@ impl Disk {
     }
 }
 
-/// Runs the storage's work, and waits before each step for as long as the disk takes.
+/// Runs the storage's work step by step. If work is queued, it sleeps before the step to
+/// simulate disk latency.
 async fn drive(storage: Storage, state: Arc<Mutex<State>>, work: Arc<Notify>) {
     loop {
         // A notification and a time-out both mean: look for work.

@@ -1,5 +1,5 @@
-//! The faults of a simulated world. Faults that are also injected into real processes have
-//! the same names there.
+//! The faults of a simulated world. A fault that also exists in runs against real processes has
+//! the same name in both.
 
 use clap::ValueEnum;
 
@@ -17,14 +17,14 @@ pub(super) enum Fault {
     PartitionBridge,
     /// A node is cut off and reconnected several times.
     PartitionFlapping,
-    /// Some segments are lost.
+    /// Some TCP segments are lost.
     PacketLoss,
-    /// Segments take longer to arrive.
+    /// TCP segments take longer to arrive.
     Delay,
     /// Connections are reset.
     ResetConnections,
-    /// Connections break for the side that opened them, and the last bytes that it sent
-    /// arrive later.
+    /// The connecting side sees its connections drop, but its last bytes still reach the
+    /// peer afterwards.
     LateBytes,
     /// A process dies.
     Kill,

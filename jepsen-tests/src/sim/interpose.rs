@@ -28,21 +28,21 @@ static RANDOM: AtomicU64 = AtomicU64::new(0);
 thread_local! {
     /// Whether [`monotonic`] is running, to detect recursive calls.
     static READING: Cell<bool> = const { Cell::new(false) };
-    /// The world's time, in force while no host's runtime runs.
+    /// The world's time, which clocks show while no host is running.
     static WORLD: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     /// The offset of the running host's wall clock, in milliseconds; positive when it is
     /// ahead.
     static WALL_AHEAD_MS: Cell<i64> = const { Cell::new(0) };
 }
 
-/// Turns this process into a simulation, for good: clocks advance only with the world,
-/// and randomness follows from `seed`.
+/// Turns this process into a simulation, irreversibly. Clocks then advance only with simulated
+/// time, and all randomness is derived from `seed`.
 pub(super) fn begin(seed: u64) {
     RANDOM.store(mix(seed), Ordering::SeqCst);
     SIMULATED.store(true, Ordering::SeqCst);
 }
 
-/// Sets the time in force while no host runs.
+/// Sets the time that clocks show while no host is running.
 pub(super) fn set_world_time(elapsed: Duration) {
     WORLD.set(elapsed);
 }
@@ -55,8 +55,8 @@ pub(super) fn set_wall_ahead_ms(ahead_ms: i64) {
 /// Reads the simulated monotonic clock: the running host's, or the world's if no host runs.
 fn monotonic() -> Duration {
     if READING.replace(true) {
-        // Tokio reads the system clock itself while its own clock is not paused. Asking
-        // Tokio again would recurse for ever.
+        // This is a recursive call: Tokio reads the system clock when its own clock is not
+        // paused. Asking Tokio again would recurse for ever.
         return MONOTONIC_START + WORLD.get();
     }
     let now = if tokio::runtime::Handle::try_current().is_ok() {
@@ -102,7 +102,7 @@ pub(super) unsafe extern "C" fn clock_gettime(
         seconds += nanos / 1_000_000_000;
         nanos %= 1_000_000_000;
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `time` is valid for a write.
     unsafe {
         (*time).tv_sec = seconds;
         (*time).tv_nsec = nanos;
@@ -125,7 +125,7 @@ pub(super) unsafe extern "C" fn getrandom(
         let result = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
         return isize::try_from(result).unwrap_or(-1);
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `buffer` is valid for `length` bytes.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
     for chunk in bytes.chunks_mut(8) {
         let word = RANDOM.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);

@@ -1,10 +1,10 @@
-//! A middlebox that sits in connections and repeats, delays or drops requests.
+//! A middlebox that proxies connections and repeats, delays or drops requests.
 //!
-//! TCP and HTTP/2 deliver the messages of one stream in order and unchanged, so the
-//! middlebox passes streams on as they are. A message on a stream arrives twice only if a
-//! client sends it again over a new connection while the old connection's bytes are still
-//! on their way ([`super::net::Net::sever`]). Separate requests have no order: a vote, an
-//! append or a session opening can arrive twice, or seconds after its sender has given up.
+//! TCP and HTTP/2 deliver the messages of one stream in order and unchanged, so the middlebox
+//! forwards streams as they are. A message on a stream arrives twice only if a client resends
+//! it over a new connection while the old connection's bytes are still in flight
+//! ([`super::net::Net::sever`]). Separate requests have no such guarantee: a vote, an append or
+//! a session opening can arrive twice, or seconds after its sender has given up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +122,7 @@ impl Middlebox {
         let mut far_end = tokio::spawn(connection);
         loop {
             tokio::select! {
-                // The end of the far connection ends the near one too.
+                // When the upstream connection ends, close the caller's connection too.
                 ended = &mut far_end => return ended.unwrap_or(Ok(())),
                 accepted = incoming.accept() => match accepted {
                     Some(Ok((request, respond))) => {

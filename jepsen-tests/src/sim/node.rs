@@ -51,14 +51,14 @@ impl Setup {
         self.limits.session_idle_ms < Limits::default().session_idle_ms
     }
 
-    /// Returns whether there can be fewer sessions than clients, so that idle sessions
-    /// are evicted.
+    /// Returns whether the session limit can be lower than the number of clients, so that idle
+    /// sessions are evicted.
     pub(super) fn has_few_sessions(&self) -> bool {
         self.limits.max_sessions < Limits::default().max_sessions
     }
 
-    /// Returns the idle time after which a session can be forgotten, in milliseconds. A
-    /// full table of sessions evicts them sooner.
+    /// Returns the idle time after which a session can be forgotten, in milliseconds. The time
+    /// is shorter if the session table can fill up, because idle sessions are then evicted.
     pub(super) fn forgotten_after_ms(&self) -> u64 {
         if self.has_few_sessions() {
             self.limits.evictable_idle_ms
@@ -203,7 +203,7 @@ impl Dial for SimDialer {
     }
 }
 
-/// The way between machines: over the network, and perhaps through a middlebox.
+/// The route between machines: the network, and an optional middlebox.
 #[derive(Clone)]
 pub(super) struct Route {
     pub(super) net: Net,
@@ -280,7 +280,7 @@ impl Counted {
     }
 }
 
-/// The end of a node's process.
+/// The reason why a node's process ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Ending {
     /// It shut down on request.

@@ -27,8 +27,9 @@ use super::world::{Group, World};
 use crate::check::{Minimum, Outcomes, judge};
 use crate::history::History;
 
-/// The time-out for recovery after the last fault is healed. It covers the shorter
-/// time-outs of clients, the last sync of a stalled disk, and some elections.
+/// The time-out for recovery after the last fault is healed. It allows time for the clients'
+/// short time-outs to expire, for a stalled disk to finish its last sync, and for some
+/// elections.
 const RECOVERY: Duration = Duration::from_secs(40);
 
 /// The parameters of a run.
@@ -54,7 +55,7 @@ pub struct Outcome {
     pub faults: u64,
     /// The outcomes of operations, by kind; every kind has an entry.
     pub ops: BTreeMap<String, Outcomes>,
-    /// Every count of what happened, including zeros.
+    /// All coverage counters, including those that are zero.
     pub coverage: Vec<(String, u64)>,
 }
 
@@ -89,7 +90,8 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         };
         Middlebox::new(Random::new(plan.seed, 4), mischief)
     });
-    // Winners are read from the start of the log, which retention would delete.
+    // Treasures are used only without retention, because their winners are read from the start
+    // of the log, which retention would delete.
     let treasures = setup.retention_bytes.is_none();
     let operators = (0..partitions).map(|_| operator(&mut random, treasures));
     let operators = operators.collect();
@@ -262,7 +264,7 @@ struct Stages {
 /// The clients that read a whole partition at the end of the run.
 struct Audience {
     subscribers: Vec<Arc<Subscriber>>,
-    /// The reader, and the number of its machine.
+    /// The reader's machine number, and the reader.
     reader: (u64, Arc<Reader>),
     /// The members that the reader was told to read from.
     asked: Vec<u64>,
@@ -285,7 +287,7 @@ impl Stages {
         } = &self.world.groups[group];
         let (operator, forgets) = (operator.clone(), shared.forgotten.is_some());
         if group > 0 {
-            // A transfer gives the partitions different leaders to begin with.
+            // Transfer leadership, so that the partitions start with different leaders.
             operator.order(Order::TransferLeader);
         }
         let (keys, claims) = (operator.keys, operator.limits.len() as u64);
@@ -300,11 +302,10 @@ impl Stages {
         let producers = 2 + self.random.below(4);
         let mut sessions = 0;
         for serial in 0..producers {
-            // Some producers share a session, and fence each other. In worlds that forget
-            // sessions, each producer has its own. There, the client library silently opens
-            // a forgotten session again if no batch was applied in it. Other producers of
-            // that session could not tell whether an answer is about the old session or the
-            // new one.
+            // Some producers share a session and fence each other, but not in worlds that
+            // forget sessions. The client library silently reopens a forgotten session in which
+            // no batch was applied. Other producers sharing it could then not tell whether an
+            // answer refers to the old session or the new one.
             if serial == 0 || forgets || !self.random.one_in(4) {
                 sessions += 1;
             }
@@ -317,8 +318,9 @@ impl Stages {
                 timeout: {
                     let drawn = *self.random.pick(&clients::PRODUCER_TIMEOUTS);
                     if self.world.setup.has_few_sessions() {
-                        // A producer whose session was evicted may have to wait for a free
-                        // one, so no producer has the long time-out here.
+                        // Use the short time-out. With the long one, pending appends must
+                        // succeed after healing, but an evicted producer may still be waiting
+                        // for room in the session table.
                         clients::PRODUCER_TIMEOUTS[0]
                     } else {
                         drawn
@@ -372,8 +374,8 @@ impl Stages {
             };
             self.world.add_client(group, Arc::new(claimer));
         }
-        // In worlds that forget sessions, the session of one more client could take the
-        // place of another client's.
+        // Skip this client in worlds that forget sessions: its session could evict another
+        // client's.
         if !forgets && !self.world.setup.has_few_sessions() && self.random.one_in(6) {
             let disk = Mutex::new(clients::UnlockerDisk::new(self.own()));
             self.world.add_client(group, Arc::new(Unlocker { disk }));
@@ -445,8 +447,8 @@ impl Stages {
             }
         }
         let drained = |world: &mut World| {
-            // A removal requested under faults can still take effect, and a removed node
-            // no longer answers.
+            // Look up the members again: a removal requested during the faults can still take
+            // effect, and a removed node no longer answers.
             let members = world.members();
             for audience in &mut audiences {
                 if audience.asked != members {

@@ -1,6 +1,6 @@
-//! The trace of a run: every log line of every node and client, the clients' requests and
-//! their answers, and the faults, with the world's time, in the order of the simulation.
-//! Two runs of one seed have the same trace.
+//! The trace of a run. It holds every log line of every node and client, the clients' requests
+//! and their answers, and the faults. Lines are in execution order and carry the simulated
+//! time. Two runs of one seed have the same trace.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -389,7 +389,8 @@ async fn rules_of_a_hunt_reject_and_malformed_batches_are_refused() {
         "unknown, cycle, duplicate, times: {fields:?}"
     );
 
-    // An empty batch, one with too many events, and a missing one use up no sequence.
+    // A batch uses up no sequence if it is empty, has too many events, or is missing from the
+    // request.
     let status = wire
         .send(wire.batch("s", 2, Vec::new()))
         .await
@@ -433,7 +434,8 @@ async fn rules_of_a_hunt_reject_and_malformed_batches_are_refused() {
         "INVALID",
         Some("NOT_APPLIED"),
     );
-    // A batch above the transport's limit reaches no handler, and gets the same answer.
+    // A batch above the transport's size limit never reaches a handler, but is still refused as
+    // INVALID.
     let huge = vec![event::custom(HUNT, "", "chat", vec![0; 1_000_000]); 7];
     let status = wire
         .send(wire.batch("s", 2, huge))

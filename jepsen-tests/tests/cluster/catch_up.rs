@@ -26,8 +26,8 @@ const MIB: u64 = 1 << 20;
 const RESIDENT_BYTES_MAX: u64 = 300_000_000;
 /// The additional memory that a leader may use while it sends a log or a snapshot.
 const SENDING_BYTES_MAX: u64 = 64 * MIB;
-/// The memory that the receiver may use beyond the leader's: 32 MiB of entries that it has
-/// received and not yet synced, and as much again that a busy machine has not indexed yet.
+/// The memory that the receiver may use beyond the leader's: 32 MiB for entries not yet synced,
+/// and another 32 MiB for entries that a busy machine has not yet indexed.
 const RECEIVING_BYTES_MAX: u64 = 64 * MIB;
 /// The memory limit of `inspect --verify`.
 const INSPECT_BYTES_MAX: u64 = 300_000_000;
@@ -107,7 +107,7 @@ fn positions(events: usize, payload_bytes: usize) -> Vec<Event> {
     vec![event::custom(HUNT, "", "position", vec![7; payload_bytes]); events]
 }
 
-/// Makes a MiB of events: a few large ones, or as many as a batch can have.
+/// Makes a MiB of events: either a few large events, or a full batch of small ones.
 pub(crate) fn mebibyte(number: u64) -> Vec<Event> {
     match number % 8 {
         0 => positions(4096, 256),
@@ -283,8 +283,8 @@ async fn add_under_load(
         peak <= before + SENDING_BYTES_MAX,
         "the leader had {before} bytes and then {peak}"
     );
-    // The learner ends with the same state as the leader, and with as many recent
-    // entries in memory.
+    // The leader's peak is the baseline, because the learner ends up with the same state and
+    // the same number of recent entries in memory.
     assert!(
         learner <= peak + RECEIVING_BYTES_MAX,
         "the learner had {learner} bytes, the leader {peak}"
@@ -353,7 +353,8 @@ async fn purge(cluster: &mut Cluster, ids: &[u64]) {
 async fn new_nodes_catch_up_in_bounded_memory() {
     let mib =
         std::env::var(LOG_MIB).map_or(LOG_MIB_DEFAULT, |text| text.parse().expect("a number"));
-    // Snapshots have to be frequent enough to purge a short log too.
+    // Scale the snapshot interval to the log's size, because only entries that a snapshot
+    // covers can be purged.
     let snapshots = format!(
         "[snapshot]\nevery_bytes = {}\n",
         (mib * MIB / 8).min(256 * MIB)

@@ -24,8 +24,8 @@ const VICTIM: u64 = 1;
 
 /// The expected reaction of a node to its directory.
 enum Verdict {
-    /// The node runs, has all its data, and logs `says`. `sound` is the verdict of an
-    /// inspection before the start.
+    /// The node runs, has all its data, and logs `says`. `sound` is true if an inspection
+    /// before the start finds nothing to repair.
     Runs { says: &'static str, sound: bool },
     /// The node refuses to start, and its log has all of these texts.
     Refuses(&'static [&'static str]),
@@ -122,8 +122,8 @@ const ROWS: &[Row] = &[
         "a torn tail",
         |dir| {
             change(&newest_segment(dir), |bytes| {
-                // The last batch may end in zeros. The next one would begin within
-                // these 16 bytes.
+                // Skip 16 bytes, because the last batch may end in zeros, which `used` does not
+                // count. The batch's real end lies within these 16 bytes.
                 let end = used(bytes) + 16;
                 bytes[end..end + 100].fill(7);
             });
@@ -339,8 +339,8 @@ async fn inflict_all(
                 for said in *says {
                     assert!(log.contains(said), "{damage}: {said:?} is not in {log}");
                 }
-                // The other nodes accept the copy, because it has the victim's original
-                // identity.
+                // Restore the directory from the copy. The other nodes accept the copy, because
+                // it has the victim's original identity.
                 fs::remove_dir_all(&dir).expect("removed");
                 copy_dir(&copy, &dir);
             }
@@ -354,8 +354,8 @@ async fn inflict_all(
     check_all_nodes_from(cluster, from_offset, acknowledged).await;
 }
 
-/// Damage to the snapshots that a node depends on after retention has deleted the older
-/// entries of its log. The damage of the first row is not undone before the next one.
+/// Damage to snapshots that a node needs because retention has deleted the start of its log.
+/// The second row adds to the damage of the first.
 const ROWS_RELEASED: &[Row] = &[
     (
         "the newest of two snapshots flipped",
@@ -403,8 +403,8 @@ fn releases(log: &str) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_released_log_survives_one_damaged_snapshot_and_is_refused_without_any() {
     let (mut cluster, mut acknowledged, from_offset) = stopped_after_history().await;
-    // The retention is set only now, because a node with a retention takes more
-    // snapshots by itself. The test needs a node with only its first two snapshots.
+    // Retention is enabled only now, because it makes a node take extra snapshots. The test
+    // needs a node with only its first two snapshots.
     let config = cluster.node(VICTIM).spec().config_file();
     change(&config, |bytes| {
         bytes.extend(b"\n[retention]\nmax_age_seconds = 1\n");
@@ -416,7 +416,7 @@ async fn a_released_log_survives_one_damaged_snapshot_and_is_refused_without_any
         assert!(Instant::now() < deadline, "{}", cluster.node(VICTIM).log());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // After the next start no more history is deleted.
+    // Turn retention off for the next start.
     change(&config, |bytes| {
         let text = String::from_utf8(bytes.clone()).expect("text");
         *bytes = text

@@ -16,7 +16,7 @@ async fn a_node_that_differs_from_the_leader_s_digest_ends() {
     load.finish().await;
     cluster.node(1).stop().await.expect("stopped");
 
-    // The entry looks like one from a leader with a different state.
+    // Append an entry with a wrong digest, as a leader with a different state would.
     let data_dir = cluster.node(1).spec().data_dir();
     let options = Options {
         data_version_max: LATEST_LEVEL,

@@ -65,8 +65,8 @@ async fn nothing_is_lost(cluster: &Cluster, load: Load) {
     no_node_panicked(cluster);
 }
 
-/// Fills the leader's disk. Then there is no room for the segments, or, if a whole
-/// segment was preallocated, for the index.
+/// Fills the leader's disk. The node runs out of space for its segments or, if a whole segment
+/// is preallocated, for its index.
 async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
     if !is_possible(LoopDisk::unavailable()) {
         return;
@@ -90,8 +90,7 @@ async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
     }
     load.progress(&cluster, 50).await;
 
-    // On a completely full disk the node starts once more, with the space reserved for
-    // this.
+    // Reserved space lets the node start one more time on a completely full disk.
     cluster.disk(victim).fill(0).expect("filled");
     let known = cluster.node(victim).log().len();
     cluster.node(victim).start().expect("started");

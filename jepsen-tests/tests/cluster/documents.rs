@@ -1,5 +1,5 @@
-//! Tests of the commands in the documents. Every block of a page is run in order, in a
-//! network of its own, so that the nodes can use the ports that the pages name.
+//! Tests of the commands in the documents. A page's code blocks are run in order. Each page
+//! gets its own network namespace, so that the nodes can use the ports that the page names.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -11,8 +11,8 @@ use huntlog_client::proto::ErrorReason;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-/// A program in which the producer of client/README.md goes on after a batch that breaks a
-/// rule, and after an answer that does not arrive.
+/// A test program for the producer in client/README.md. The producer must survive a lost
+/// answer, and a batch that breaks a rule.
 const PRODUCER_GOES_ON: &str = "python - 127.0.0.1:7650 <<'PYTHON'
 import grpc
 from producer import events, producer
@@ -36,7 +36,7 @@ assert producer.append(*events) == lost[0].outcomes
 PYTHON
 ";
 
-/// A `huntctl` whose loads with a number of sessions fail.
+/// A stub for `huntctl`. It fails if given `--sessions`, and otherwise prints dummy figures.
 const MEASURES_LITTLE: &str = r#"case "$*" in *--sessions*) exit 1 ;; esac
 echo '{"figures": {"rate_per_second": 1, "cpu_seconds": 1, "memory_bytes": 1}}'"#;
 
@@ -79,9 +79,9 @@ fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
-/// Makes a directory in which the repository's commands work without building anything:
-/// the binaries are linked, and `scripts/test`, `cargo` and `pip` are stubs. So is the
-/// `huntctl` of a release build, which measures little and fails soon.
+/// Makes a directory in which the repository's commands work without building anything: the
+/// binaries are linked, and `scripts/test`, `cargo` and `pip` are stubs. The release build of
+/// `huntctl` is the stub [`MEASURES_LITTLE`].
 fn checkout() -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     let at = |name: &str| dir.path().join(name);
@@ -175,8 +175,8 @@ async fn check(page: &str) {
     check_blocks(page, blocks(page), None).await;
 }
 
-/// Runs `own`, the blocks of `page`, and compares their output with what they show. They
-/// run on the cluster and the hunt of the README, unless the page starts its own.
+/// Runs `own`, the code blocks of `page`, and compares their output with the output on the
+/// page. The blocks use the README's cluster and hunt, unless the page starts its own cluster.
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
     let mut all: Vec<Block> = match page {
@@ -269,7 +269,8 @@ fn figures_are_replaced_after_a_complete_measurement_only() {
     }
 }
 
-/// The files are not added to git yet, and each has a fault of another kind.
+/// Each file breaks a different wording rule. The check must find them although git does not
+/// track them.
 #[test]
 fn wording_that_has_to_be_read_twice_is_found() {
     let dir = tempfile::tempdir().expect("a directory");

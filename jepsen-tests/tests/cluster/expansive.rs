@@ -30,8 +30,8 @@ const PLAYERS: usize = 400;
 const MIB: u64 = 1 << 20;
 /// The limit of a node's resident memory after such a request.
 const MEMORY_LIMIT: u64 = 512 * MIB;
-/// The limit of the time that another client's append takes meanwhile. A debug build
-/// applies such a request in two seconds, and in more on a busy machine.
+/// The time limit for another client's append while the expanding request is applied. A debug
+/// build takes two seconds to apply it, or longer on a busy machine.
 const APPEND_TIME_MAX: Duration = Duration::from_secs(10);
 
 fn clue(number: usize) -> String {
@@ -41,7 +41,7 @@ fn clue(number: usize) -> String {
     }
 }
 
-/// One clue that opens all others.
+/// A hunt in which one clue unlocks all others.
 fn definition() -> HuntDefinition {
     let clue = |number| Clue {
         id: clue(number),

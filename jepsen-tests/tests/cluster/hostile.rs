@@ -21,8 +21,8 @@ use crate::support::{check_all_nodes, get};
 
 const HUNT: &str = "cove";
 const MIB: u64 = 1 << 20;
-/// The time limit for a node to close a connection on which the client does not complete
-/// the start of the protocol. The node's own limit is five seconds.
+/// The time limit for a node to close a connection whose client never completes the handshake.
+/// The node's own timeout is five seconds.
 const GIVEN_UP_WITHIN: Duration = Duration::from_secs(15);
 
 /// Opens a connection that no other client shares.
@@ -294,8 +294,7 @@ async fn clients_that_stop_reading_cost_bounded_memory_and_stall_nobody() {
     }
     let grown = resident_bytes(&cluster.nodes()[0]).saturating_sub(before);
     eprintln!("100 clients that do not read hold {} MiB", grown / MIB);
-    // The limit for each subscriber is 2 messages of at most a megabyte, and the
-    // transport's buffers.
+    // Each subscriber may cost 2 messages of at most a megabyte, plus the transport's buffers.
     assert!(grown < 100 * 4 * MIB, "{grown} bytes");
     drop(held);
     let acknowledged = (1..=132)
@@ -304,11 +303,11 @@ async fn clients_that_stop_reading_cost_bounded_memory_and_stall_nobody() {
     check_all_nodes(&cluster, &acknowledged).await;
 }
 
-/// I3: batches that a client has sent without getting an answer are applied once after
-/// a retry, whether they had arrived or not.
+/// I3: when a client retries its unanswered batches, each is applied exactly once, whether or
+/// not the first attempt arrived.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_disconnects_in_mid_stream_goes_on_where_it_was() {
-    // The cluster stores the results of more batches of a session than this.
+    // Few enough that the session keeps the result of every batch.
     const BATCHES: u64 = 60;
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let leader = cluster.leader().await.expect("a leader");

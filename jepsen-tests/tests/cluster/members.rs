@@ -158,12 +158,12 @@ async fn a_cluster_grows_and_shrinks_under_load() {
     for id in [leader, other] {
         let name = id.to_string();
         let endpoints = cluster.endpoints();
-        // If the answer is lost with the leader, huntctl repeats the command.
+        // If the leader exits before its answer arrives, huntctl repeats the command.
         ask(&endpoints, &["member", "remove", &name]).await.done();
         ends_removed(&mut cluster, id).await;
         load.progress(&cluster, 50).await;
     }
-    // The series of a removed node end with the next round of hellos.
+    // A removed node disappears from the metrics after the next round of hellos.
     let now = cluster.leader().await.expect("a leader");
     let admin_address = cluster.node(now).spec().admin_address();
     let forgotten = cluster.wait_for("metrics without the removed nodes", async || {
@@ -253,8 +253,7 @@ async fn a_dead_node_is_replaced_under_a_new_id() {
         .term;
     assert_eq!(term, now, "no election was held");
 
-    // A node that lost its data is refused under its old id, even though it was added
-    // before.
+    // A node that lost its data is refused, even though its id belongs to a member.
     cluster.node(4).kill().await.expect("killed");
     fs::remove_dir_all(node.data_dir()).expect("emptied");
     cluster.node(4).start().expect("started");
@@ -423,8 +422,8 @@ async fn a_cluster_is_formed_by_hand_and_once() {
     cluster.node(3).start().expect("started");
     waits(&cluster, 3).await;
 
-    // The command goes to a node that does not form the cluster, and the client goes on
-    // to the one that does.
+    // The command goes to a node other than the coordinator, and the client moves on to the
+    // coordinator.
     let second = endpoints_of(&cluster, &[2]);
     let formed = ask(&second, &init).await.done();
     assert_eq!(formed["already_formed"], false);
@@ -448,7 +447,7 @@ async fn a_cluster_is_formed_by_hand_and_once() {
     assert_eq!(there["already_formed"], true);
 }
 
-/// A request is answered with "already done" only if it is exactly the same as before.
+/// A request gets "already done" only if it exactly matches the request that was carried out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_there_is_not_taken_for_something_else() {
     let mut cluster = Cluster::prepare_waiting(2).expect("files");
@@ -695,7 +694,8 @@ fn drained_of(list: &Value) -> Vec<u64> {
         .collect()
 }
 
-/// Draining takes several steps, and an undo between them must not be half done.
+/// Draining takes several steps. A concurrent undrain must leave the node either fully drained
+/// or fully in service.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_and_its_undo_at_once_leave_one_state() {
     let cluster = Cluster::start(3).await.expect("a cluster");
@@ -708,7 +708,7 @@ async fn a_drain_and_its_undo_at_once_leave_one_state() {
         );
         drain.done();
         undrain.done();
-        // The leader learns from the node's next hello whether it is drained.
+        // Wait, because the leader learns the node's drain state only from the next hello.
         let agreed = cluster.wait_for("one state of the node", async || {
             let list = ask(&there, &["member", "list"]).await.done();
             let health = ask(&there, &["cluster", "health"]).await;
@@ -719,9 +719,8 @@ async fn a_drain_and_its_undo_at_once_leave_one_state() {
     }
 }
 
-/// The last node in service cannot be drained. When that node dies, a drained node leads
-/// and accepts writes until the other is back. Meanwhile leadership does not move
-/// around.
+/// The last node in service cannot be drained. While it is down, a drained node leads and
+/// accepts writes, and leadership does not flap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drained_nodes_lead_only_while_nobody_else_can() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");

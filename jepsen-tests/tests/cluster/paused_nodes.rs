@@ -28,13 +28,13 @@ async fn a_deposed_leader_answers_no_read_from_its_past() {
         cluster.node(paused).pause().expect("paused");
         load.progress(&cluster, 50).await;
 
-        // The other nodes have elected a leader, which has acknowledged more.
+        // The other nodes have elected a new leader, which has acknowledged further appends.
         let acknowledged = running_end(&cluster, paused).await;
         assert!(acknowledged > before);
         let mut asking = client.clone();
         let asked = tokio::spawn(async move { read_end(&mut asking).await });
-        // The sleep is long enough for the request to reach the paused node's socket.
-        // If it does not, the test is only easier to pass.
+        // Give the request time to reach the paused node's socket. If the sleep is too short,
+        // the test is weaker but does not fail.
         tokio::time::sleep(Duration::from_millis(50)).await;
         cluster.node(paused).resume().expect("goes on");
         let fresh = |end: u64| {

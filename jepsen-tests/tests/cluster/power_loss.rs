@@ -13,8 +13,8 @@ use crate::support::{check_all_nodes, end_offset, no_node_panicked};
 /// The size of a node's disk: room for a few segments of 64 MiB, the index and
 /// snapshots. The image is sparse.
 const DISK_BYTES: u64 = 1 << 30;
-/// The number of rounds before the cluster is replaced by a fresh one. Each round ends
-/// by reading all data of every node, which grows.
+/// The number of rounds before the cluster is replaced by a fresh one. Each round ends by
+/// reading all data of every node, so rounds get slower as the data grows.
 const ROUNDS_PER_CLUSTER: u64 = 10;
 
 /// The environment variable for the number of rounds.
@@ -37,11 +37,11 @@ fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// Makes a cluster whose nodes have disks of their own. Prints the reason and returns
-/// `None` if this computer cannot provide such disks.
+/// Makes a cluster whose nodes have disks of their own. Prints the reason and returns `None` if
+/// this computer cannot provide such disks.
 ///
 /// # Panics
-/// When there are no such disks and the number of rounds was given.
+/// When the disks are unavailable although `HUNTLOG_POWER_ROUNDS` is set.
 #[expect(clippy::print_stdout, reason = "a test that is skipped says why")]
 async fn cluster_on_disks() -> Option<Cluster> {
     if let Some(reason) = LoopDisk::unavailable() {
@@ -94,9 +94,8 @@ impl Votes {
         }
     }
 
-    /// Inspects the disks of nodes whose power was cut. They have to be sound, except
-    /// that the index, which is not synced, may have to be rebuilt. The votes must not
-    /// have gone back.
+    /// Inspects the disks of nodes whose power was cut. The data must be intact, except that
+    /// the index is not synced and may need rebuilding. No node's vote may have regressed.
     async fn find(&mut self, cluster: &mut Cluster, victims: &[u64]) {
         for id in victims {
             let disk = cluster.node(*id).inspect().await.expect("readable");
@@ -126,8 +125,8 @@ impl Votes {
     }
 }
 
-/// Cuts the power of one node, of two and of all three, under load. Then compares all
-/// acknowledged events with every node.
+/// Cuts the power of one node, then of two, then of all three, under load. Afterwards checks
+/// that every node has all acknowledged events.
 async fn round(
     cluster: &mut Cluster,
     random: &mut Random,

@@ -113,7 +113,7 @@ async fn an_older_copy_of_the_data_is_refused_where_a_peer_remembers() {
     copy_dir(&data_dir, &copy);
     cluster.node(victim).start().expect("started");
     cluster.wait_ready().await.expect("it is back");
-    // The victim votes in a higher term and acknowledges the events that follow.
+    // Make sure that the victim reaches a higher term than the copy has.
     let leader = cluster.leader().await.expect("a leader");
     if leader != victim {
         cluster.node(leader).kill().await.expect("killed");

@@ -121,8 +121,8 @@ fn refused(status: Result<(), Status>, words: &str) {
     assert!(status.message().contains(words), "{status:?}");
 }
 
-/// Every request of the peer protocol names its receiver. A request for another node or
-/// of another protocol changes nothing.
+/// Every request of the peer protocol names its receiver. A request changes nothing if it is
+/// addressed to another node or uses another protocol.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_of_another_protocol_cluster_or_node_are_refused() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
@@ -191,7 +191,7 @@ async fn messages_of_another_protocol_cluster_or_node_are_refused() {
             },
             "for node",
         ),
-        // A node that poses as the leader from another directory.
+        // An impostor with the leader's id but a different data directory.
         (good.clone(), "is known with data directory"),
     ];
     for (header, words) in wrong {
@@ -270,7 +270,7 @@ async fn messages_of_another_protocol_cluster_or_node_are_refused() {
 /// stop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn impossible_numbers_of_a_member_change_nothing() {
-    // The test speaks in the name of a member that is dead.
+    // The test impersonates a dead member.
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
     load.progress(&cluster, 20).await;

@@ -106,7 +106,7 @@ pub(crate) async fn read_node(cluster: &Cluster, id: u64, end_offset: u64) -> Ve
     read.unwrap_or_else(|status| panic!("node {id} answers {status:?}"))
 }
 
-/// Does the same as [`read_node`], but returns the node's refusal.
+/// Does the same as [`read_node`], but returns an error if the node refuses the read.
 pub(crate) async fn try_read_node(
     cluster: &Cluster,
     id: u64,
@@ -170,9 +170,8 @@ pub(crate) async fn check_all_nodes(
     check_all_nodes_from(cluster, 0, acknowledged).await;
 }
 
-/// Checks that no node panicked. Expected panics in libraries are caught, and logged
-/// without the words "panicked at". The only exception is openraft's panic after a disk
-/// failure.
+/// Checks that no node logged "panicked at", except for openraft's panic after a disk failure.
+/// Other expected panics in libraries are caught, and logged without those words.
 pub(crate) fn no_node_panicked(cluster: &Cluster) {
     for node in cluster.nodes() {
         let log = node.log();
@@ -182,8 +181,8 @@ pub(crate) fn no_node_panicked(cluster: &Cluster) {
     }
 }
 
-/// Does the same as [`check_all_nodes`] where nodes retain events only from
-/// `from_offset` on. `acknowledged` must contain only retained events.
+/// Does the same as [`check_all_nodes`], for nodes that retain events only from `from_offset`
+/// on. `acknowledged` must contain only retained events.
 pub(crate) async fn check_all_nodes_from(
     cluster: &Cluster,
     from_offset: u64,

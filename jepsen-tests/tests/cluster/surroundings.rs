@@ -102,7 +102,8 @@ async fn idle_connections_take_neither_the_log_s_descriptors_nor_anybody_s_place
     assert!(!log.contains("could not be accepted"), "{log}");
 }
 
-/// Subscribers are never idle, since each is told its progress every second.
+/// Subscribers must not take all connection slots. They get a progress message every second, so
+/// their connections are never closed as idle.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscribers_leave_connections_to_writers() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
@@ -131,7 +132,7 @@ async fn subscribers_leave_connections_to_writers() {
     let second = subscribers[0].0.subscribe(from_start()).await;
     second.expect("a connection counts once");
 
-    // The connection stays, and only its subscription ends.
+    // Ending a subscription frees its slot, even though its connection stays open.
     let (_client, subscription) = subscribers.pop().expect("there are some");
     drop(subscription);
     let admitted = async || last.subscribe(from_start()).await.ok();
@@ -231,8 +232,8 @@ async fn signals_do_what_the_help_says() {
     assert!(!log.contains("\"stopped\""), "{log}");
 }
 
-/// The calls timed out while the node was frozen. All their resets arrive at once,
-/// which must not count as a flood.
+/// Calls time out while the node is frozen. When it resumes, it sees all their stream resets at
+/// once, and must not treat them as a flood.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_given_up_while_a_node_stood_still_cost_no_connection() {
     const CALLS: usize = 2_000;
@@ -285,7 +286,7 @@ async fn calls_given_up_while_a_node_stood_still_cost_no_connection() {
     timeout(ANSWER_LIMIT, delivered).await.expect("delivered");
 }
 
-/// A client sends a request and its reset repeatedly, as fast as the node accepts them.
+/// A client sends requests and resets each stream at once, as fast as the node accepts them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_resets_costs_bounded_memory() {
     const REQUESTS: u32 = 1_000_000;

@@ -170,8 +170,8 @@ async fn a_directory_of_each_data_version_opens_with_everything_in_it() {
     }
 }
 
-/// An event that needs a new level is refused before that level is in force, and
-/// accepted afterwards. The directory names its version and keeps its data.
+/// An event that needs a new level is refused before that level is in force, and accepted
+/// afterwards. The directory moves to the new data version and keeps its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_goes_to_the_next_version_when_it_is_finalized() {
     let mut cluster = on_fixture(1);
@@ -207,7 +207,7 @@ async fn a_directory_goes_to_the_next_version_when_it_is_finalized() {
     );
 }
 
-/// The binary of the release `name`, where `scripts/upgrade NAME` has built it.
+/// Returns the binary of the release `name`, if `scripts/upgrade NAME` has built it.
 pub(crate) fn old_release(name: &str) -> Option<PathBuf> {
     let mut releases = include_str!("../../../scripts/releases").lines();
     let release = releases.find_map(|line| line.strip_prefix(name));
@@ -218,8 +218,8 @@ pub(crate) fn old_release(name: &str) -> Option<PathBuf> {
     node.is_file().then_some(node)
 }
 
-/// An earlier release reads a directory that this release wrote before the upgrade was
-/// finalized. Afterwards it refuses the directory with its own message.
+/// An earlier release can read a directory written by this release until the upgrade is
+/// finalized. After that, the earlier release refuses the directory and says why.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_release_before_reads_a_directory_until_it_is_finalized() {
     for (name, level) in [("v0.1.0", 1), ("v0.2.0", 2)] {

@@ -105,8 +105,8 @@ fn what_comes_between_nodes_needs_namespaces() {
     )
     .output()
     .expect("it starts");
-    // The exit status is that of wrong usage, or that of a missing requirement if this
-    // computer has no namespaces.
+    // Expect exit status 2 (wrong usage), or 4 (missing requirement) if this computer has no
+    // namespaces.
     let code = Plan::namespaces_missing().map_or(2, |_| 4);
     assert_eq!(output.status.code(), Some(code));
     let said = said(&output);
@@ -312,8 +312,8 @@ fn one_that_is_interrupted_while_it_makes_its_network_leaves_nothing_behind() {
     });
 }
 
-/// A test of the whole harness: it detects a cluster that loses acknowledged events,
-/// and so does a check of the history file.
+/// Tests the whole harness on a cluster that loses acknowledged events. Both the run and a
+/// later check of its history file must report the loss.
 #[test]
 fn acknowledged_writes_that_a_lying_disk_loses_are_missed() {
     let dir = TempDir::new().expect("a directory");

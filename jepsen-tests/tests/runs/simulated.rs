@@ -1,4 +1,5 @@
-//! Tests of simulated clusters: the results of seeds, and the end of their processes.
+//! Tests of simulated clusters: the results for given seeds, and the termination of the
+//! processes that run the seeds.
 
 use std::fs;
 use std::process::{Child, Stdio};

@@ -17,8 +17,8 @@ pub struct Row {
     pub impact: &'static str,
     /// The remedy.
     pub next_step: &'static str,
-    /// The command to begin with. `{node}`, `{address}` and `{data_dir}` stand for the id, the
-    /// client address and the data directory of the node concerned.
+    /// The first command for the operator to run. `{node}`, `{address}` and `{data_dir}` stand
+    /// for the id, the client address and the data directory of the affected node.
     pub command: &'static str,
 }
 

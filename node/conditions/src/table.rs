@@ -34,15 +34,15 @@ macro_rules! conditions {
 }
 
 impl Condition {
-    /// Whether the condition ends a node within a second. No scrape sees it then: the alert
-    /// that follows is [`Self::NodeDown`].
+    /// Whether the condition makes a node exit within a second. That is too fast for a scrape,
+    /// so [`Self::NodeDown`] fires instead.
     #[must_use]
     pub fn ends_node(self) -> bool {
         matches!(self, Self::Failed | Self::DigestsDiffer)
     }
 
-    /// Returns the reason why no test provokes the condition on real nodes, if none does. The
-    /// doctor's check is then tested on made-up answers.
+    /// Returns the reason why the condition is not tested on real nodes, or `None` if it is.
+    /// Without real nodes, the doctor's check is tested on fake answers.
     #[must_use]
     pub fn why_not_provoked(self) -> Option<&'static str> {
         match self {

@@ -1,29 +1,31 @@
 //! The thresholds that alerts, dashboards and the doctor share.
 
-/// Distance of a clock from the median. A node warns by itself only at twice as much.
+/// A clock's offset from the median of all clocks. A node's own warning starts at twice this
+/// value.
 pub const CLOCK_SKEW_SECONDS: f64 = 0.5;
 /// Changes of leader within ten minutes. A rolling restart of three nodes causes three at most.
 pub const LEADER_CHANGES: f64 = 3.0;
 /// Time without an answer from a peer: three rounds of hellos.
 pub const PEER_SILENCE_SECONDS: f64 = 3.0;
-/// Log entries that a replica lacks. A learner that lacks more is not promoted.
+/// A replica's lag, in log entries. A learner that lags further is not promoted.
 pub const REPLICA_LAG_ENTRIES: f64 = 1_000.0;
-/// Events that a subscriber lacks.
+/// A subscriber's lag, in events.
 pub const SUBSCRIBER_LAG_EVENTS: f64 = 100_000.0;
-/// The 99th percentile of appends. Durations here are bounds of buckets: within a bucket a
-/// percentile is a guess, and 55 ms would pass for more than 100.
+/// The 99th percentile of append latency. The latency thresholds are histogram bucket bounds,
+/// because percentiles are interpolated within a bucket: 55 ms could be reported as more than
+/// 100 ms.
 pub const APPEND_SECONDS: f64 = 0.1024;
-/// The duration of a sync that is slow on any disk.
+/// The duration above which a sync counts as slow, however fast or slow the other nodes are.
 pub const SYNC_SECONDS: f64 = 0.1024;
-/// The duration below which a sync is not compared with those of other nodes.
+/// The duration below which a sync never counts as slow, even if other nodes are much faster.
 pub const SYNC_COMPARED_SECONDS: f64 = 0.0256;
-/// A node's syncs, as a multiple of the median of all nodes.
+/// A node's sync latency, as a multiple of the median of all nodes.
 pub const SYNC_FACTOR: f64 = 4.0;
 /// The share of appends that is refused.
 pub const OVERLOADED_RATIO: f64 = 0.01;
 /// The share of a limit that is used.
 pub const LIMIT_RATIO: f64 = 0.8;
-/// Places for client connections.
+/// The lowest acceptable limit on client connections.
 pub const CLIENT_CONNECTIONS_MIN: f64 = 1_024.0;
 /// Time until a disk is full.
 pub const DISK_FULL_SECONDS: f64 = 86_400.0;

@@ -75,8 +75,8 @@ impl AnswerRule {
         hash_normalised(hash_salt(salt), &self.normalise(answer))
     }
 
-    /// Returns the normal form of an attempt. `logged` is its normal form by
-    /// [`Self::UpperCase`], which the log has.
+    /// Returns the normal form of an attempt under this rule. `logged` is the form stored in
+    /// the log, which always follows [`Self::UpperCase`].
     pub(crate) fn of_attempt<'a>(self, answer: &str, logged: &'a str) -> Cow<'a, str> {
         match self {
             Self::CaseFolding if is_folded(answer) => fold(answer).into(),
@@ -85,8 +85,8 @@ impl AnswerRule {
     }
 }
 
-/// Returns whether case folding applies to an answer. It does not apply to ASCII, for
-/// which the rules agree, nor to long answers, because folding a batch of them would
+/// Returns whether case folding applies to an answer. ASCII answers are not folded, because
+/// both rules give the same result. Long answers are not folded, because a batch of them would
 /// stall the log.
 fn is_folded(answer: &str) -> bool {
     !answer.is_ascii() && answer.len() <= FOLDED_ANSWER_BYTES_MAX
@@ -112,7 +112,7 @@ fn fold(answer: &str) -> String {
             _ => false,
         })
         .nfc()
-        // ASCII letters in upper case, as by `AnswerRule::UpperCase`.
+        // Convert ASCII letters to upper case, to agree with `AnswerRule::UpperCase`.
         .map(|character| character.to_ascii_uppercase())
         .collect()
 }
@@ -271,9 +271,8 @@ mod tests {
         })
     }
 
-    /// Attempts are folded while the log is applied, so every release must fold them
-    /// alike. If this test fails, the Unicode tables have changed, and the new ones need
-    /// a rule of their own.
+    /// Attempts are folded while the log is applied, so every release must fold them alike. If
+    /// this test fails, the Unicode tables have changed. New tables need a new `AnswerRule`.
     #[test]
     fn folding_is_the_same_in_every_release() {
         let forms: Vec<String> = characters().map(|row| folded(&row)).collect();
@@ -285,9 +284,9 @@ mod tests {
     }
 
     /// Attempts are logged in the form that [`normalise`] returns, and a retried batch is
-    /// recognised by its logged bytes. Some of the Unicode tables come with the compiler:
-    /// if this test fails, a new compiler has changed them, and the old ones have to be
-    /// kept.
+    /// recognised by its logged bytes, so that form must never change. Some of the Unicode
+    /// tables come with the compiler. If this test fails, a new compiler has changed them, and
+    /// the old tables have to be kept.
     #[test]
     fn the_first_rule_is_the_same_in_every_build() {
         let forms: String = characters().map(|row| normalise(&row)).collect();

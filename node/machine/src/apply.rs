@@ -193,7 +193,7 @@ impl<'e> Application<'_, 'e> {
         }
     }
 
-    /// Raises the level; the rest of this entry is decided at the new one.
+    /// Raises the feature level. The rest of this entry is applied at the new level.
     fn raise_level(&mut self, level: u32) -> CommandResult {
         self.view.level = self.view.level.max(level);
         self.scratch.record.level(self.view.level);
@@ -218,7 +218,7 @@ impl<'e> Application<'_, 'e> {
         BatchResult::Refused(refusal)
     }
 
-    /// Returns the first result of a batch that has been sent again.
+    /// Answers a retried batch with its original result.
     fn tell_again(&mut self, batch: &BatchRef<'e>, mut result: StoredResult) -> BatchResult {
         let body = Body::decode(batch.body).expect(VALIDATED);
         if !result.kept.fits(&body) {
@@ -251,7 +251,7 @@ impl<'e> Application<'_, 'e> {
         slot: u32,
         payload_hash: u64,
     ) -> BatchResult {
-        // Finds the batch's hunts among the entry's.
+        // Maps the batch's hunts to indexes into the entry's hunts.
         let body = Body::decode(batch.body).expect(VALIDATED);
         let mut indexes = command.hunts;
         let mut hunts = std::mem::take(&mut self.scratch.hunts);
@@ -260,7 +260,7 @@ impl<'e> Application<'_, 'e> {
             hunts.push(index);
         }
 
-        // Decides the events, unless an expected revision does not hold.
+        // Accepts or rejects each event, provided that all expected revisions match.
         let kept = match self.unexpected_revision(&body, &hunts) {
             None => self.events(body, &hunts, payload_hash),
             Some((expectation, actual)) => {
@@ -314,11 +314,12 @@ impl<'e> Application<'_, 'e> {
             })
     }
 
-    /// Returns the outcome for the response, and the one that the session stores. The
-    /// latter is `None` when it alone exceeds the budget for the results of all sessions.
+    /// Returns two forms of the outcome: one for the response, and one for the session to
+    /// store. The second is `None` if it is larger than the whole result budget, which all
+    /// sessions share.
     ///
-    /// At feature levels 1 and 2, a session stores the name of every unlocked clue. The
-    /// names count towards the budget, and so affect which results are dropped.
+    /// At feature levels 1 and 2, a session stores the name of every unlocked clue. The names
+    /// count towards the budget, and so affect which results are dropped.
     fn with_names(&mut self, kept: StoredOutcome) -> (StoredOutcome, Option<StoredOutcome>) {
         let names = &mut self.scratch.names;
         let (StoredOutcome::Outcomes(encoded), true) = (&kept, names.are_left_out()) else {
@@ -334,7 +335,7 @@ impl<'e> Application<'_, 'e> {
         (if is_told { whole.clone() } else { kept }, Some(whole))
     }
 
-    /// Decides each event of an admitted batch.
+    /// Accepts or rejects each event of an admitted batch.
     fn events(&mut self, body: Body<'e>, hunts: &[usize], payload_hash: u64) -> StoredOutcome {
         // The positions before the batch: the offset, and the revision of each of its
         // hunts.
@@ -350,7 +351,7 @@ impl<'e> Application<'_, 'e> {
             None
         };
 
-        // Each event is decided by itself.
+        // Each event is accepted or rejected individually.
         self.scratch.names.level = self.view.level;
         self.scratch.runs.clear();
         for event in body.events {
@@ -395,8 +396,8 @@ impl<'e> Application<'_, 'e> {
         StoredOutcome::Outcomes(scratch.runs.positioned(first_offset, bases).into())
     }
 
-    /// Decides an event of any kind but `Custom`, and leaves its effects in the scratch
-    /// buffers.
+    /// Accepts or rejects an event of any kind but `Custom`, and leaves its effects in the
+    /// scratch buffers.
     fn by_rules(&mut self, index: usize, event: &EventRef<'e>) -> Result<(), RejectReason> {
         let view = &mut *self.view;
         let touched = &mut self.hunts[index];

@@ -38,8 +38,8 @@ pub struct DigestCheck {
 }
 
 impl Digest {
-    /// Writes the previous digest and the log id to the start of `covered`, which has
-    /// room for them before the entry's decisions.
+    /// Writes the previous digest (`self`) and the log id into the space reserved at the start
+    /// of `covered`. The rest of `covered` holds the entry's decisions.
     pub(crate) fn put_head(self, log_id: LogId, covered: &mut [u8]) {
         let (head, _) = covered.split_at_mut(Self::HEAD_BYTES);
         head[..16].copy_from_slice(&self.0);

@@ -29,8 +29,8 @@ pub enum Effect<'a> {
         /// The clue unlocked.
         clue: &'a str,
     },
-    /// The player may attempt further clues. They are not named because the entry unlocks
-    /// so many; the player's open clues include them.
+    /// More clues were unlocked than this entry can list by name. They appear among the
+    /// player's open clues.
     FurtherUnlocked {
         /// The number of clues.
         count: u32,

@@ -21,11 +21,11 @@ pub fn decomposed(id: &str) -> String {
     id.nfd().collect()
 }
 
-/// Returns whether people see nothing where the character stands, or what looks like a
-/// space. The ordinary space is not one of these characters.
+/// Returns whether the character is invisible or looks like a space. Returns false for the
+/// ordinary space.
 #[must_use]
 pub fn is_unseen(character: char) -> bool {
-    // Unicode does not count these as ignorable, because they are drawn: as a blank.
+    // These characters render as blanks, but Unicode does not class them as ignorable.
     let is_blank = matches!(
         character,
         // The braille pattern without dots.
@@ -43,10 +43,10 @@ pub fn is_unseen(character: char) -> bool {
 }
 
 /// Returns whether the character is invisible by itself. These are the characters with
-/// Unicode's property `Default_Ignorable_Code_Point`: joiners, marks of direction,
-/// fillers and selectors.
+/// Unicode's property `Default_Ignorable_Code_Point`: joiners, direction marks, fillers and
+/// selectors.
 ///
-/// The list never changes, because answers are folded by it while the log is applied.
+/// The list must never change, because it is used to fold answers while the log is applied.
 pub(crate) fn is_ignorable(character: char) -> bool {
     matches!(
         character,

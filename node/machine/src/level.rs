@@ -5,11 +5,11 @@
 //! whatever release it runs. Until a level is in force, the log is applied exactly as the
 //! releases before that level applied it.
 //!
-//! | level | since release | brings |
+//! | level | since release | adds |
 //! |---|---|---|
-//! | 1 | 0.1.0 | everything that has no other level |
-//! | 2 | 0.2.0 | raising the level; kinds of events from 15 on, the first of them `Announced`; digests that cover the level in force; snapshots of version 2 |
-//! | 3 | 0.3.0 | limits on the results of an entry; a second rule for answers; batches identified by the hash of their encoding at level 2 |
+//! | 1 | 0.1.0 | everything not listed below |
+//! | 2 | 0.2.0 | the command that raises the level; event types numbered 15 (`Announced`) and above; digests that cover the level in force; snapshot format version 2 |
+//! | 3 | 0.3.0 | size limits on an entry's results; comparing answers by case folding; a batch that level 2 would encode differently carries its level 2 hash, so that retries match across the upgrade |
 //!
 //! Any change to the decisions, records or digests of apply needs a new level: the next
 //! number, a row here, and a release in [`RELEASES`].
@@ -57,8 +57,7 @@ impl LevelRange {
         max: LATEST_LEVEL,
     };
 
-    /// The levels of a release that reports none, because it is older than feature
-    /// levels.
+    /// The range assumed for a release that predates feature levels and so reports none.
     pub const UNTOLD: Self = Self {
         min: FIRST_LEVEL,
         max: FIRST_LEVEL,
@@ -110,7 +109,7 @@ mod tests {
         assert!(parts(newest) <= parts(env!("CARGO_PKG_VERSION")));
     }
 
-    /// Numbers are assigned in one place, the table in ARCHITECTURE.
+    /// Level numbers are assigned in the table in ARCHITECTURE, so the code must agree with it.
     #[test]
     fn the_architecture_lists_every_level() {
         let document = include_str!("../../ARCHITECTURE.md");

@@ -1,13 +1,13 @@
 //! Limits on the machine's tables, and on the results of an entry.
 //!
-//! | derived | bytes at most | follows from |
+//! | data | maximum size | follows from |
 //! |---|---|---|
 //! | the names of clues that an event unlocks | 16 KiB | [`UNLOCKED_BYTES_PER_EVENT_MAX`] |
-//! | the names of clues that an entry's events unlock | 1 MiB, and 256 for each event | [`Limits::unlocked_bytes_per_entry`], [`UNLOCKED_BYTES_PER_EVENT_MIN`] |
+//! | the names of clues that an entry's events unlock | 1 MiB, plus 256 bytes for each event | [`Limits::unlocked_bytes_per_entry`], [`UNLOCKED_BYTES_PER_EVENT_MIN`] |
 //! | the outcomes of a batch, in its session | 2.3 MB | the row above, 4,096 events |
-//! | the results of all sessions, also in a snapshot | 64 MiB | [`Limits::result_budget_bytes`] |
-//! | the record of an entry | 3 MB; with the clock's events [`RECORD_BYTES_MAX`], 46 MB | the rows above; all of [`Limits::hunts_max`] hunts can start and end at one moment |
-//! | a frame of a snapshot | 3 MB, and one bit for each log entry of a hunt | a definition, its clues and treasures, [`WINNERS_PER_FRAME_MAX`]; the outcomes of a batch |
+//! | the results of all sessions, in memory or in a snapshot | 64 MiB | [`Limits::result_budget_bytes`] |
+//! | the record of an entry | 3 MB, or 46 MB ([`RECORD_BYTES_MAX`]) with scheduled starts and ends of hunts | the rows above; all of [`Limits::hunts_max`] hunts can start and end at one moment |
+//! | a frame of a snapshot | 3 MB, plus one bit for each log entry of a hunt | a definition, its clues and treasures, [`WINNERS_PER_FRAME_MAX`]; the outcomes of a batch |
 //!
 //! At feature levels 1 and 2, events name every clue that they unlock. The names can take
 //! 0.6 MB for an event, and gigabytes for an entry. So while the entry is applied, a bit
@@ -32,18 +32,18 @@ pub struct Limits {
     pub session_idle_ms: u64,
     /// The idle time after which a session can be evicted to make room for a new one.
     pub evictable_idle_ms: u64,
-    /// The most idle time added between two entries, however far apart their times are:
-    /// neither a jump of the clock nor an outage of a week expires a session.
+    /// The most idle time that a session accrues between two consecutive entries, however far
+    /// apart their times are. So neither a clock jump nor a week-long outage expires a session.
     pub idle_step_ms_max: u64,
     /// The most idle sessions forgotten per entry, so that no entry stalls the log.
     pub forgotten_per_entry_max: u32,
     /// Memory for the results of applied batches, over all sessions. The oldest
     /// are dropped first.
     pub result_budget_bytes: u64,
-    /// The number of a session's latest results that retries can get.
+    /// The number of recent results that a session keeps to answer retries.
     pub results_per_session: u32,
-    /// A session's last result is kept as long as the session, even beyond the result
-    /// budget, if its encoded size is at most this many bytes.
+    /// The size limit for pinning a session's last result, in encoded bytes. A pinned result is
+    /// kept as long as the session, even beyond the result budget.
     pub last_result_bytes_max: usize,
     /// The most batches of one session in flight at once. The machine itself does not
     /// need this limit: sequence numbers order the batches.
@@ -54,14 +54,13 @@ pub struct Limits {
     pub hunts_max: u32,
     /// The most players registered for one hunt, whatever its definition says.
     pub players_per_hunt_max: u32,
-    /// The most bytes that names of unlocked clues take in messages, over all events of
-    /// an entry. Events whose names take at most [`UNLOCKED_BYTES_PER_EVENT_MIN`] do not
-    /// count. Events beyond the limit give only the number of clues. In force from
-    /// feature level 3 on.
+    /// An entry's budget for names of unlocked clues, in message bytes. An event is not charged
+    /// if its names take at most [`UNLOCKED_BYTES_PER_EVENT_MIN`]. An event that exceeds the
+    /// budget gives only the number of clues. In force from feature level 3 on.
     pub unlocked_bytes_per_entry: u64,
 }
 
-/// The number of limits that decide outcomes. Each has a number in snapshots.
+/// The number of limits that decide outcomes. Snapshots identify each of them by a number.
 pub(crate) const NUMBERED: usize = 12;
 
 impl Limits {
@@ -91,15 +90,15 @@ impl Default for Limits {
 
 const _: () = {
     let limits = Limits::DEFAULT;
-    // A retry of every batch in flight finds its result.
+    // A session keeps enough results to answer a retry of any batch in flight.
     assert!(limits.max_in_flight <= limits.results_per_session);
-    // A session can be evicted before it is forgotten by itself.
+    // A session becomes evictable before it expires.
     assert!(limits.evictable_idle_ms < limits.session_idle_ms);
     // No single jump of the clock gets a session evicted or forgotten.
     assert!(limits.idle_step_ms_max < limits.evictable_idle_ms);
-    // One event can use up only a small part of its entry's room for names.
+    // One event can use only a small part of its entry's budget for names.
     assert!(64 * UNLOCKED_BYTES_PER_EVENT_MAX as u64 <= limits.unlocked_bytes_per_entry);
-    // One new result does not drop all others.
+    // One new result cannot evict all others.
     assert!(limits.unlocked_bytes_per_entry < limits.result_budget_bytes / 8);
 };
 
@@ -115,13 +114,13 @@ pub const ID_BYTES_MAX: usize = 128;
 /// while the log is applied, so longer answers are compared by `AnswerRule::UpperCase`.
 pub const FOLDED_ANSWER_BYTES_MAX: usize = 512;
 
-/// The bytes that names of clues unlocked by one event may always take in messages,
-/// whatever else its entry unlocks. So players of small hunts always see the names.
+/// Each event's guaranteed allowance for names of unlocked clues, in message bytes. It applies
+/// even when the entry's budget is used up, so players of small hunts always see the names.
 pub const UNLOCKED_BYTES_PER_EVENT_MIN: usize = 256;
-/// The most bytes that names of clues unlocked by one event may take in messages. Without
-/// a limit, thousands of requests of a hundred bytes would each leave a record and an
-/// answer of half a megabyte. Like [`UNLOCKED_BYTES_PER_EVENT_MIN`], this limit decides
-/// outcomes from feature level 3 on, and belongs to that level.
+/// The limit on one event's names of unlocked clues, in message bytes. Without it, thousands of
+/// 100-byte requests could each produce a record and an answer of half a megabyte. Like
+/// [`UNLOCKED_BYTES_PER_EVENT_MIN`], this limit decides outcomes from feature level 3 on, so
+/// changing it needs a new level.
 pub const UNLOCKED_BYTES_PER_EVENT_MAX: usize = 16 << 10;
 /// The bytes around the name of an unlocked clue in a message: three nested fields, each
 /// with a tag and a length of at most two bytes.
@@ -131,11 +130,11 @@ pub const UNLOCKED_FRAMING_BYTES: usize = 9;
 /// 3 on, and part of the snapshot's format.
 pub const WINNERS_PER_FRAME_MAX: usize = 4_096;
 
-/// The most bytes that the results of an entry's commands may take with the names of all
-/// unlocked clues. If they take more, the entry's record leaves names out. In force at
-/// feature levels 1 and 2.
+/// The size limit for an entry's results, including the names of all unlocked clues. Above it,
+/// the entry's record omits names. In force at feature levels 1 and 2.
 pub const RECORD_RESULTS_BYTES_MAX: usize = 8 << 20;
-/// The largest record, in bytes: a start and an end for each possible hunt (its id and
-/// about 20 bytes), and the results of the entry's commands.
+/// The largest record, in bytes. It allows for the results of the entry's commands, plus a
+/// start event and an end event for every possible hunt. Each such event takes the hunt's id
+/// and about 20 bytes.
 pub const RECORD_BYTES_MAX: usize =
     2 * Limits::DEFAULT.hunts_max as usize * (ID_BYTES_MAX + 20) + 2 * RECORD_RESULTS_BYTES_MAX;

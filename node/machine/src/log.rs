@@ -11,10 +11,9 @@ pub struct Timestamp {
 }
 
 impl Timestamp {
-    /// Returns the earliest log time (milliseconds since 1970) that is not before this
-    /// time.
+    /// Converts this time to log time (milliseconds since 1970), rounding up.
     ///
-    /// Times before 1970 give 0, times too late for the log's clock `u64::MAX`.
+    /// The result saturates: times before 1970 give 0, and times that overflow give `u64::MAX`.
     #[must_use]
     pub fn due_ms(self) -> u64 {
         let millis = i128::from(self.seconds) * 1_000 + i128::from(self.nanos.div_ceil(1_000_000));

@@ -21,11 +21,11 @@ pub struct Machine {
     view: View,
     hunt_names: Names,
     session_index: SessionIndex,
-    /// The feature levels that this node's release reads. Not part of the state: they
-    /// only stop the node at an entry that it cannot read.
+    /// The feature levels that this node's release supports. They are not replicated state:
+    /// their only effect is to stop the node at an entry that it cannot read.
     levels: LevelRange,
     digests_uncomparable: u64,
-    /// The last log index at which the leader's digest is ignored; 0 for none.
+    /// Digest mismatches are ignored up to and including this log index; 0 to ignore none.
     ignore_digests_through: u64,
     scratch: Scratch,
 }
@@ -57,7 +57,7 @@ pub enum ApplyError {
     LevelUnknown {
         /// The entry.
         log_id: LogId,
-        /// The level that the entry raises to.
+        /// The feature level that the entry sets.
         level: u32,
         /// The first release that reads that level.
         release: String,
@@ -100,8 +100,8 @@ pub struct Counters {
     pub sessions: u64,
     /// The number of hunts.
     pub hunts: u64,
-    /// The number of the leader's digests, since this process started, that could not be
-    /// compared: this machine no longer had its own digest for the entry.
+    /// The number of digest checks skipped since this process started, because this machine had
+    /// no digest for the log index that the leader named.
     pub digests_uncomparable: u64,
 }
 
@@ -158,9 +158,9 @@ impl Machine {
         Ok(self.finish(log_id, first_offset, results))
     }
 
-    /// Applies the next log entry when that is one of Raft's own: a leader's blank entry,
-    /// or a membership. Such an entry advances the position and the digest, but not the
-    /// log's time.
+    /// Applies the next log entry, which is one of Raft's own: a leader's blank entry, or a
+    /// membership. Such an entry advances the applied log id and the digest, but not the log's
+    /// time.
     ///
     /// # Errors
     /// When the entry is not the next one. The machine is then unchanged.
@@ -177,14 +177,14 @@ impl Machine {
         self.ignore_digests_through = log_index;
     }
 
-    /// Makes the machine apply further entries as a release that reads `levels` does. The
-    /// setting is not part of the state.
+    /// Sets the supported feature levels, so that the machine behaves like a release that reads
+    /// only `levels`. The setting is not part of the state.
     pub fn accept_levels(&mut self, levels: LevelRange) {
         self.levels = levels;
         planted::level_of_the_release(&mut self.view.level, levels.max);
     }
 
-    /// Returns the current state. Later entries do not change a clone of it.
+    /// Returns the current state. A clone of the view is not affected by later entries.
     #[must_use]
     pub fn view(&self) -> &View {
         &self.view
@@ -200,13 +200,13 @@ impl Machine {
         }
     }
 
-    /// Returns the reason of each event that the last entry has rejected, for metrics.
+    /// Returns the reason for each rejected event of the last entry, for metrics.
     #[must_use]
     pub fn last_rejected(&self) -> &[crate::RejectReason] {
         &self.scratch.rejected
     }
 
-    /// Closes the record and advances the position.
+    /// Finishes the entry's record, and marks the entry as applied.
     fn finish(&mut self, log_id: LogId, first_offset: u64, results: Vec<CommandResult>) -> Applied {
         let view = &mut self.view;
         let header = RecordHeader {
@@ -227,7 +227,7 @@ impl Machine {
             covers_level.then_some(view.level),
             &self.scratch.names,
         );
-        // The names can take much memory, so they are freed now.
+        // Free the names of unlocked clues now, since they can take a lot of memory.
         self.scratch.names.clear(0);
         view.digests
             .push(log_id.index, digest, view.limits.digests_kept);

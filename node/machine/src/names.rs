@@ -45,7 +45,7 @@ impl Names {
         names
     }
 
-    /// Returns the place of the name.
+    /// Returns the position of `name` in the list.
     pub(crate) fn find<'n>(&self, name: &str, name_at: impl Fn(u32) -> &'n str) -> Option<u32> {
         let hash = self.hasher.hash_one(name);
         self.parts[part(hash)]
@@ -53,17 +53,18 @@ impl Names {
             .copied()
     }
 
-    /// Adds the name at position `place` of the list. The index must not have the name yet.
+    /// Indexes the name that is at position `place` in the list. The name must not be in the
+    /// index yet.
     pub(crate) fn insert<'n>(&mut self, place: u32, name_at: impl Fn(u32) -> &'n str) {
         let hash_at = |place: &u32| self.hasher.hash_one(name_at(*place));
         let hash = hash_at(&place);
         self.parts[part(hash)].insert_unique(hash, place, hash_at);
     }
 
-    /// Removes the name from this place.
+    /// Removes `name`, whose position in the list is `place`, from the index.
     ///
     /// # Panics
-    /// When the name is not there.
+    /// When the name is not indexed at that position.
     pub(crate) fn remove(&mut self, name: &str, place: u32) {
         let hash = self.hasher.hash_one(name);
         self.parts[part(hash)]
@@ -73,8 +74,8 @@ impl Names {
     }
 }
 
-/// Selects the table by bits of the hash that hash tables do not use themselves. They use
-/// the lowest bits and the highest seven.
+/// Selects the table for `hash`. Avoids the lowest bits and the highest seven, which each table
+/// uses internally.
 fn part(hash: u64) -> usize {
     usize::try_from(hash >> 48).expect("16 bits fit") % PARTS
 }

@@ -18,7 +18,7 @@ pub struct Applied {
     /// The offset of the entry's first accepted event. If the entry has none, the offset
     /// that the next accepted event in the log gets.
     pub first_offset: u64,
-    /// The number of accepted events, including those of the clock.
+    /// The number of accepted events, including scheduled starts and ends of hunts.
     pub accepted: u64,
     /// The log's time after this entry, milliseconds since 1970.
     pub time_ms: u64,
@@ -44,8 +44,8 @@ pub enum CommandResult {
         epoch: u64,
         /// The last sequence applied, 0 when none.
         last_sequence: u64,
-        /// Whether the epoch began without any applied batch: the session is new, was
-        /// forgotten, or has not been used yet.
+        /// Whether the session had no applied batch when this epoch began: the session is new,
+        /// was forgotten, or has not been used yet.
         fresh: bool,
     },
     /// A session could not be opened; nothing has changed.
@@ -77,7 +77,7 @@ pub enum BatchResult {
     Refused(Refusal),
 }
 
-/// The reason for which a session could not be opened.
+/// The reason why a session could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum SessionRefusal {
     /// The table is full of sessions in use.
@@ -85,7 +85,7 @@ pub enum SessionRefusal {
         "all {max_sessions} sessions are in use; nothing was changed; open it again later, when one has become idle"
     )]
     TableFull {
-        /// The most sessions kept.
+        /// The maximum number of sessions.
         max_sessions: u32,
     },
     /// Another opening of the same session was applied at the same log index. The epoch is
@@ -94,7 +94,8 @@ pub enum SessionRefusal {
         "the session was opened by another at the same moment; nothing was changed; open it again"
     )]
     Contended,
-    /// The epoch to continue from has been fenced by another opening.
+    /// The request tries to resume a fenced epoch: the session has since been reopened with a
+    /// newer one.
     #[error(
         "epoch {epoch} of the session was fenced by epoch {current}; nothing was changed; another program owns the session now: stop, or open it as a new owner, without an epoch"
     )]
@@ -106,7 +107,7 @@ pub enum SessionRefusal {
     },
 }
 
-/// The reason for which a whole batch was refused. None of its events was applied.
+/// The reason why a whole batch was refused. None of its events was applied.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// An earlier batch is missing. The sequence is not used up.
@@ -127,7 +128,7 @@ pub enum Refusal {
         /// The sequence sent.
         sequence: u64,
     },
-    /// The session has been opened again since.
+    /// The batch's epoch is fenced: the session has been reopened with a newer epoch.
     #[error(
         "epoch {actual} was not applied: the session has been opened again with epoch {epoch}; this producer must stop"
     )]
@@ -168,7 +169,7 @@ pub struct BatchOutcome {
     pub(crate) body: Bytes,
 }
 
-/// The stored outcomes of a batch: everything that does not follow from its events.
+/// The stored outcomes of a batch, without the parts that can be derived from its events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StoredOutcome {
     /// The outcomes are no longer stored.
@@ -180,22 +181,22 @@ pub(crate) enum StoredOutcome {
         base_revision: u64,
         events: u32,
     },
-    /// The encoded outcomes: the first offset, the revisions that the batch's hunts had
-    /// before the batch, and the run-length encoded outcomes of its events.
+    /// The encoded outcomes: the first offset, each hunt's revision before the batch, and the
+    /// run-length encoded outcomes of the events.
     Outcomes(Arc<[u8]>),
     /// An expected revision did not hold.
     RevisionMismatch {
-        /// The position among the batch's expected revisions.
+        /// The position of the failed expectation in the batch's list of expected revisions.
         expectation: u32,
         actual: u64,
     },
 }
 
 impl StoredOutcome {
-    /// Returns whether the outcomes can belong to this batch.
+    /// Returns whether these outcomes have the right shape for the batch `body`.
     ///
-    /// Batches are told apart by a hash of 64 bits, for which a client can construct
-    /// collisions. Reading outcomes with the events of another batch can panic.
+    /// A retry is recognised by a 64-bit hash, so a client can craft a different batch that
+    /// passes as a retry. Reading the outcomes against that batch's events could panic.
     pub(crate) fn fits(&self, body: &Body<'_>) -> bool {
         let (hunts, sent) = (body.hunts.len(), body.events.remaining());
         match self {
@@ -383,8 +384,8 @@ mod tests {
         batch.body.to_vec()
     }
 
-    /// If a client constructs a batch with the hash of another batch, the outcomes of
-    /// that other batch must not be returned: they do not match the events.
+    /// A batch crafted to have the same hash as an earlier batch must not get the earlier
+    /// outcomes, which do not match its events.
     #[test]
     fn outcomes_are_not_told_of_another_batch() {
         let (two, three) = (body_of(2), body_of(3));

@@ -27,7 +27,8 @@ pub struct View {
     pub(crate) hunts: Hunts,
     pub(crate) sessions: Sessions,
     pub(crate) digests: Digests,
-    /// Part of the state, because limits decide later outcomes.
+    /// The limits. They are part of the state because they affect the outcomes of later
+    /// entries.
     pub(crate) limits: Limits,
 }
 
@@ -105,8 +106,8 @@ impl View {
         self.hunts.due.get_min().map(|(due_ms, _)| *due_ms)
     }
 
-    /// Returns the hunts that the clock starts or ends once the log's time is `time_ms`,
-    /// soonest first.
+    /// Returns the hunts that are scheduled to start or end by log time `time_ms`, soonest
+    /// first.
     pub fn due_by(&self, time_ms: u64) -> impl Iterator<Item = &str> {
         let due = self.hunts.due.iter();
         due.take_while(move |(due_ms, _)| *due_ms <= time_ms)
@@ -131,8 +132,7 @@ impl View {
         self.hunts.get(id)
     }
 
-    /// Returns at most `limit` hunts, ordered by id, from the first one after the id
-    /// `after`.
+    /// Returns at most `limit` hunts whose ids are greater than `after`, ordered by id.
     pub fn hunts(&self, after: Option<&str>, limit: usize) -> impl Iterator<Item = &Hunt> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.hunts
@@ -166,8 +166,7 @@ impl View {
         self.sessions.get(name)
     }
 
-    /// Returns at most `limit` sessions, ordered by name, from the first one after the
-    /// name `after`.
+    /// Returns at most `limit` sessions whose names are greater than `after`, ordered by name.
     pub fn sessions(
         &self,
         after: Option<&str>,
@@ -188,7 +187,7 @@ impl View {
 pub(crate) struct Hunts {
     by_id: OrdMap<Arc<str>, u32>,
     slots: Vector<Arc<Hunt>>,
-    /// The hunts that will start or end by themselves, each with the time, soonest first.
+    /// The hunts with a scheduled start or end, as due time and id, soonest first.
     due: OrdSet<(u64, Arc<str>)>,
 }
 
@@ -234,6 +233,8 @@ impl Hunts {
         result
     }
 
+    /// Adds a hunt, and returns its slot.
+    ///
     /// # Panics
     /// Above 2^32 hunts.
     pub(crate) fn add(&mut self, hunt: Hunt) -> u32 {
@@ -259,7 +260,7 @@ impl Hunts {
     }
 }
 
-/// The digests after the latest entries.
+/// The state's digest after each of the most recent entries.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Digests {
     /// The log index of the first digest.

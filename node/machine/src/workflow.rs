@@ -74,7 +74,8 @@ impl HuntState {
 pub enum Step {
     /// The hunt changes to this state.
     To(HuntState),
-    /// The state allows the event and stays the same; the other rules decide.
+    /// The event is allowed in this state and does not change it. Other rules may still reject
+    /// the event.
     Stay,
     /// The state forbids the event.
     Refuse(RejectReason),
@@ -115,8 +116,8 @@ const TABLE: [(EventType, [Step; 6]); 15] = [
     (EventType::Announced,          [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
 ];
 
-/// The events that the clock triggers. Each has a time in the hunt's definition, a kind,
-/// and the states in which the clock triggers it.
+/// The scheduled events. Each row has the field of the hunt's definition that gives the due
+/// time, the kind of event, and the states in which the event fires.
 const CLOCK: [(Clock, EventType, &[HuntState]); 2] = [
     (Clock::StartsAt, EventType::HuntStarted, &[Draft, Open]),
     (Clock::EndsAt, EventType::HuntFinished, &[Running, Paused]),
@@ -145,8 +146,8 @@ pub fn step(state: HuntState, kind: EventType) -> Step {
     row[usize::from(state.number()) - 1]
 }
 
-/// Returns the event that the clock triggers for a hunt in this state, and the time in the
-/// hunt's definition at which it is due. The definition may leave that time out.
+/// Returns the scheduled event that a hunt in this state waits for, and the field of the hunt's
+/// definition that gives its due time. That field may be unset.
 pub(crate) fn awaited(state: HuntState) -> Option<(Clock, EventType)> {
     CLOCK
         .iter()

@@ -20,7 +20,7 @@ pub fn is_single_threaded() -> bool {
     Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
 }
 
-/// Runs blocking `work` on a thread that runs no tasks.
+/// Runs blocking `work` on the blocking thread pool.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
@@ -45,7 +45,7 @@ pub async fn in_background<T: Send + 'static>(
     }
     let (done, result) = oneshot::channel();
     let run = move || {
-        // On Linux niceness is per thread. Without the permission the thread runs at normal
+        // On Linux niceness is per thread. If the call is denied, the thread runs at normal
         // priority.
         rustix::process::nice(BACKGROUND_NICE).ok();
         done.send(work()).ok();
@@ -68,8 +68,8 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// A value whose drop waits for the disk, such as a file that is deleted when it is
-/// dropped. The drop runs on a thread that runs no tasks.
+/// A wrapper that drops its value on the blocking thread pool. It is for values whose drop
+/// waits for the disk, such as a temporary file.
 pub struct DropAside<T: Send + 'static>(Option<T>);
 
 impl<T: Send + 'static> DropAside<T> {

@@ -25,9 +25,8 @@ pub trait Dial: Send + Sync + 'static {
     fn dial(&self, uri: Uri) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
 }
 
-/// Connects, and starts a second attempt alongside a slow first one. The kernel retransmits
-/// a lost SYN only after a second (RFC 6298, section 2.1), which is too long for a new
-/// leader.
+/// Connects, and races a second attempt if the first is slow. The kernel retransmits a lost SYN
+/// only after one second (RFC 6298, section 2.1), which is too long for a new leader.
 async fn connect_twice(
     mut tcp: HttpConnector,
     uri: Uri,

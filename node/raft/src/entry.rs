@@ -19,7 +19,7 @@ use super::types::{EntryData, Membership, Payload};
 const MEMBERSHIP_TAG: u8 = 0xF1;
 const HIGHEST_ENTRY_VERSION: u8 = 0x7F;
 
-/// The error of stored bytes that are not a payload known to this release.
+/// An error in decoding a stored payload.
 #[derive(Debug, thiserror::Error)]
 pub enum EntryFormatError {
     /// The first byte is not the tag of a known payload.
@@ -71,8 +71,8 @@ pub(super) fn decode_payload(bytes: Bytes) -> Result<Payload, EntryFormatError> 
     }
 }
 
-/// Returns the entry in a stored payload, as the state machine encodes it; `None` for
-/// Raft's own entries.
+/// Returns the state machine's data in a stored payload, still encoded; `None` for Raft's own
+/// entries.
 ///
 /// # Errors
 /// When the payload is of a kind this release does not know.

@@ -37,7 +37,8 @@ pub struct Group {
     raft: Raft,
     node_id: NodeId,
     peer_raft: PeerRaft,
-    /// Closed once the state machine has been dropped and applies nothing any more.
+    /// A channel that closes when the state machine is dropped, after which no more entries are
+    /// applied.
     applying: watch::Receiver<()>,
 }
 
@@ -69,7 +70,7 @@ pub enum GroupStartError {
     /// The timers contradict each other.
     #[error("the raft timers do not fit together: {0}; correct the [raft] section")]
     Timings(String),
-    /// Raft does not start from the stored state.
+    /// Raft failed to start from the stored state.
     #[error("{0}")]
     Raft(String),
 }
@@ -101,7 +102,7 @@ pub enum Leadership {
         /// The leader's identity and addresses.
         node: MemberNode,
     },
-    /// No known node.
+    /// No leader is known.
     Unknown,
 }
 
@@ -206,8 +207,8 @@ impl GroupWatch {
 /// The progress of a group's log, as far as this node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
-    /// The last vote on this node's disk. While this node leads, it is the vote that
-    /// elected this node, and `members` has what the members have acknowledged since then.
+    /// The last vote on this node's disk. On a leader, this is the vote that elected it, and
+    /// `members` shows the acknowledgements received since that election.
     pub vote: Ballot,
     /// The current term, which may not be on disk yet.
     pub term: u64,
@@ -262,8 +263,8 @@ impl Group {
         )
         .await
         .map_err(|fatal| GroupStartError::Raft(fatal.to_string()))?;
-        // Raft reports term 0 until its core has run once, as if the node had forgotten its
-        // vote.
+        // Wait for the stored term to appear in the metrics. Until its core has run once, Raft
+        // reports term 0, as if the node had forgotten its vote.
         raft.wait(None)
             .metrics(|metrics| metrics.current_term >= term, "the term is known")
             .await
@@ -368,7 +369,7 @@ impl Group {
         // Otherwise openraft would log an error.
         let age = tokio::spawn(async move {
             let age = raft.with_raft_state(|state| {
-                // An uncommitted vote belongs to an election.
+                // An uncommitted vote means that an election is in progress.
                 let led = state.vote_ref().committed;
                 state
                     .vote_last_modified()
@@ -473,7 +474,7 @@ impl Group {
     /// When Raft refuses the members, or has stopped.
     pub async fn initialize(&self, members: BTreeMap<NodeId, MemberNode>) -> Result<(), Stopped> {
         match self.raft.initialize(members).await {
-            // Another initialization may have been faster.
+            // A concurrent call may have initialized the group first.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(Stopped(error.to_string())),
         }
@@ -536,7 +537,8 @@ impl Group {
             Ok(_) => return Ok(()),
             Err(failed) => failed,
         };
-        // The first of two steps may be in the log although the second failed.
+        // The change has two steps. The first (joint consensus) may be in the log although the
+        // second failed.
         let members = self.state().members();
         if members.log_id != based_on {
             return Err(match &failed {

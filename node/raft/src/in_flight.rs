@@ -28,9 +28,9 @@ impl InFlight {
         }
     }
 
-    /// Waits for room for a request of `bytes`. A request larger than the whole budget
-    /// waits until no other is in flight. Returns `None` once nobody waits for answers any
-    /// more.
+    /// Waits until the budget has `bytes` free, and reserves them. A request larger than the
+    /// whole budget waits until no other is in flight. Returns `None` once [`InFlightAnswers`]
+    /// is dropped.
     pub(super) async fn take(&self, bytes: usize) -> Option<()> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let room = self.room.clone();
@@ -39,19 +39,20 @@ impl InFlight {
         Some(())
     }
 
-    /// Returns the answering end. Requests are answered in order, and each answer frees the
-    /// room of its request.
+    /// Returns the handle for the stream's response side. Requests are answered in order, and
+    /// each answer releases its request's bytes.
     pub(super) fn answers(self) -> InFlightAnswers {
         InFlightAnswers(self)
     }
 }
 
-/// The answering end of a stream. Once it is dropped, no more requests are taken.
+/// The handle through which a stream's response side releases budget. Once it is dropped, no
+/// more requests are admitted.
 #[derive(Debug)]
 pub(super) struct InFlightAnswers(InFlight);
 
 impl InFlightAnswers {
-    /// Frees the room of the oldest request, which has been answered.
+    /// Releases the bytes of the oldest request, which has been answered.
     pub(super) fn answered(&self) {
         self.0.taken.lock().pop_front();
     }
@@ -81,7 +82,7 @@ mod tests {
         answers.answered();
         assert_eq!(takes(61), None);
         assert_eq!(takes(60), Some(Some(())));
-        // The request of zero bytes has freed nothing.
+        // This answers the zero-byte request, so it frees nothing.
         answers.answered();
         assert_eq!(takes(1), None);
     }

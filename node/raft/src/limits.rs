@@ -11,8 +11,8 @@ pub const ENTRY_BYTES_MAX: usize = 6 * MIB;
 pub const LOG_READ_BYTES_MAX: usize = 2 * MIB;
 /// Flow-control window of one read forwarded to a peer.
 pub const FORWARDED_READ_WINDOW_BYTES: u32 = 256 * 1024;
-/// Flow-control window that all reads forwarded to one peer share. It has room for all of
-/// their windows, so that a slow reader does not hold up the others.
+/// Flow-control window shared by all reads forwarded to one peer. It covers the sum of their
+/// stream windows, so that a slow reader does not hold up the others.
 pub const FORWARDED_READS_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 /// Entry bytes of one AppendEntries message; a larger entry is sent alone.
 pub const REPLICATION_BYTES_MAX: usize = LOG_READ_BYTES_MAX;
@@ -31,18 +31,18 @@ pub const PEER_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay after which a second connection attempt starts alongside a slow first one.
 pub const PEER_CONNECT_AGAIN: Duration = Duration::from_millis(200);
-/// Timeout of the answer to a vote request, or to the opening of a stream. A vote that takes
-/// longer than the shortest election timeout still counts.
+/// Timeout for a peer to answer a vote request or to accept a stream. Within this time a vote
+/// counts even if it arrives after the shortest election timeout.
 pub const PEER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The silence after which a peer is pinged: a replication stream has no deadline of its
 /// own.
 pub const PEER_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a peer has to answer a ping before its connection is closed.
 pub const PEER_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Idle period of a replication stream. A stream is dropped after two idle periods in a row
-/// with requests unanswered.
+/// Interval at which a silent replication stream is checked. The stream is dropped if two
+/// checks in a row find requests outstanding, and no answer arrives in between.
 pub const PEER_STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The first pause before a failed peer is tried again.
+/// The initial backoff before a failed peer is retried.
 pub const PEER_BACKOFF: Duration = Duration::from_millis(20);
 /// The number of times that [`PEER_BACKOFF`] doubles while the peer stays unreachable.
 pub const PEER_BACKOFF_DOUBLINGS_MAX: u32 = 4;
@@ -52,9 +52,9 @@ pub const PEER_FULL_DOUBLINGS_MAX: u32 = 9;
 /// The highest term or log index that is accepted from a peer. No cluster lives long enough
 /// to reach it, and it leaves room for arithmetic without overflow.
 pub const PEER_NUMBER_MAX: u64 = 1 << 62;
-/// The largest accepted lead of a peer's term over this node's. Even a thousand elections a
-/// second would take a month to reach it. Terms never decrease, so this node could never
-/// get rid of a wrong term.
+/// The most by which a peer's term may exceed this node's. Even a thousand elections a second
+/// would take a month to open such a gap. Terms never decrease, so a bogus term, once accepted,
+/// would be permanent.
 pub const TERM_AHEAD_MAX: u64 = 1 << 32;
 /// Size of one message of a snapshot stream.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * KIB;
@@ -72,8 +72,9 @@ pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 pub const APPLY_REST_TIMEOUT: Duration = Duration::from_secs(1);
 
 const _: () = assert!(ENTRY_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
-// There is room for the next entries while earlier ones are being synced. Entries in flight
-// never fill the storage's queue: a full queue would stop Raft.
+// The in-flight budget is large enough for a follower to receive entries while it syncs earlier
+// ones. It is small enough not to fill the storage's queue, since a full queue would stall
+// Raft.
 const _: () = assert!(4 * ENTRY_BYTES_MAX <= REPLICATION_IN_FLIGHT_BYTES_MAX as usize);
 const _: () = assert!(
     2 * REPLICATION_IN_FLIGHT_BYTES_MAX as usize <= huntlog_storage::limits::QUEUE_BYTES_MAX

@@ -213,10 +213,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.log.committed().map(raft_log_id))
     }
 
-    /// Appends the entries once the queue of the log's writer has room; no thread is
-    /// blocked meanwhile. The queue only fills on a leader whose disk hangs while the
-    /// followers commit its entries. That leader then stops sending heartbeats, and the
-    /// followers elect another.
+    /// Appends the entries, waiting asynchronously for room in the log writer's queue. The
+    /// queue only fills on a leader whose disk hangs while the followers keep committing its
+    /// entries. The wait then stops that leader's heartbeats, so the followers elect a new
+    /// leader.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,

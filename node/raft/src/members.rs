@@ -58,8 +58,8 @@ pub enum MembersChange {
     Remove {
         /// The member to remove.
         id: NodeId,
-        /// The member that stores the list of retired ids from now on, with `id` added to
-        /// the list.
+        /// The member whose [`MemberNode`] carries the list of retired ids from now on. The
+        /// list includes `id`.
         keeper: Option<(NodeId, MemberNode)>,
     },
 }
@@ -70,8 +70,8 @@ pub enum ProposeError {
     /// This node is not the leader; nothing was written.
     #[error("this node does not lead")]
     NotLeader,
-    /// The membership is not the one the change was based on, or is not
-    /// committed yet; nothing was written.
+    /// The membership has changed since this change was prepared, or is not committed yet;
+    /// nothing was written.
     #[error("another membership change is under way")]
     Superseded,
     /// The change may have been written.

@@ -68,7 +68,8 @@ pub enum Purpose {
     Snapshot,
     /// Clients' requests on their way to the leader.
     Forward,
-    /// Reads of data that only the peer stores. Their clients set the pace.
+    /// Forwarded reads of data that only the peer stores. They flow only as fast as the clients
+    /// read.
     Read,
 }
 
@@ -78,7 +79,7 @@ pub struct Peers {
     /// The transport to the peers; `None` is TCP.
     dialer: Option<Arc<dyn Dial>>,
     channels: Mutex<BTreeMap<(String, Purpose), Channel>>,
-    /// The peers that did not answer their last request.
+    /// The peers for which this node's latest request failed.
     lost: Mutex<BTreeMap<NodeId, Lost>>,
 }
 
@@ -87,8 +88,8 @@ pub struct Peers {
 enum Lost {
     /// The peer is unreachable, busy or starting.
     Away,
-    /// The peer refuses this node as a stranger: another cluster, another directory,
-    /// another protocol.
+    /// The peer rejects this node's requests because the cluster, the data directory or the
+    /// protocol version does not match.
     Refusing,
 }
 
@@ -165,8 +166,8 @@ impl Peers {
         Ok(channel)
     }
 
-    /// Logs when a peer is lost, refuses this node, or answers again, but not every failed
-    /// request.
+    /// Logs a change in a peer's state: it becomes unreachable, refuses this node, or answers
+    /// again. Repeated failures of the same kind are not logged.
     fn note_answer(&self, peer: NodeId, node: &MemberNode, failed: Option<&Status>) {
         let address = &node.peer_address;
         let mut lost = self.lost.lock();
@@ -314,8 +315,8 @@ impl PeerLink {
         Ok(answer)
     }
 
-    /// Awaits the opening of a stream for no longer than `limit`. Unlike in
-    /// [`Self::within`], success does not count as an answer of the peer yet.
+    /// Waits up to `limit` for a stream to open. Unlike [`Self::within`], it does not mark the
+    /// peer as reachable on success.
     async fn opened_within<T>(
         &self,
         action: RPCTypes,
@@ -336,8 +337,8 @@ impl PeerLink {
         self.peers.note_answer(self.target, &self.node, failed);
     }
 
-    /// Waits after a failed stream, with exponential backoff. openraft opens the next
-    /// stream at once, and would try an unreachable peer thousands of times a second.
+    /// Waits after a failed stream, with exponential backoff. Without this wait, openraft would
+    /// retry an unreachable peer thousands of times a second.
     async fn pause(&mut self, doublings_max: u32) {
         let doublings = self.failures.min(doublings_max);
         self.failures += 1;
@@ -401,9 +402,9 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                     append_to_proto(&request, header.take(), partition)
                 }
             });
-            // A heartbeat renews the lease when it arrives, but its answer waits for the
-            // follower's disk. After half of the lease without an answer, the next
-            // heartbeat is sent, so that the lease does not run out.
+            // A heartbeat renews the lease on arrival, but a slow disk on the follower can
+            // delay the answer. Stop waiting after half the lease, so that the next heartbeat
+            // goes out before the lease expires.
             let heartbeat = self.purpose == Purpose::Control;
             let limit = match heartbeat {
                 true => self.lease / 2,
@@ -473,8 +474,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         let response = self
             .within(
                 RPCTypes::Vote,
-                // A late grant must not count: openraft would take it for a grant in the
-                // next round.
+                // Time out early: openraft would count a late pre-vote towards the next round.
                 self.lease,
                 client.pre_vote(message),
             )

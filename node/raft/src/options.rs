@@ -35,22 +35,22 @@ pub(crate) fn raft_options(
     let options = Config {
         cluster_name: cluster_name.to_owned(),
         heartbeat_interval: timings.heartbeat_ms,
-        // Every heartbeat is sent, even right after replication. Heartbeats renew all
-        // followers' leases at the same moment, and followers time their turns in an
-        // election from that moment. Followers also watch the connection of the last
-        // heartbeat: if it ends, the leader has probably died.
+        // Never skip a heartbeat, even right after replication. Heartbeats renew the lease on
+        // all followers at once, which gives them a common starting point for staggering their
+        // candidacies. Followers also watch the connection that carried the last heartbeat: if
+        // it closes, the leader has probably died.
         heartbeat_min_interval: Some(0),
         election_timeout_min: timings.election_min_ms,
         election_timeout_max: timings.election_max_ms,
-        // A node that was cut off must not depose a working leader with the
-        // term it reached alone (Raft dissertation, section 9.6).
+        // A partitioned node must not inflate its term, and then depose a working leader when
+        // it rejoins (Raft dissertation, section 9.6).
         enable_pre_vote: Some(true),
         // `committed` is saved lazily, so a restarted leader that resumed without an
         // election could miss entries that it had committed.
         enable_leader_restore: Some(false),
-        // Snapshots depend on bytes and time, which openraft does not know.
+        // The node triggers snapshots itself, by bytes and time, which openraft does not track.
         snapshot_policy: SnapshotPolicy::Never,
-        // Purging depends on retention, which openraft does not know either.
+        // The node also purges the log itself, according to its retention settings.
         max_in_snapshot_log_to_keep: u64::MAX,
         // A follower is sent entries, not a snapshot, as long as the leader
         // still has the entries.
@@ -69,8 +69,8 @@ pub(crate) fn raft_options(
 mod tests {
     use super::*;
 
-    /// The defaults of these options are unsafe or ruinous here, and no other test would
-    /// notice if one of them came back.
+    /// openraft's defaults for these options are unsafe or very costly here, and no other test
+    /// would notice if an option reverted to its default.
     #[test]
     fn what_openraft_would_do_by_itself_is_turned_off() {
         let timings = RaftTimings {

@@ -35,15 +35,15 @@ pub struct PeerRaft {
     partition: PartitionId,
     /// Permits for receiving snapshots.
     installs: Arc<Semaphore>,
-    /// The connection on which the leader was last heard, for tasks that watch for its end;
-    /// `None` until there was one.
+    /// The connection on which the leader was last heard; `None` before the first contact.
+    /// Other tasks watch it to learn when it closes.
     leader: watch::Sender<Option<LeaderConnection>>,
 }
 
 /// The connection on which a leader was last heard.
 #[derive(Debug, Clone)]
 pub struct LeaderConnection {
-    /// The vote that made the node the leader.
+    /// The vote that elected that leader.
     pub vote: Ballot,
     /// A channel whose sender is dropped when the connection ends.
     pub end: watch::Receiver<()>,
@@ -52,9 +52,9 @@ pub struct LeaderConnection {
 }
 
 impl LeaderConnection {
-    /// Returns whether to watch this connection instead of `known`: it belongs to a later
-    /// leader, or the same leader has reconnected. A deposed leader's connection says
-    /// nothing about the current leader.
+    /// Returns whether to watch this connection instead of `known`. That is the case if this
+    /// one comes from a later leader, or if the same leader has reconnected. A deposed leader's
+    /// connection says nothing about the current leader.
     fn replaces(&self, known: &Self) -> bool {
         let deposed = self.vote < known.vote;
         let same = self.vote == known.vote && self.end.same_channel(&known.end);
@@ -129,9 +129,9 @@ impl PeerRaft {
         Ok(append_response_to_proto(response, prev, last))
     }
 
-    /// Answers a stream of AppendEntries requests, in order, until one does not match the
-    /// log. Replication and heartbeats both use such streams. `connection` is closed when
-    /// the stream's connection ends.
+    /// Answers a stream of AppendEntries requests, in order, until one does not match the log.
+    /// Replication and heartbeats both use such streams. `connection` is a channel that closes
+    /// when the underlying network connection ends.
     pub fn append_stream(
         &self,
         mut connection: Option<watch::Receiver<()>>,
@@ -323,7 +323,7 @@ async fn take_room(
     let request = request?;
     let payload_bytes = |entry: &Entry| match &entry.payload {
         Payload::Normal(data) => data.0.len(),
-        // Not counted: these are small and rare.
+        // Raft's own entries are small and rare, so they are not counted.
         Payload::Blank | Payload::Membership(_) => 0,
     };
     let bytes = request.entries.iter().map(payload_bytes).sum();

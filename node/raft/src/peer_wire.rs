@@ -107,9 +107,8 @@ fn entry_to_proto(entry: &Entry) -> peer::Entry {
 
 fn entry_from_proto(entry: peer::Entry) -> Result<Entry, PeerWireError> {
     let log_id = log_id_from_proto(entry.log_id.ok_or(PeerWireError::Missing("log_id"))?)?;
-    // Copy the payload, which is a slice of the stream's decode buffer. Otherwise the
-    // entries cached from the end of the log would keep whole buffers in memory, each up to
-    // twice as large as its messages.
+    // Copy the payload, which is a slice of the stream's decode buffer. Otherwise the cache of
+    // recent entries would pin whole buffers, each up to twice as large as its messages.
     let payload = Bytes::copy_from_slice(&entry.payload);
     let payload = decode_payload(payload).map_err(|source| PeerWireError::Entry {
         index: log_id.index,

@@ -7,10 +7,10 @@ use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 
 use crate::limits;
 
-/// Tokio with longer timeouts for peers. openraft drops a vote that takes longer than the
-/// shortest election timeout, so slow nodes would never elect a leader. With this runtime a
-/// late vote counts until its election is over. Requests that are never answered time out
-/// in `PeerNetwork`.
+/// The Tokio runtime, with openraft's timeouts raised to at least `PEER_ANSWER_TIMEOUT`. By
+/// default openraft drops a vote that takes longer than the shortest election timeout, so slow
+/// nodes would never elect a leader. With this runtime a late vote still counts, unless its
+/// election is over. Requests that are never answered time out in `PeerNetwork`.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 

@@ -30,7 +30,7 @@ pub struct SnapshotFile {
 }
 
 enum State {
-    /// A file in the catalogue of this node.
+    /// A file in this node's catalogue of stored snapshots.
     Kept(SnapshotInfo),
     /// A file received from a peer. It enters the catalogue only when it is installed:
     /// until then the log may hold entries that contradict it.
@@ -53,8 +53,9 @@ impl SnapshotFile {
         }
     }
 
-    /// Returns the feature level of a received file. Files of this node's catalogue need no
-    /// check, and are reported as the first level.
+    /// Returns a received snapshot's feature level, so that the caller can check that it is
+    /// supported. For a snapshot that this node already stores, returns the first level, which
+    /// always passes.
     pub(super) fn level(&self) -> io::Result<SnapshotLevel> {
         match &self.state {
             State::Kept(_) => Ok(SnapshotLevel::first()),
@@ -62,8 +63,8 @@ impl SnapshotFile {
         }
     }
 
-    /// Opens the state for reading. A received file is first put into the catalogue, after
-    /// the data directory of `storage` has been marked with the file's feature level.
+    /// Opens the snapshot's state for reading. For a received file, first marks the data
+    /// directory with the file's feature level, and then adds the file to the catalogue.
     /// Blocks.
     pub(super) fn open(self, storage: &Storage) -> io::Result<SnapshotReader> {
         let opened = match self.state {
@@ -80,8 +81,8 @@ impl SnapshotFile {
     }
 }
 
-/// Encodes the description that is stored beside the machine's state: openraft's metadata,
-/// and the releases that can read the state.
+/// Encodes the description that is stored beside the machine's state: openraft's metadata, the
+/// feature level, and the first release that supports that level.
 pub(super) fn encode_meta(meta: &SnapshotMeta, level: u32) -> Bytes {
     let mut message = snapshot_meta_to_proto(meta);
     if level > FIRST_LEVEL {
@@ -95,8 +96,7 @@ pub(super) fn decode_meta(bytes: &Bytes) -> io::Result<SnapshotMeta> {
     snapshot_meta_from_proto(decode_description(bytes)?).map_err(|error| invalid_meta(&error))
 }
 
-/// The description stored beside the machine's state, for a snapshot that is made while
-/// Raft does not run.
+/// A snapshot's metadata, for building a snapshot while Raft is not running.
 #[derive(Debug, Clone, Default)]
 pub struct SnapshotDescription(SnapshotMeta);
 
@@ -122,7 +122,7 @@ impl SnapshotDescription {
         Ok(())
     }
 
-    /// Encodes the description of a state of the feature level `level`.
+    /// Encodes the description for a snapshot at feature level `level`.
     pub fn encode(&self, level: u32) -> Bytes {
         encode_meta(&self.0, level)
     }
@@ -166,8 +166,8 @@ impl SnapshotLevel {
     }
 }
 
-/// Streams the bytes of a snapshot file, chunk by chunk. A read error ends the stream; the
-/// receiver then finds the file short.
+/// Streams the bytes of a snapshot file, chunk by chunk. A read error ends the stream early,
+/// and the receiver then detects that the file is incomplete.
 pub(super) fn chunks(file: SnapshotFile) -> impl Stream<Item = Bytes> + Send + 'static {
     enum Progress {
         Closed(SnapshotFile),

@@ -133,7 +133,8 @@ pub struct StateMachine {
     observer: Arc<dyn ApplyObserver>,
     rules: MachineRules,
     newest: Arc<Mutex<Option<KeptSnapshot>>>,
-    /// The sender behind [`Self::watch`]: its drop closes the receivers.
+    /// The sender behind [`Self::watch`]. Dropping it tells the receivers that the state
+    /// machine is gone.
     running: watch::Sender<()>,
 }
 
@@ -194,12 +195,13 @@ impl StateMachine {
             )
         })?;
         let level = machine.view().level();
-        // Unlock the state for its readers: storing the record can block on the index.
+        // Release the lock so that readers can proceed: storing the record can block on the
+        // storage's index.
         drop(machine);
         if level > level_before {
             tracing::info!(%log_id, feature_level = level, "the feature level was raised");
-            // The record already has the new level. Mark the data directory first, so that
-            // a release that does not read the level refuses the directory.
+            // The record stored below already uses the new level. Mark the data directory
+            // first, so that releases without support for that level refuse to open it.
             let release = release_of(level).unwrap_or_default();
             crate::blocking::in_place(|| self.storage.raise_data_version(level, release))
                 .map_err(io::Error::other)?;
@@ -211,7 +213,7 @@ impl StateMachine {
             let record = applied.record.clone();
             self.log.put_records(vec![(log_id.index, record)])
         };
-        // If the disk hangs, it blocks this task, but not the other tasks of the thread.
+        // If the write has to wait for the disk, move this thread's other tasks away first.
         let kept = match self.log.records_wait() {
             true => crate::blocking::in_place(keep),
             false => keep(),
@@ -240,8 +242,8 @@ impl StateMachine {
     }
 }
 
-/// Warns that the record of an entry was cut: readers do not see all the clues that its
-/// events unlocked.
+/// Warns that an entry's record was truncated, so readers do not see all the clues that the
+/// entry unlocked.
 pub fn warn_of_cut_record(log_index: u64) {
     tracing::warn!(
         log_index,
@@ -347,9 +349,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Returns the newest snapshot. If it cannot be opened now, returns the last known one
-    /// unopened, because an error would stop the node. If that one cannot be read either,
-    /// the follower receives too few bytes, and openraft sends the snapshot again.
+    /// Returns the newest snapshot. If the look-up fails, returns the last known snapshot
+    /// without checking its file, because an error would stop the node. An unreadable file only
+    /// cuts the transfer to the follower short, and openraft retries the transfer.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let snapshots = self.snapshots.clone();
         let partition = self.log.id();
@@ -404,8 +406,9 @@ pub struct Builder {
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotFile;
 
-    /// Writes the snapshot. openraft stops on an error, so if an optional snapshot fails,
-    /// an empty one is returned. openraft ignores the empty one and keeps the previous one.
+    /// Writes the snapshot. openraft stops on any error, so unless the snapshot is `needed`, a
+    /// failure returns an empty placeholder. openraft ignores the placeholder and keeps its
+    /// previous snapshot.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (meta, info) = match self.write().await {
             Err(error) if !self.needed => {

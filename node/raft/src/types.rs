@@ -21,9 +21,9 @@ pub struct MemberNode {
     pub retired_ids: BTreeSet<NodeId>,
 }
 
-/// Returns the ids of removed members, which are never reused. The list is stored with one
-/// of the members, so that the log and the snapshots carry it to every node. When the
-/// member that has the list is removed, the same log entry gives the list to another one.
+/// Returns the ids of removed members, which are never reused. The list is a field in one
+/// member's [`MemberNode`], so that the log and the snapshots carry it to every node. The log
+/// entry that removes that member also moves the list to another member.
 pub fn retired_ids<'a>(nodes: impl IntoIterator<Item = &'a MemberNode>) -> BTreeSet<NodeId> {
     nodes
         .into_iter()

@@ -1,5 +1,5 @@
-//! The admin port's connections. Their number is limited, and so is the time that each can
-//! go without an answer.
+//! The admin port's listener. It limits the number of connections, and how long a connection
+//! stays open without being sent a response.
 
 use std::{io, net::SocketAddr};
 

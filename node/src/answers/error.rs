@@ -7,8 +7,8 @@ use crate::wire::InvalidRequest;
 use huntlog_machine::{Refusal, SessionRefusal};
 use huntlog_raft::NodeId;
 
-/// The reason why a request failed. The table of answers decides what the caller is told,
-/// and how.
+/// The reason why a request failed. `table.rs` defines the answer that the caller gets for
+/// each.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {
     /// The partitions have not started.
@@ -32,7 +32,7 @@ pub(crate) enum ApiError {
     /// No leader is known.
     #[error("no leader is known")]
     NoLeader,
-    /// Another node leads, and the request has been forwarded before.
+    /// Another node leads, and the request has already been forwarded once.
     #[error("node {leader} leads, not this node")]
     NotLeader {
         /// The current leader.
@@ -61,7 +61,7 @@ pub(crate) enum ApiError {
         /// The cause.
         cause: String,
     },
-    /// This node no longer has the requested events, but another node has them or might.
+    /// This node no longer has the requested events, but another node may still have them.
     #[error(
         "this node keeps the events from offset {earliest} on, not those from {asked}; another member keeps them, or has not said yet"
     )]

@@ -22,7 +22,7 @@ use crate::partition::{
 };
 use crate::wire::FieldFault;
 
-/// The metadata key of a write's disposition.
+/// The metadata key that says whether a write was applied (its disposition).
 const DISPOSITION: &str = "disposition";
 
 /// The kind of a request. Only the answer to a write says whether it was applied.

@@ -43,7 +43,8 @@ fn seen(error: ApiError, operation: Operation) -> Seen {
     }
 }
 
-/// Checks a write's status, and that a stream's failure says the same.
+/// Checks the status of a failed write, and that the same error within a stream gives an
+/// equivalent `Failure`.
 fn write(
     error: impl Fn() -> ApiError,
     (code, reason, disposition, retries): (Code, &str, &str, bool),
@@ -256,7 +257,8 @@ fn what_is_lost_sight_of_is_unknown() {
     );
 }
 
-/// The dispositions of the partition's errors agree with [`WriteError::not_applied`].
+/// For each of the partition's errors, the answer agrees with [`WriteError::not_applied`] on
+/// whether the write was applied.
 #[test]
 fn dispositions_are_the_partitions() {
     for error in [

@@ -65,8 +65,8 @@ impl AdminApi {
         if undo {
             back()?;
         } else {
-            // Look for successors before leaving service, so that a refused drain ends no
-            // subscriptions.
+            // Find the nodes that can take over before leaving service. Leaving ends the
+            // subscriptions, which must not happen if the drain is refused.
             let mut successors = Vec::new();
             let all = context.partitions().all();
             for partition in all
@@ -83,8 +83,8 @@ impl AdminApi {
                     return Err(error.into());
                 }
             }
-            // Notify the append streams again: at the first notification they stayed open,
-            // because this node still led.
+            // Notify the append streams again. They stayed open after the first
+            // `leave_service`, because this node was still the leader.
             context.leave_service()?;
         }
         tracing::info!(undo, "an operator has drained this node, or undone it");
@@ -149,8 +149,8 @@ impl AdminService for AdminApi {
                     self.context.peers(),
                     partition.metrics(),
                     &leader,
-                    // A change of leader is what the call asks for, so it does not end the
-                    // wait.
+                    // Keep waiting when the leader changes: a change of leader is the purpose
+                    // of this call.
                     std::future::pending(),
                     &call,
                     request,

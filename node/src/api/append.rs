@@ -28,7 +28,8 @@ pub(super) fn begin_trace(
     trace.partition = PartitionId(request.partition);
     trace.forwarded = forwarded;
     if let Some(batch) = &request.batch {
-        // An overlong session id is refused, and the answer and the log have only its beginning.
+        // Truncate an overlong session id. The batch is refused, but the id still appears in
+        // the answer and in log messages.
         let end = batch.session.floor_char_boundary(limits::ID_BYTES_MAX);
         batch.session[..end].clone_into(&mut trace.session);
         trace.sequence = batch.sequence;
@@ -37,7 +38,8 @@ pub(super) fn begin_trace(
     trace
 }
 
-/// Counts `error` if it refuses a batch for lack of room before the proposer sees it.
+/// Increments the overload metric if `error` says that a resource is exhausted. The proposer
+/// cannot count these batches, because they never reach it.
 pub(super) fn count_overload(context: &NodeContext, partition: PartitionId, error: &ApiError) {
     if matches!(error, ApiError::TooMuch { .. })
         && let Ok(partition) = context.partitions().get(partition)

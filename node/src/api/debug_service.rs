@@ -20,9 +20,11 @@ pub(crate) struct DebugApi {
     context: Arc<NodeContext>,
     config: Config,
     started: Instant,
-    /// The turn to look at the disk, so that a hung disk holds one thread at most.
+    /// Serializes the disk access of `DescribeHost`, so that a hung disk blocks at most one
+    /// thread.
     describing: Arc<Mutex<()>>,
-    /// The turn to join the scrapers, so that callers of this port cannot starve them.
+    /// Lets only one `GetDiagnostics` call at a time queue for the metrics, so that these calls
+    /// cannot starve the scrapers of `/metrics`.
     scraping: Mutex<()>,
 }
 

@@ -39,7 +39,8 @@ impl EventApi {
         Self { context }
     }
 
-    /// Returns the partition and the destination of a write to it.
+    /// Looks up the partition, and decides whether a write is handled here or forwarded to the
+    /// leader.
     fn route(
         &self,
         partition: PartitionId,
@@ -50,8 +51,8 @@ impl EventApi {
         Ok((partition, route))
     }
 
-    /// Returns the stream that has begun on this node, or requests it with `ask` from the
-    /// node that has the events. An `endless` stream ends when this node is drained.
+    /// Returns the local stream, or forwards the request through `ask` to the node that has the
+    /// events. `endless` marks a subscription, which is closed when this node is drained.
     async fn begun<Q, F>(
         &self,
         begun: Result<Begun<Q>, ApiError>,

@@ -11,7 +11,8 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::telemetry::{Health, HealthState};
 
-/// The health service for the node, under the empty name, and for its services.
+/// The gRPC health service. It answers for each of the node's services, and for the empty
+/// service name, which means the whole node.
 #[derive(Debug)]
 pub(crate) struct HealthApi {
     health: Health,
@@ -124,7 +125,7 @@ mod tests {
             Some(answer.expect("no error").status())
         };
         assert_eq!(next().await, Some(ServingStatus::NotServing));
-        // A new reason for the same status is not sent.
+        // No update is sent when only the reason changes and the status stays the same.
         health.report(Condition::NoLeader, Some(PartitionId(0)), "none");
         health.resolve(Condition::Starting, None);
         health.resolve(Condition::NoLeader, Some(PartitionId(0)));

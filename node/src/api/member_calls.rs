@@ -30,7 +30,7 @@ fn member(partition: &Partition, id: NodeId) -> Option<v1::Member> {
         .find(|member| member.node_id == id.0)
 }
 
-/// Formats members and their addresses as `cluster init` takes them.
+/// Formats members and their addresses in the syntax of `cluster init`.
 fn in_words(members: &BTreeMap<NodeId, MemberNode>) -> String {
     let words = members
         .iter()
@@ -273,7 +273,8 @@ impl AdminApi {
             .to_write(PartitionId(request.partition))
             .map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
-            // A leader that supports only lower levels does not know this call.
+            // Only releases that support feature level 3 implement this call, so check the
+            // leader's release first.
             let leader_level = partition.check_leaders_level(leader.id, RELEASE_0_3);
             leader_level.map_err(refused)?;
             let send = async |channel, request| {
@@ -309,8 +310,8 @@ impl AdminApi {
             self.context.peers(),
             partition.metrics(),
             leader,
-            // A change of leader does not end the wait: a leader that is to be removed
-            // hands leadership over, and forwards the request.
+            // Keep waiting when the leader changes: a leader that is being removed transfers
+            // leadership, and then forwards the request to its successor.
             std::future::pending(),
             call,
             request,

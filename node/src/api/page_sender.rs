@@ -64,7 +64,7 @@ impl PageInProgress {
     }
 }
 
-/// A reader of events that sends them in pages.
+/// A sender that reads events and delivers them in pages.
 pub(super) struct PageSender {
     reader: EventReader,
     delivery: Delivery,
@@ -73,15 +73,16 @@ pub(super) struct PageSender {
     budget: MessageBudget,
     batch: PageInProgress,
     permit: Option<OwnedSemaphorePermit>,
-    /// The time of the last message or, before the first, of the start.
+    /// The time at which the last message was sent; initially, the time at which the stream
+    /// started.
     last_sent: Instant,
     /// Whether a message has told the client the offset to resume from.
     announced: bool,
 }
 
 impl PageSender {
-    /// Creates a sender of the events of `reader`, which go out through `delivery`: at most
-    /// `max_events`, or all if that is 0. Messages in progress count against `budget`.
+    /// Creates a sender that passes events from `reader` to `delivery`. It sends at most
+    /// `max_events`; 0 means no limit. Messages in progress count against `budget`.
     pub(super) fn new(
         reader: EventReader,
         delivery: Delivery,
@@ -143,7 +144,7 @@ impl PageSender {
                     break;
                 }
             }
-            // The batch is empty, so the room reserved for its message can be freed.
+            // The current page is empty, so release its memory reservation while waiting.
             self.permit = None;
             if !self.announced {
                 self.flush().await?;
@@ -158,7 +159,7 @@ impl PageSender {
         }
     }
 
-    /// Reads the next events into the batch. Returns whether `end` was reached.
+    /// Reads the next events into the current page. Returns whether `end` was reached.
     async fn chunk(&mut self, end: AppliedMark) -> Result<bool, Interruption> {
         if self.permit.is_none() {
             self.permit = Some(self.budget.reserve(&self.delivery).await?);
@@ -179,7 +180,7 @@ impl PageSender {
         Ok(reached)
     }
 
-    /// Sends the batch. An empty one still carries the offset to resume from.
+    /// Sends the current page. Even an empty page carries the offset to resume from.
     async fn flush(&mut self) -> Result<(), Interruption> {
         let bytes = self.batch.events.size_bytes();
         let permit = self.permit.take().map(|permit| shrink(permit, bytes));

@@ -65,7 +65,7 @@ pub(super) fn duration_to_proto(duration: Duration) -> Option<prost_types::Durat
     prost_types::Duration::try_from(duration).ok()
 }
 
-/// A stream of events that has begun, or the node where it can begin.
+/// The result of starting a read: a local stream, or the node to forward the request to.
 pub(super) enum Begun<Q> {
     /// The stream begins on this node.
     Here(DeliveryStream),
@@ -125,8 +125,8 @@ pub(super) async fn start_read(
         let ended = tokio::select! {
             ended = follower.read_to(end) => ended,
             () = watch.abandoned() => return,
-            // Only a deadline that the client has set ends the stream. The default deadline
-            // applies only to the start.
+            // The stream times out only if the client has set a deadline. The default deadline
+            // limits only the time to open the stream.
             () = tokio::time::sleep_until(call.deadline), if call.deadline_named => {
                 Err(Interruption::Failed(ApiError::Deadline))
             }
@@ -190,7 +190,8 @@ pub(super) async fn start_subscribe(
     Ok(Begun::Here(stream))
 }
 
-/// Looks up the filter's ids in the state that this node has reached.
+/// Looks up the filter's ids in this node's state. For each id that is not found, adds its
+/// Unicode composed form (NFC) to the filter.
 fn look_up_ids(filter: Filter, partition: &Partition) -> Filter {
     // Clone the view and unlock the machine: apply must not wait for a large filter.
     let view = partition.replica().machine().view().clone();
@@ -204,8 +205,8 @@ fn missing_start() -> InvalidRequest {
     }])
 }
 
-/// Returns the first offset of a subscription. If this node has not applied that offset
-/// yet, waits for it, or fails if it is beyond the end of the cluster's log.
+/// Returns the first offset of a subscription. If the offset is ahead of this node, waits until
+/// the node has caught up. Fails if the offset is beyond the end of the cluster's log.
 async fn first_offset(
     partition: &Partition,
     start: v1::subscribe_request::Start,

@@ -1,5 +1,5 @@
-//! I11: data that earlier releases accepted without a limit can still be fetched and read
-//! by clients with gRPC's default message limit.
+//! I11: earlier releases accepted data without size limits. A client with gRPC's default
+//! message limit can still fetch and read that data.
 
 use huntlog_machine::{
     Batch, Clue, Event, EventKind, HuntDefinition, RELEASE_0_3, encode_batch, encode_raise_level,

@@ -1,11 +1,11 @@
-//! Check that clients reach a new member at its client address.
+//! The check that clients can reach a new member at its client address.
 //!
 //! The check is made before the node becomes a member, because a member's addresses are
 //! permanent: to correct one, the node has to be removed and added under a new id.
 //!
-//! If another node answers, the address is wrong. If no node answers, the address is
-//! probably wrong. It can still be right if only clients can reach it, which an operator
-//! can confirm.
+//! If another node answers, the address is wrong. If no node answers, the address is probably
+//! wrong, but it may be reachable only from the clients' network. An operator can therefore
+//! override the check in that case.
 
 use huntlog_proto::v1::GetStatusRequest;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
@@ -13,7 +13,7 @@ use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use crate::limits;
 use huntlog_raft::{NodeId, Peers, Purpose};
 
-/// Result of asking at a client address.
+/// Result of probing a client address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ClientPort {
     /// The expected node.

@@ -46,8 +46,8 @@ pub async fn compare_digests(peers: Arc<Peers>, partition: Arc<Partition>) -> Di
     }
 }
 
-/// Sends this node's digest to the leader, if another node leads, and returns the
-/// difference from the leader's own digest, if any.
+/// Compares this node's digest with the leader's, if another node leads. Returns the mismatch,
+/// if there is one.
 ///
 /// # Errors
 /// When the leader does not answer.

@@ -45,14 +45,13 @@ pub enum FollowMembersError {
     Identity(#[from] IdentityFault),
 }
 
-/// Updates what this node stores about the other members whenever a log has a new
-/// membership: its connections, its memory of their progress, and the list of members on
-/// disk. The next start of this node contacts the members on that list. Returns when Raft
-/// stops.
+/// Follows the membership of every partition until Raft stops. On each change, updates the
+/// connections to the peers, the record of their progress, and the list of members on disk. At
+/// its next start, this node contacts the members on that list.
 ///
 /// # Errors
 /// Once this node's removal is committed, or the data directory can no longer store the
-/// members. A write that merely failed is retried.
+/// members. A write that fails with an ordinary I/O error is retried instead.
 pub async fn follow_members(
     identity: Arc<NodeIdentity>,
     peers: Arc<Peers>,
@@ -101,17 +100,18 @@ pub async fn follow_members(
             huntlog_raft::blocking::spawn_blocking(move || identity.keep_members(&members)).await;
         match written {
             Ok(Err(fault)) if fault.is_unwritten() => {
-                // Each partition's change is handled before the pause.
+                // Handle pending membership changes of all partitions before backing off.
                 if next_membership(&all, &seen).now_or_never().is_some() {
                     continue;
                 }
                 tracing::warn!(%fault, "the members could not be written down; the next start asks those that were, unless it succeeds later");
-                // The pause can be long, and must not hide this node's removal.
+                // The backoff can be long. Cut it short when the membership changes, because
+                // the change may remove this node.
                 tokio::select! {
                     () = attempts.back_off() => {}
                     _ = next_membership(&all, &seen) => {}
                 }
-                // Handle every membership again, changed or not.
+                // Retry the write by treating every membership as new.
                 seen.clear();
             }
             Ok(Ok(())) => attempts.note_success(),
@@ -121,7 +121,7 @@ pub async fn follow_members(
     }
 }
 
-/// The log ids of a partition's newest and of its committed membership.
+/// The log ids of a partition's newest membership and of its newest committed membership.
 type MembershipIds = [Option<LogId>; 2];
 
 /// Waits for a partition whose memberships are not those in `seen`. Returns `None` when Raft

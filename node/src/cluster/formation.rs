@@ -1,15 +1,17 @@
 //! Formation of a cluster from the initial members of the configuration.
 //!
-//! The initial member with the lowest id coordinates. It asks the others for their uuids.
-//! Once all have answered and none belongs to a cluster, it mints the cluster's id, writes
-//! it to its own directory, and makes every other member write it too. Only then does it
-//! write the first membership to the log. Every step can be repeated, so the next start
-//! finishes what a crash has interrupted. Meanwhile the other members ask each other too,
-//! and join the cluster that a peer names. If a peer's cluster knows this node's id with
-//! another uuid, this directory was emptied or replaced, and the start fails.
+//! The initial member with the lowest id coordinates. It asks the others for their uuids. Once
+//! all have answered and none belongs to a cluster, it mints the cluster's id, stores the id in
+//! its own directory, and has every other member store it too. Only then does it write the
+//! first membership to the log. Every step is idempotent, so the next start finishes what a
+//! crash has interrupted.
 //!
-//! A node whose configuration names no initial members waits until an operator forms a
-//! cluster with it, or adds it to one.
+//! Meanwhile the other members poll each other too, and join a cluster as soon as a peer
+//! reports one. If that cluster has a different uuid on record for this node's id, this
+//! directory was emptied or replaced, and the start fails.
+//!
+//! A node whose configuration names no initial members waits until an operator forms a cluster
+//! with it, or adds it to one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +33,7 @@ use huntlog_raft::{
 /// Pause between two rounds of asking the initial members.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
-/// Time without a cluster after which the missing members are logged.
+/// Time to wait for the cluster to form before logging which members are missing.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 /// Error that keeps a node out of the configured cluster.
@@ -73,7 +75,7 @@ pub enum FormationError {
         /// This node's version.
         supported: u32,
     },
-    /// An existing cluster knows this node's id with another data directory.
+    /// An existing cluster has a different data directory on record for this node's id.
     #[error(
         "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied or is another's. Reusing the id could lose acknowledged events: restore the directory, or join under an id never used before"
     )]
@@ -97,7 +99,7 @@ pub enum FormationError {
         /// This node's id.
         node_id: NodeId,
     },
-    /// No feature level is read by all initial members.
+    /// The initial members support no feature level in common.
     #[error(
         "the initial members have no feature level in common: {0}; run releases that have one on all nodes"
     )]
@@ -124,8 +126,8 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Returns the highest feature level that all answering members read. A cluster of them
-    /// is formed at that level.
+    /// Returns the highest feature level that all answering members support. The new cluster
+    /// starts at that level.
     pub(super) fn common_level(&self) -> Result<u32, FormationError> {
         let highest = self.levels.values().map(|levels| levels.max).min();
         let level = highest.unwrap_or(FIRST_LEVEL);
@@ -140,7 +142,7 @@ impl Round {
     }
 }
 
-/// A cluster that knows this node's id with another data directory.
+/// A cluster that has a different data directory on record for this node's id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownOtherwise {
     /// The cluster.
@@ -155,9 +157,9 @@ pub struct KnownOtherwise {
 ///
 /// # Errors
 /// - When the initial members cannot form a cluster with this node.
-/// - When a cluster knows this node's id with another data directory. The initial members
-///   report this when they are asked. `otherwise` reports it when a member of that cluster
-///   contacts this node.
+/// - When a cluster has a different data directory on record for this node's id. This node
+///   learns that by asking the initial members, or through the channel `otherwise` when a
+///   member of that cluster contacts it.
 /// - When the identity cannot be written.
 pub async fn form(
     identity: &NodeIdentity,
@@ -212,8 +214,8 @@ pub async fn form(
                 "the cluster is not formed yet: waiting for its initial members"
             );
         }
-        // Adoption ends the pause early. A closed channel only means that the node is
-        // stopping, which drops this future.
+        // Wake early if another node adds this one to a cluster. A closed channel only means
+        // that the node is stopping, which drops this future.
         let _ = tokio::time::timeout(ROUND_PAUSE, adopted.changed()).await;
     }
     let local = identity.local();
@@ -307,7 +309,8 @@ fn check_answer(
     Ok(())
 }
 
-/// Checks that the cluster of the answering peer has this very data directory as a member.
+/// Checks that the answering peer's cluster lists this node as a member, with this data
+/// directory's uuid.
 pub(super) fn check_membership(
     own: &LocalIdentity,
     answer: &peer::HelloResponse,
@@ -440,7 +443,9 @@ pub fn take_adoption(
     }
     let refused = |fault: IdentityFault| tonic::Status::failed_precondition(fault.to_string());
     let level = request.feature_level.max(FIRST_LEVEL);
-    // A node that found the cluster by itself learns its founding level here.
+    // Do nothing if both the cluster and its initial feature level are already stored. A node
+    // that joined by polling its peers has the cluster's id, but learns the level only from
+    // this request.
     if own.cluster_id == request.cluster_id
         && level <= identity.founding_level().map_err(refused)?
     {

@@ -1,5 +1,5 @@
-//! Questions between nodes outside Raft: their identity, their clocks, and their memory of
-//! each other.
+//! Hellos: requests outside Raft by which nodes exchange their identities, their clocks, and
+//! what they remember of each other's progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -22,8 +22,8 @@ use crate::partition::LogClock;
 use crate::partitions::Partitions;
 use crate::telemetry::Metrics;
 
-/// The node that a hello expects at an address. A node that is greeted with its own id and
-/// another directory's uuid learns that its directory was emptied or replaced.
+/// The intended recipient of a hello. If a hello names the recipient's id but a different uuid,
+/// the recipient learns that its data directory was emptied or replaced.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Whom<'a> {
     /// Any node.
@@ -33,7 +33,7 @@ pub(super) enum Whom<'a> {
 }
 
 impl<'a> Whom<'a> {
-    /// Expects the member `id`.
+    /// Addresses the hello to the member `id`.
     pub(super) fn member(id: NodeId, node: &'a MemberNode) -> Self {
         Self::Member(id, &node.uuid)
     }
@@ -108,7 +108,7 @@ pub(super) async fn greet_member(
     }
 }
 
-/// Error of a data directory that is older than the peers' memory of this node.
+/// Error of a stale data directory: it lacks state that the peers remember this node having.
 #[derive(Debug, thiserror::Error)]
 pub enum StaleDirectory {
     /// Entries that this node has acknowledged are missing.
@@ -139,7 +139,7 @@ pub enum StaleDirectory {
         /// The term found, 0 for none.
         found: u64,
     },
-    /// The cluster knows this node with another data directory, or not at all.
+    /// The cluster does not list this node, or has a different data directory on record for it.
     #[error(transparent)]
     Membership(#[from] FormationError),
     /// The cluster has removed this node.
@@ -150,16 +150,15 @@ pub enum StaleDirectory {
     Identity(#[from] IdentityFault),
 }
 
-/// Asks the members what they remember of this node, before Raft sees the log. Members that
-/// do not answer are skipped.
+/// Asks the members what they remember of this node, before Raft sees the log. Members that do
+/// not answer are skipped.
 ///
-/// The members stored in the data directory are asked, and also those in the configuration.
-/// If the directory is from another cluster, only the configuration names the members of
-/// the cluster that this node should belong to.
+/// It asks both the members stored in the data directory and those in the configuration,
+/// because a directory from another cluster lists the wrong members.
 ///
 /// # Errors
-/// When a peer remembers more than the data directory has, or knows this node with another
-/// directory.
+/// When a peer remembers more than the data directory has, or has a different directory on
+/// record for this node.
 pub async fn refuse_stale_directory(
     identity: &NodeIdentity,
     peers: &Peers,
@@ -200,11 +199,12 @@ pub async fn refuse_stale_directory(
             return Err(RemovedFromCluster::of(identity).into());
         }
         match check_membership(&own, &answer) {
-            // A node that joins an existing cluster is a member only once the log says so.
+            // An added node stores the cluster's id before the log makes it a member, so the
+            // peer may not list it yet.
             Err(FormationError::NotAMember { .. }) if was_added => {}
-            // This node is a founding member, so it was removed if the peer does not list
-            // it. A peer that has just started does not know yet that the removal is
-            // committed, and so has not set `asker_removed`.
+            // This node is a founding member, so if the peer does not list it, it was removed.
+            // `asker_removed` can still be unset: a peer that has just started does not know
+            // yet that the removal is committed.
             Err(FormationError::NotAMember { .. }) => {
                 return Err(RemovedFromCluster::of(identity).into());
             }
@@ -224,9 +224,8 @@ fn check_remembered(
 ) -> Result<(), StaleDirectory> {
     let partition = PartitionId(remembered.partition);
     if !storage.partitions().contains(&partition) {
-        // Nothing of the partition is stored here. Either this node never acknowledged any
-        // of it, or the directory was emptied, which the check of its uuid has already
-        // found.
+        // Nothing of the partition is stored here, so this node never acknowledged any of it.
+        // An emptied directory would already have failed the uuid check.
         return Ok(());
     }
     let log = storage.partition(partition);
@@ -277,8 +276,8 @@ pub async fn exchange_hellos(
         rounds.tick().await;
         let own = identity.local();
         let all = partitions.all();
-        // The first time stamps in a new cluster's log need the other nodes' clocks, so the
-        // first round starts as soon as there are members.
+        // A new cluster needs readings of the other nodes' clocks to time-stamp its first
+        // entries, so start the first round as soon as there are members.
         let joined = |state: &GroupState| (!state.members().nodes.is_empty()).then_some(());
         let joined = all.values().map(|partition| {
             let mut group = partition.group().watch();
@@ -320,7 +319,8 @@ pub async fn exchange_hellos(
         for partition in all.values() {
             let voters = partition.group().state().voters();
             let up = voters.iter().filter(|id| reached.contains(id)).count();
-            // A learner may reach voters that do not reach each other.
+            // Only voters report this metric. A learner's count could mislead, since it may
+            // reach voters that cannot reach each other.
             if voters.contains(&own.node_id) {
                 partition.metrics().set_voters_reached(up, voters.len());
             }
@@ -336,7 +336,8 @@ pub async fn exchange_hellos(
     }
 }
 
-/// Updates the time of the last contact with each of the `others`, and its gauge.
+/// Updates the time of the last contact with each of the `others`, and each peer's
+/// `last_contact_seconds` gauge.
 fn record_contacts(
     contacts: &mut BTreeMap<NodeId, Instant>,
     others: &BTreeSet<NodeId>,

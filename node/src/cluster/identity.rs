@@ -38,16 +38,16 @@ pub struct NodeIdentity {
     storage: Storage,
     /// The feature levels that this release reads.
     levels: LevelRange,
-    /// Never locked during a disk write, because it is also locked by tasks that must not
-    /// wait for the disk.
+    /// The current identity. This lock is never held during a disk write, because some tasks
+    /// that take it must not wait for the disk.
     current: Mutex<Identity>,
     /// Locked while a new identity is written.
     writing: Mutex<()>,
 }
 
 impl IdentityFault {
-    /// Returns whether this node can never use the directory as it is. A failed write is
-    /// not such a fault.
+    /// Returns whether the fault is permanent, so that this node cannot use the directory as it
+    /// is. A failed write does not count as permanent.
     pub fn is_lasting(&self) -> bool {
         !self.is_unwritten() && !matches!(self, Self::Save(IdentityError::Fatal(_)))
     }
@@ -156,9 +156,10 @@ impl NodeIdentity {
         Ok(peer::AdoptRequest::decode(bytes)?)
     }
 
-    /// Records on disk that the node belongs to a cluster. The cluster is being formed from
-    /// `members` at `founding_level`, or it already `exists` and adds the node. Idempotent.
-    /// A recorded founding level is never lowered, since not every caller knows it.
+    /// Records on disk that the node belongs to a cluster. If `exists` is set, the node is
+    /// being added to an existing cluster. Otherwise the cluster is being formed from `members`
+    /// at `founding_level`. Idempotent. A recorded founding level is never lowered, since not
+    /// every caller knows it.
     ///
     /// # Errors
     /// When the directory already belongs to another cluster.
@@ -182,7 +183,8 @@ impl NodeIdentity {
         let message = peer::AdoptRequest {
             members,
             exists,
-            // Absent at the first level, as in releases without feature levels.
+            // Omit the field at the first level, so that the bytes match those written by
+            // releases without feature levels.
             feature_level: match founding_level {
                 FIRST_LEVEL => 0,
                 level => level,
@@ -201,8 +203,8 @@ impl NodeIdentity {
         Ok(())
     }
 
-    /// Writes the members that the log names to disk. The next start asks them what they
-    /// remember of this node. Blocks.
+    /// Stores the log's current members on disk. At its next start, this node asks them what
+    /// they remember of it. Blocks.
     ///
     /// # Errors
     /// When the members cannot be written.

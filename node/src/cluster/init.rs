@@ -40,16 +40,17 @@ pub enum InitError {
 /// Outcome of a request to form a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Initialized {
-    /// The cluster is being formed now, and the first membership follows. Carries warnings
-    /// for the operator.
+    /// The cluster is being formed now; its first membership has yet to be written to the log.
+    /// Carries warnings for the operator.
     Now(Vec<String>),
     /// This node already belonged to a cluster.
     Before,
 }
 
 impl ClusterState {
-    /// Forms a cluster of the `listed` members, this node included. Every start repeats the
-    /// remaining steps, so the next start finishes what a crash has interrupted.
+    /// Begins to form a cluster of the `listed` members, this node included, by storing the
+    /// cluster in this node's directory. The remaining steps (`finish_forming`) run again at
+    /// every start, so a restart completes a formation that a crash has interrupted.
     ///
     /// # Errors
     /// When a member does not answer, or the members do not fit together.
@@ -93,8 +94,8 @@ impl ClusterState {
         Ok(Initialized::Now(warnings))
     }
 
-    /// Checks that clients reach every member, as far as this node can tell. Returns a
-    /// warning for each silent address.
+    /// Checks that clients reach every member, as far as this node can tell. Returns a warning
+    /// for each address at which no node answers.
     async fn check_client_ports(&self, round: &Round) -> Result<Vec<String>, InitError> {
         let asked = round.members.values().map(async |member| {
             let address = &member.client_address;

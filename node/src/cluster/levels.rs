@@ -1,9 +1,9 @@
 //! Raising the feature level: at the request of an operator who ends an upgrade, or by the
 //! first leader of a new cluster.
 //!
-//! The leader asks every member, learners included, which levels its release reads. It
-//! proposes a level only if all members answer and read it, because a node stops at an
-//! entry with a level that it does not read.
+//! The leader asks every member, learners included, which levels its release supports. It
+//! proposes a level only if all members answer and support it, because a node stops at an entry
+//! with an unsupported level.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,14 +40,15 @@ struct Told {
 }
 
 impl MemberChanger {
-    /// Raises the feature level to the highest one that any member reads, provided that all
-    /// members read it.
+    /// Raises the feature level. The target is the highest level that at least one member
+    /// supports. It is put in force only if all the other members support it too.
     ///
     /// # Errors
-    /// When a member does not answer, or does not read the level; then nothing was changed.
+    /// When a member does not answer, or does not support the level; then nothing was changed.
     /// [`MemberError::Unfinished`] when the outcome is unknown.
     pub async fn finalize(&self, partition: &Arc<Partition>) -> Result<Raised, MemberError> {
-        // The permit stops new members from joining without being asked for their levels.
+        // Hold the permit for membership changes, so that no node joins after the members'
+        // levels are checked.
         let begun = self.begin(partition).await.map_err(|error| match error {
             MemberError::InProgress => MemberError::LevelInProgress {
                 have: partition.level(),
@@ -70,7 +71,7 @@ impl MemberChanger {
                 raise(partition, need, Some(permit)).await?;
                 Change::Made
             }
-            // Silent members count as behind.
+            // Members that do not answer are no error here: they are reported in `behind`.
             false => Change::AlreadyMade,
         };
         Ok(Raised {
@@ -105,7 +106,7 @@ impl MemberChanger {
         (told, silent)
     }
 
-    /// Greets all other members, and returns their answers.
+    /// Sends a hello to every other member, and returns the answers.
     async fn greet_all(
         &self,
         members: &Members,
@@ -188,8 +189,8 @@ fn check_levels(
     }
 }
 
-/// Proposes `level`, and returns once this node has applied it. `held`, such as the permit
-/// that excludes other changes, is dropped only when the outcome is known.
+/// Proposes `level`, and returns once this node has applied it. Keeps the guard `held` (such as
+/// the permit for membership changes) until the outcome is known.
 async fn raise<T: Send + 'static>(
     partition: &Partition,
     level: u32,

@@ -15,8 +15,8 @@ pub enum MemberError {
     /// This node is not the leader.
     #[error("this node does not lead partition {0}")]
     NotLeader(PartitionId),
-    /// The leader was to be removed, and has handed leadership over. The new leader removes
-    /// it.
+    /// The member to remove was the leader, so it has handed leadership over. The new leader
+    /// must carry out the removal.
     #[error("node {leader} leads now")]
     HandedOver {
         /// The new leader.
@@ -24,7 +24,7 @@ pub enum MemberError {
         /// The new leader's addresses.
         node: MemberNode,
     },
-    /// The leader was to be removed, and could not hand leadership over.
+    /// The member to remove is the leader, and it could not hand leadership over.
     #[error("leadership was not handed over before the removal: {0}")]
     NotHandedOver(String),
     /// Another change is under way.
@@ -54,7 +54,7 @@ pub enum MemberError {
         /// The member with this address.
         by: NodeId,
     },
-    /// The data directory is a copy of a member's.
+    /// The new node's data directory is a copy of a member's directory.
     #[error("the node at {address} has the data directory of node {by}, copied")]
     DirectoryTaken {
         /// The address of the node with the copy.
@@ -119,7 +119,7 @@ pub enum MemberError {
     /// The member does not answer.
     #[error("node {0} does not answer")]
     Silent(NodeId),
-    /// The node to be added does not read the level in force.
+    /// The node to be added does not support the feature level in force.
     #[error(
         "the node at {address} reads feature level {levels}, and level {level} is in force in this cluster"
     )]
@@ -128,10 +128,10 @@ pub enum MemberError {
         address: String,
         /// The levels that the node reads.
         levels: LevelRange,
-        /// The level in force, or about to be.
+        /// The level that is in force, or is about to be put in force.
         level: u32,
     },
-    /// A level cannot be put in force while a member does not read it.
+    /// The feature level cannot be raised, because a member does not support the new level.
     #[error(
         "feature level {need} cannot be put in force in place of {have}: {}",
         in_words(unable)
@@ -141,11 +141,11 @@ pub enum MemberError {
         have: u32,
         /// The level to be put in force.
         need: u32,
-        /// The members that do not read it: id, release, levels.
+        /// The members that do not support `need`: id, release, supported levels.
         unable: Vec<(NodeId, String, LevelRange)>,
     },
-    /// A level cannot be put in force while the members change, or another level
-    /// is being put in force.
+    /// The feature level cannot be raised while a membership change or another level change is
+    /// in progress.
     #[error(
         "feature level {need} cannot be put in force in place of {have} while another change of the members or of the level is under way"
     )]
@@ -167,7 +167,7 @@ pub enum MemberError {
         /// The cause.
         cause: ReadIndexError,
     },
-    /// A level cannot be put in force while a member does not answer.
+    /// The feature level cannot be raised, because a member does not answer.
     #[error(
         "feature level {need} cannot be put in force in place of {have} while members do not answer: {}",
         silent.iter().map(|(id, why)| format!("node {id}, {why}")).collect::<Vec<_>>().join("; ")
@@ -180,7 +180,7 @@ pub enum MemberError {
         /// The silent members, with the causes.
         silent: Vec<(NodeId, String)>,
     },
-    /// The learner lacks too much of the log to vote.
+    /// The learner lags too far behind to become a voter.
     #[error("node {id} has the log up to {matched} of {last}")]
     CatchingUp {
         /// The learner.

@@ -44,7 +44,7 @@ pub struct Added {
     pub warnings: Vec<String>,
 }
 
-/// Changer of the members of this node's groups, while it leads them.
+/// The executor of membership changes for the groups that this node leads.
 pub struct MemberChanger {
     state: Arc<ClusterState>,
     /// The permit to change members, held while a change is under way.
@@ -60,13 +60,13 @@ impl MemberChanger {
         }
     }
 
-    /// Returns the state of the node that changes members.
+    /// Returns this node's cluster state.
     pub fn state(&self) -> &Arc<ClusterState> {
         &self.state
     }
 
-    /// Adds the waiting node `id` at `node`'s addresses as a learner. With `force`, even if
-    /// no node answers at its client address.
+    /// Adds node `id` as a learner. The node must be waiting to join, at the addresses in
+    /// `node`. With `force`, it is added even if nothing answers at its client address.
     ///
     /// # Errors
     /// When the node is refused, or the change is not finished within
@@ -177,7 +177,8 @@ impl MemberChanger {
         }
     }
 
-    /// Checks that the member `known` is the node to be added.
+    /// Handles a request to add an id that is already a member. The request counts as a repeat
+    /// unless the addresses or the data directory differ from those of `known`.
     async fn added_before(
         &self,
         own: &LocalIdentity,
@@ -250,12 +251,12 @@ impl MemberChanger {
         Ok(Change::Made)
     }
 
-    /// Removes the member `id` for ever. With `force`, even if the cluster loses its
-    /// quorum.
+    /// Removes the member `id` for ever. With `force`, it is removed even if the cluster loses
+    /// its quorum.
     ///
     /// # Errors
-    /// As [`Self::add`]; [`MemberError::HandedOver`] when this node was to be removed: the
-    /// new leader removes it.
+    /// As [`Self::add`]. [`MemberError::HandedOver`] when `id` is this node: the new leader
+    /// must then carry out the removal.
     pub async fn remove(
         &self,
         partition: &Arc<Partition>,
@@ -291,9 +292,9 @@ impl MemberChanger {
         Ok(Change::Made)
     }
 
-    /// Acquires the permit to change members, and returns the members once the last change
-    /// is committed. Waits briefly for that, because a new leader does not know at once
-    /// what is committed.
+    /// Acquires the permit to change members, and returns the members. Waits briefly for the
+    /// previous change to be committed, because a new leader does not know at once what is
+    /// committed.
     pub(super) async fn begin(
         &self,
         partition: &Arc<Partition>,
@@ -309,7 +310,7 @@ impl MemberChanger {
         let mut group = partition.group().watch();
         let begun = async {
             loop {
-                // Wait without the permit: `finish_changes` needs it to settle the members.
+                // Wait without the permit: `finish_changes` needs it to leave joint consensus.
                 group.wait_for(settled).await?;
                 let permit = self.one.clone().lock_owned().await;
                 if let Some(members) = settled(&group.state()) {
@@ -394,8 +395,8 @@ impl MemberChanger {
     }
 }
 
-/// Waits until this node leads and the first of a change's two steps is committed, so that
-/// the second is due.
+/// Waits until this node leads and a joint membership is committed, so that the change's second
+/// step is due.
 async fn half_changed(partition: &Partition) -> Result<(), Stopped> {
     let half_changed = |state: &GroupState| {
         let [newest, committed] = state.membership_log_ids();
@@ -405,8 +406,9 @@ async fn half_changed(partition: &Partition) -> Result<(), Stopped> {
     partition.group().watch().wait_for(half_changed).await
 }
 
-/// Builds the removal of `id`. The list of all removed ids is stored with one of the
-/// members. The change adds `id` to the list, and stores it with a member that stays.
+/// Builds the change that removes `id`. One member's entry in the membership holds the list of
+/// all removed ids. The change adds `id` to that list, and assigns the list to a remaining
+/// member.
 fn removal(members: &Members, id: NodeId) -> MembersChange {
     let mut retired = members.retired.clone();
     retired.insert(id);
@@ -429,8 +431,9 @@ fn removal(members: &Members, id: NodeId) -> MembersChange {
     MembersChange::Remove { id, keeper }
 }
 
-/// Returns whether `id` belonged to a removed member. The list of removed ids is limited:
-/// once it is full, it has only the highest ones, and every lower id counts as used.
+/// Returns whether `id` belonged to a removed member. The list of removed ids is bounded. Once
+/// full, it keeps only the highest ids, and every id below the lowest listed one counts as
+/// retired too.
 fn is_retired(members: &Members, id: NodeId) -> bool {
     let full = members.retired.len() >= limits::RETIRED_IDS_MAX;
     members.retired.contains(&id) || full && members.retired.first().is_some_and(|low| id < *low)
@@ -505,7 +508,7 @@ fn check_newcomer(
     Ok(())
 }
 
-/// Checks that the learner lacks so little of the log that it will not delay commits as a
+/// Checks that the learner has nearly caught up, so that it will not delay commits once it is a
 /// voter.
 fn check_caught_up(partition: &Partition, id: NodeId) -> Result<(), MemberError> {
     let progress = partition.group().progress();
@@ -514,8 +517,8 @@ fn check_caught_up(partition: &Partition, id: NodeId) -> Result<(), MemberError>
     let matched = members.get(&id).and_then(|member| member.matched);
     let matched = matched.map(|id| id.index);
     let last = progress.last_log_index.unwrap_or(0);
-    // A learner without any entry is never close enough, however short the log: it may
-    // never receive one.
+    // A learner with no entries never counts as caught up, however short the log: replication
+    // to it may not work at all.
     if matched.is_some_and(|matched| lags_little(matched, last)) {
         return Ok(());
     }

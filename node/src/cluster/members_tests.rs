@@ -126,8 +126,8 @@ fn only_a_fresh_node_of_this_cluster_is_taken() {
     let check =
         |answer: &peer::HelloResponse| check_newcomer(&own, &now, NodeId(4), "host4:7651", answer);
     assert!(check(&fresh()).is_ok());
-    // A node can still be added if it already has the cluster's id. An earlier leader can
-    // have sent the id, and died before it added the node.
+    // A node that already has the cluster's id can still be added: an earlier leader may have
+    // sent the id, and died before adding the node.
     let given = peer::HelloResponse {
         cluster_id: own.cluster_id.clone(),
         ..fresh()

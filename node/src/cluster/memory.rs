@@ -1,9 +1,9 @@
 //! The progress of the other nodes, as this node remembers it while it runs.
 //!
-//! A starting node asks its peers what they remember of it. If its data directory has less,
-//! the directory is an older copy, and the node refuses to run. Raft itself knows its
-//! peers' progress only in the current term. This memory is separate, so that it outlives a
-//! change of leader.
+//! A starting node asks its peers what they remember of its progress. If its data directory is
+//! behind that, the directory is an older copy, and the node refuses to run. Raft tracks its
+//! peers' progress only for the current term, so this module keeps a separate record that
+//! outlives a change of leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ struct Remembered {
     /// The last committed entry that the node has acknowledged. No later leader truncates
     /// it.
     log_id: Option<LogId>,
-    /// The highest vote that the node must have stored.
+    /// The highest vote that the node is known to have stored.
     vote: Option<Ballot>,
 }
 

@@ -1,4 +1,5 @@
-//! A node's place in its cluster: its identity, its peers, and the check of their messages.
+//! A node's view of its cluster: its own identity and its peers. Also validates the headers of
+//! the peers' messages.
 
 use std::sync::Arc;
 
@@ -26,8 +27,8 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// Creates the state of a node that runs `partitions`. The node answers hellos and
-    /// adoptions even before the partitions have started.
+    /// Creates the state of a node that runs `partitions`. The node answers hello and adoption
+    /// requests even before the partitions have started.
     pub fn new(
         identity: Arc<NodeIdentity>,
         peers: Arc<Peers>,
@@ -44,7 +45,7 @@ impl ClusterState {
         }
     }
 
-    /// Returns the progress of the other nodes that this node remembers.
+    /// Returns this node's record of the other nodes' progress.
     pub fn memory(&self) -> &Arc<PeerMemory> {
         &self.memory
     }
@@ -59,8 +60,8 @@ impl ClusterState {
         self.adopted.send_modify(|times| *times += 1);
     }
 
-    /// Returns a watch that is set when a cluster knows this node's id, but with another
-    /// data directory. It is set only while this node belongs to no cluster.
+    /// Returns a watch that is set when a cluster has recorded a different data directory for
+    /// this node's id. The watch is set only while this node belongs to no cluster.
     pub fn known_otherwise(&self) -> watch::Receiver<Option<KnownOtherwise>> {
         self.otherwise.subscribe()
     }
@@ -80,7 +81,8 @@ impl ClusterState {
         &self.peers
     }
 
-    /// Notes a hello that names this node's id, but the uuid of another data directory.
+    /// Sets [`Self::known_otherwise`] if this node has no cluster yet, and the hello names this
+    /// node's id together with another data directory's uuid.
     pub(crate) fn note_greeting(&self, asker: &peer::HelloRequest) {
         let own = self.identity.local();
         let meant = own.cluster_id.is_empty()

@@ -1,6 +1,6 @@
 //! Transfer of leadership at an operator's request. The leader first asks the other voters
-//! whether they can lead. If it chose a node that is down, it would still step down, and
-//! the cluster would have no leader until the next election.
+//! whether they can lead. Without this check it could step down in favour of a node that is
+//! down, leaving the cluster without a leader until the next election.
 
 use std::collections::BTreeSet;
 
@@ -64,11 +64,12 @@ impl Others {
     }
 }
 
-/// Hands leadership to `to`, or to the most up-to-date voter in service. Only voters that
-/// have just answered are considered.
+/// Hands leadership to `to`, or to the most up-to-date voter in service. Only voters that have
+/// just answered are considered.
 ///
 /// # Errors
-/// When `to` cannot lead, no voter can, or another node leads in the end.
+/// When this node does not lead, no suitable successor or no quorum answers, or the chosen
+/// successor does not take over.
 pub async fn transfer_leader(
     partition: &Partition,
     peers: &Peers,
@@ -105,7 +106,7 @@ pub async fn transfer_leader(
 /// Returns the other voters in service, which can lead once this node is drained.
 ///
 /// # Errors
-/// When there is none, and this node votes.
+/// When this node is a voter and no other voter is in service.
 pub async fn others_in_service(
     partition: &Partition,
     peers: &Peers,

@@ -32,7 +32,7 @@ pub enum AddressError {
 }
 
 impl Address {
-    /// Returns the host, an IPv6 address without its brackets.
+    /// Returns the host. IPv6 addresses are returned without brackets.
     pub fn host(&self) -> &str {
         &self.host
     }

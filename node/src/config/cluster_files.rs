@@ -1,4 +1,4 @@
-//! The comparison of the configurations of one cluster's nodes, which `check` makes when it
+//! Compares the configuration files of a cluster's nodes. The `check` command does this when it
 //! is given several files.
 
 use std::path::PathBuf;
@@ -7,9 +7,9 @@ use super::fault::{Fault, Severity};
 use super::keys::Config;
 use super::members::Member;
 
-/// Returns the disagreements between the files of one cluster (those with the same
-/// `cluster.name`). Each file is compared with the first one of its cluster, and its node
-/// id with those of all files before it. Faults are shown at the later file.
+/// Returns the disagreements between files with the same `cluster.name`. Each file is compared
+/// with the first file of its cluster, and node ids must be unique in the cluster. A
+/// disagreement is reported for the later of the two files.
 pub fn disagreements(files: &[(PathBuf, Config)]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for (index, (path, config)) in files.iter().enumerate() {

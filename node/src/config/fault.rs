@@ -1,4 +1,4 @@
-//! Faults of a configuration, each with its place and its remedy.
+//! Errors and warnings about a configuration, each with its location and how to fix it.
 
 use std::fmt;
 
@@ -39,7 +39,7 @@ impl fmt::Display for Fault {
 #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
 pub struct Faults(pub Vec<Fault>);
 
-/// The place of a value, in the order in which faults are shown.
+/// The place where a value is written. Faults are sorted by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Location {
     WholeFile,
@@ -52,7 +52,7 @@ pub(super) enum Location {
 }
 
 impl Location {
-    /// The end of the file: any offset past the end means it.
+    /// The end of the file. Any offset past the end is treated as the end.
     pub(crate) const END_OF_FILE: Self = Self::File(usize::MAX);
 }
 
@@ -69,7 +69,7 @@ impl Findings {
         self.0.push((place, Severity::Warning, text.into()));
     }
 
-    /// Reports that there is no `noun`, such as a key, called `name`.
+    /// Reports `name` as unknown. `noun` is the kind of name, such as "key".
     pub(crate) fn unknown(
         &mut self,
         place: Location,

@@ -1,6 +1,6 @@
 //! The keys of the configuration: the values that the file, the environment and the command
-//! line can set. Everything that names a key (the configuration itself, flags, variables,
-//! help, hints, the test of the sample files) follows from the table in this file.
+//! line can set. The table in this file is the only list of keys. The configuration's structs,
+//! flags, variables, help, hints and the test of the sample files are derived from it.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -41,10 +41,10 @@ pub(super) fn variable(path: &str) -> String {
     VARIABLE_PREFIX.to_owned() + &path.replace('.', "__").to_uppercase()
 }
 
-/// Defines the configuration, and how it is read, from a table of its sections. For each
-/// key the table gives the help, the type, the default, and the function that reads a value
-/// and reports its faults. Instead of a default, a required key has advice on what to
-/// write.
+/// Generates the configuration's structs and their parsing code from a table of sections. For
+/// each key the table gives the help, the type, the default, and the function that reads a
+/// value and reports its faults. For a required key, the default is an `Err` that tells the
+/// operator what to write.
 macro_rules! keys {
     ($(
         #[doc = $about:literal]
@@ -67,7 +67,7 @@ macro_rules! keys {
         }
 
         impl Config {
-            /// Returns every key with its value in force.
+            /// Returns every key with its effective value.
             pub fn values(&self) -> Vec<(&'static str, serde_json::Value)> {
                 vec![$($((
                     concat!(stringify!($section), ".", stringify!($key)),
@@ -82,8 +82,8 @@ macro_rules! keys {
             $($(#[doc = $help])+ pub $key: $type,)+
         })+
 
-        /// The value of each key, with the place where it is written or would be; `None`
-        /// when the value is missing or faulty.
+        /// The value of each key, with the place at which to report its faults; `None` when the
+        /// value is missing or faulty.
         #[derive(Debug)]
         pub(super) struct Settings {
             $(pub $section: settings::$Section,)+
@@ -156,8 +156,8 @@ keys! {
         /// follower stands for election; the actual time is random.
         election_min_ms: u64 = Ok(100), number(RAFT_TIMER_MIN_MS, RAFT_TIMER_MAX_MS);
         /// The longest time, in milliseconds, from the end of the leader's lease until a
-        /// follower stands for election, and the length of the lease itself: at least twice
-        /// the longest round trip between nodes.
+        /// follower stands for election; this is also the lease's length, and should be at
+        /// least twice the longest round trip between nodes.
         election_max_ms: u64 = Ok(200), number(RAFT_TIMER_MIN_MS, RAFT_TIMER_MAX_MS);
         /// Apply entries up to this log index even if the leader's digest in them differs
         /// from this node's; 0 compares all digests.
@@ -232,7 +232,7 @@ fn data_dir(path: &str) -> Option<PathBuf> {
     (!path.trim().is_empty()).then(|| path.into())
 }
 
-/// Accepts a name that can stand in paths, labels and messages.
+/// Accepts a name that is safe to use in paths, labels and messages.
 fn cluster_name(name: &str) -> Option<String> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let sound = name.len() <= 64
@@ -250,7 +250,7 @@ fn log_format(name: &str) -> Option<LogFormat> {
     }
 }
 
-/// Reads a number of bytes: 0, or at least two segments.
+/// Reads the retention's size limit, which must be 0 or at least the size of two segments.
 fn retention_bytes(raw: &RawValue<'_>, findings: &mut Findings) -> Option<u64> {
     match number(0, 1 << 50)(raw, findings)? {
         1..RETENTION_BYTES_MIN => {

@@ -9,11 +9,11 @@ use tracing_subscriber::filter::{EnvFilter, ParseError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people when standard error is a terminal, otherwise JSON.
+    /// `Human` when standard error is a terminal, otherwise `Json`.
     Auto,
-    /// For people.
+    /// Human-readable text.
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -65,11 +65,11 @@ impl LogLevel {
     }
 }
 
-/// Parses a filter in `tracing`'s syntax. It leaves out openraft's errors after its core has
-/// stopped, unless it names their modules.
+/// Parses a filter in `tracing`'s syntax. The errors that openraft logs after its core has
+/// stopped are suppressed, unless `filter` names their modules.
 pub(crate) fn parse_filter(filter: &str) -> Result<EnvFilter, ParseError> {
-    // A directive for a module has precedence over those for all modules around it, and a
-    // later one over an earlier one for the same module.
+    // A directive for a module overrides directives for its parent modules. If two name the
+    // same module, the later one wins.
     EnvFilter::builder().parse(format!("{ECHOES},{filter}"))
 }
 

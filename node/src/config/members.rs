@@ -19,7 +19,7 @@ pub struct Member {
     pub id: u64,
     /// The address at which the other nodes reach it.
     pub peer_address: Address,
-    /// The address at which clients reach it, and to which they are sent when it leads.
+    /// The address at which clients reach the node. Clients are redirected there when it leads.
     pub client_address: Address,
 }
 
@@ -79,8 +79,8 @@ fn check_count(raw: &RawValue<'_>, members: usize, findings: &mut Findings) {
     }
 }
 
-/// Reads a member. `taken` has the ids and addresses of the members before it, each with
-/// the field that holds it.
+/// Reads a member. `taken` maps each id and address seen so far to the field that holds it, to
+/// detect duplicates.
 fn member(
     raw: &RawValue<'_>,
     taken: &mut BTreeMap<String, String>,
@@ -107,7 +107,8 @@ fn member(
     })
 }
 
-/// Reads a field of a member. Its value must not be in `taken`, and is added there.
+/// Reads a field of a member, and adds its value to `taken`. Reports a fault if the value is
+/// already there.
 fn field<T: ToString>(
     member: &RawValue<'_>,
     name: &str,

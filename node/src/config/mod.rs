@@ -48,8 +48,8 @@ impl Config {
     /// Reads and validates a configuration.
     ///
     /// # Errors
-    /// With every fault, warnings included, in the order of the file, then of the variables
-    /// and flags.
+    /// Returns every fault, warnings included: first those in the file, by position, then those
+    /// in variables and flags.
     pub fn load(sources: &Sources) -> Result<Loaded, Faults> {
         let mut findings = fault::Findings::default();
         let text = sources.read_file(&mut findings);

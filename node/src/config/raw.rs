@@ -8,15 +8,15 @@ use toml::de::DeValue;
 
 use super::fault::{Findings, Location};
 
-/// The values of all sources, and the sections of the file. Of several values with the same
-/// name, the last one counts.
+/// The values of all sources, and the sections of the file. If several values have the same
+/// name, the last one wins.
 pub(super) type RawConfig<'a> = Vec<RawValue<'a>>;
 
 /// A value as written, not checked for its type yet. The value of a variable or a flag is
 /// bare text, whatever the type of its key, because a shell would remove the quotes.
 #[derive(Clone, Debug)]
 pub(super) struct RawValue<'a> {
-    /// The key, or a part of one, as faults name it.
+    /// The path of the key, or of an element or field inside it, as shown in faults.
     pub name: String,
     pub place: Location,
     pub content: DeValue<'a>,
@@ -66,7 +66,7 @@ impl<'a> RawValue<'a> {
     }
 }
 
-/// Reads a text that `parse` accepts.
+/// Returns a reader that converts a string with `parse`, and reports a fault if that fails.
 pub(super) fn text<T>(
     expected: &str,
     parse: impl Fn(&str) -> Option<T>,
@@ -74,7 +74,7 @@ pub(super) fn text<T>(
     move |raw, findings| parse(raw.text(findings)?).or_else(|| raw.must_be(expected, findings))
 }
 
-/// Reads a text that `T` parses, or reports why it does not.
+/// Returns a reader that parses a string as `T`, and reports the parser's error as a fault.
 pub(super) fn parsed<T: FromStr<Err: Display>>(
     expected: &str,
 ) -> impl Fn(&RawValue<'_>, &mut Findings) -> Option<T> {

@@ -28,7 +28,7 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Returns the text of the file, and reports a fault that makes the text unusable.
+    /// Returns the text of the file. Reports a fault if the file is unusable.
     pub(super) fn read_file(&self, findings: &mut Findings) -> String {
         let max = limits::CONFIG_FILE_BYTES_MAX;
         let mut bytes = Vec::new();
@@ -48,7 +48,7 @@ impl Sources {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Returns `place` as faults show it; `text` is the file's text.
+    /// Formats `place` for a fault message. `text` is the file's text.
     pub(super) fn origin(&self, text: &str, place: Location) -> String {
         match place {
             Location::WholeFile => self.file.display().to_string(),
@@ -115,8 +115,8 @@ impl Sources {
                     let known = KEYS.iter().map(|key| variable(key.path));
                     let hint = hint(name, known.chain(OTHER_VARIABLES.map(str::to_owned)));
                     let text = format!("nothing reads this environment variable; {hint}");
-                    // A variable with `__` is written like a key, so it is certainly meant
-                    // for this node.
+                    // A name with `__` is clearly meant to set a key, so an unknown one is an
+                    // error, not a warning.
                     match rest.contains("__") {
                         true => findings.error(place, text),
                         false => findings.warn(place, text),

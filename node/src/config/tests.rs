@@ -93,7 +93,7 @@ fn with(from: &str, to: &str) -> Setting {
     Setting::new(&SOUND.replacen(from, to, 1))
 }
 
-/// Returns [`SOUND`] followed by more.
+/// Returns [`SOUND`] with `more` appended.
 fn plus(more: &str) -> Setting {
     Setting::new(&format!("{SOUND}{more}"))
 }
@@ -548,8 +548,8 @@ fn the_samples_are_sound_and_agree() {
     }
 }
 
-/// Every key of the table stands in every sample, in its section, below a comment that ends
-/// with the key's default, or says that it is required.
+/// Every sample file lists every key in the right section. The comment above the key ends with
+/// its default, or says that it is required.
 #[test]
 fn the_samples_comment_every_key_with_its_default() {
     for file in sample_files() {

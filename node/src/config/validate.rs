@@ -1,6 +1,6 @@
-//! Checks of the keys' values against each other. A conflict is reported at one of the
-//! two values: the one that comes last in the order file, environment, flags. Defaults come
-//! first, because there is no line to point to.
+//! Checks of the keys' values against each other. A conflict between two values is reported at
+//! whichever comes later in this order: defaults, file, environment, flags. Defaults come first
+//! because they have no line to point to.
 
 use super::fault::Findings;
 use super::keys::Settings;
@@ -47,8 +47,8 @@ pub(super) fn check_timers(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Checks that this node is one of those that form the cluster, and warns if it does not
-/// seem to listen where the others are told to reach it.
+/// Checks that this node is one of the initial members. Warns if it does not seem to listen on
+/// the addresses that the member list gives for it.
 pub(super) fn check_membership(settings: &Settings, findings: &mut Findings) {
     let (Some((id, id_at)), Some((members, _))) =
         (settings.node.id, &settings.cluster.initial_members)

@@ -34,9 +34,9 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Creates an acceptor with at most `slots` connections open at once. When all slots
-    /// are taken, the connection that has been idle for longest is closed to admit the
-    /// next. While none is idle, the next one waits.
+    /// Creates an acceptor with at most `slots` connections open at once. When all slots are
+    /// taken, the connection that has been idle for longest is closed to admit a new one. If no
+    /// connection is idle, the new connection waits.
     pub(crate) fn new(listener: Box<dyn Listen>, slots: usize) -> Self {
         Self {
             listener,
@@ -112,18 +112,17 @@ impl Acceptor {
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: Box<dyn ByteStream>,
-    /// Bytes that were put back, to be read again. The last byte comes first.
+    /// Bytes that were put back to be read again, stored in reverse order.
     read_ahead: Vec<u8>,
     silence: Option<Silence>,
     share: Option<ConnectionShare>,
     counted: Option<Arc<Metrics>>,
-    /// A channel without messages. It closes when the connection ends, which tells its
-    /// receivers.
+    /// A channel that carries no messages. Its receivers see it close when the connection ends.
     end: watch::Sender<()>,
     place: ConnectionSlot,
 }
 
-/// The timeout of a connection that gets no answer. Every write to the connection restarts
+/// A timeout that expires when this node writes nothing to a connection. Every write restarts
 /// it.
 #[derive(Debug)]
 struct Silence {

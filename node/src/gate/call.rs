@@ -17,9 +17,9 @@ pub(crate) const LEADER: &str = "huntlog-leader";
 
 const GRPC_TIMEOUT: &str = "grpc-timeout";
 
-/// The longest margin between this node's answer and the caller's deadline. At the deadline
-/// the transport silently drops the handler, and the caller would not get the error's
-/// details.
+/// The maximum margin by which this node answers ahead of the caller's deadline. At the
+/// deadline itself the transport silently drops the handler, so the caller would not get the
+/// error's details.
 const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
 const ANSWER_MARGIN_MIN: Duration = Duration::from_millis(1);
 

@@ -1,5 +1,5 @@
-//! The number of connections that a node accepts: the file descriptors that the process can
-//! open, less those that the log and the peers need.
+//! The number of connections that a node accepts. It is bounded by the process's file
+//! descriptor limit, minus a reserve for the log and the peers.
 
 use crate::limits;
 

@@ -23,7 +23,7 @@ pub(crate) enum Service {
     Serving,
     /// An operator has taken the node out of service.
     Drained,
-    /// The node is shutting down and takes nothing new.
+    /// The node is shutting down and accepts no new requests.
     Stopping,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct NodeContext {
     metrics: Arc<Metrics>,
     health: Health,
     service: watch::Sender<Service>,
-    /// The permit to drain the node or to undo that.
+    /// The lock that serialises draining and undraining.
     changing: tokio::sync::Mutex<()>,
     append_budget: AppendBudget,
     reads: Arc<Semaphore>,
@@ -116,8 +116,8 @@ impl NodeContext {
         Ok(())
     }
 
-    /// Waits until no other change of the service state is under way, and keeps others from
-    /// beginning. Draining takes several steps, and an undo between them would be half done.
+    /// Takes the lock that serialises draining and undraining. Draining takes several steps,
+    /// and a concurrent undrain would undo only some of them.
     pub(crate) async fn begin_change(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.changing.lock().await
     }
@@ -198,8 +198,8 @@ impl NodeContext {
         })
     }
 
-    /// Returns a partition to write to. A drained node takes writes while it leads, because
-    /// no node in service can take them then.
+    /// Returns a partition to write to. A drained node still accepts writes while it leads,
+    /// because no other node could accept them.
     pub(crate) fn to_write(&self, id: PartitionId) -> Result<Arc<Partition>, ApiError> {
         match self.service() {
             Service::Starting | Service::Serving => self.to_read(id),
@@ -237,7 +237,7 @@ impl NodeContext {
         }
     }
 
-    /// Returns the reason why this draining node takes nothing new.
+    /// Returns the error with which this draining node refuses new requests.
     pub(crate) fn why_draining(&self) -> ApiError {
         match self.service() {
             Service::Stopping => ApiError::Stopping,
@@ -245,7 +245,7 @@ impl NodeContext {
         }
     }
 
-    /// Reserves room for an append of `bytes` that another node will answer.
+    /// Reserves `bytes` of the append budget for an append that is forwarded to the leader.
     pub(crate) fn reserve_append(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
         self.append_budget.reserve(bytes).ok_or(ApiError::TooMuch {
             resource: Resource::AppendBytes,
@@ -270,7 +270,7 @@ impl NodeContext {
             })
     }
 
-    /// Reserves a place for a stream that this node relays from another one.
+    /// Takes a permit to relay a read or a subscription from another node.
     pub(crate) fn reserve_forwarded_read(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         self.forwarded_reads
             .clone()
@@ -280,7 +280,7 @@ impl NodeContext {
             })
     }
 
-    /// Returns the account of large answers that clients have not received yet.
+    /// Returns the tracker of large answers that clients have not received yet.
     pub(crate) fn untaken(&self) -> &Untaken {
         &self.untaken
     }

@@ -20,8 +20,8 @@ use crate::limits;
 struct Message {
     page: Page,
     size_bytes: usize,
-    /// The message's part of a budget. A large message holds it until its bytes are sent, a
-    /// small one until the transport asks for the next message.
+    /// The message's permit from the shared budget. A large message holds the permit until its
+    /// bytes are sent. A small message holds it until the transport asks for the next message.
     budget: Option<OwnedSemaphorePermit>,
 }
 
@@ -37,7 +37,8 @@ struct State {
     queued_bytes: usize,
     /// Whether the transport has taken a message and has not asked for the next one yet.
     is_in_hand: bool,
-    /// The budget of the message in hand, unless [`InHand::take_budget`] has taken it.
+    /// The budget permit of the message that the transport took last, unless
+    /// [`InHand::take_budget`] has removed the permit.
     budget_in_hand: Option<OwnedSemaphorePermit>,
     end: Option<End>,
     abandoned: bool,
@@ -82,8 +83,8 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    /// Queues `page` once there is room. The stream ends with an error if the client takes
-    /// nothing for [`limits::READER_STALL_MAX`].
+    /// Queues `page` once there is room. The stream ends with an error if the client reads no
+    /// message for [`limits::READER_STALL_MAX`].
     ///
     /// # Errors
     /// When the client went away or has stalled.
@@ -116,8 +117,8 @@ impl Delivery {
         }
     }
 
-    /// Waits until the transport has taken everything and asks for more. The stream ends
-    /// with an error if the client takes nothing for [`limits::READER_STALL_MAX`].
+    /// Waits until the transport has emptied the queue and asks for more. The stream ends with
+    /// an error if the client reads no message for [`limits::READER_STALL_MAX`].
     ///
     /// # Errors
     /// When the client went away or has stalled.
@@ -147,7 +148,7 @@ impl Delivery {
             })
     }
 
-    /// Returns a watch over the delivery, for use while another task delivers.
+    /// Returns a handle that can observe or end the stream while another task sends on it.
     pub(crate) fn watch(&self) -> DeliveryWatch {
         DeliveryWatch {
             shared: self.shared.clone(),
@@ -156,8 +157,8 @@ impl Delivery {
 
     fn stall(&self) {
         let mut state = self.shared.state.lock();
-        // Only the queued messages are dropped. The transport keeps what it has until the
-        // client takes it or the connection ends.
+        // Only the queued messages are dropped. Bytes already handed to the transport stay in
+        // memory until the client reads them or the connection ends.
         state.queue.clear();
         state.queued_bytes = 0;
         state.put_down();
@@ -200,12 +201,12 @@ impl DeliveryWatch {
     }
 }
 
-/// The reason why a message was not taken.
+/// The reason why no more messages can be delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stopped {
     /// Nobody reads the stream any more.
     Gone,
-    /// The client took nothing for too long.
+    /// The client has read no message for [`limits::READER_STALL_MAX`].
     Stalled,
 }
 
@@ -224,16 +225,16 @@ impl State {
         }
     }
 
-    /// Records that the transport no longer has a message in hand, and frees that message's
-    /// budget if it is still here. Returns whether there was such a message.
+    /// Records that the transport is done with its current message, and releases
+    /// `budget_in_hand`. Returns whether the transport had a message.
     fn put_down(&mut self) -> bool {
         self.budget_in_hand = None;
         std::mem::take(&mut self.is_in_hand)
     }
 }
 
-/// Access to the budget of the message that the transport has taken. The bytes being sent
-/// take the budget over and hold it until they are dropped.
+/// A handle to the budget permit of the message that the transport took last. It is used to
+/// attach the permit to the encoded bytes, which hold it until they are dropped.
 #[derive(Clone)]
 pub(crate) struct InHand(Arc<Shared>);
 
@@ -272,8 +273,7 @@ impl Stream for DeliveryStream {
             return Poll::Ready(None);
         }
         let mut state = this.shared.state.lock();
-        // The transport asks for the next message only once the client takes the previous
-        // one.
+        // The transport polls again only once the client is receiving the previous message.
         if state.put_down() {
             this.shared.taken.notify_waiters();
         }

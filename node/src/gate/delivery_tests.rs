@@ -170,8 +170,8 @@ async fn a_delivery_that_is_dropped_fails_the_stream() {
     assert_eq!(status.code(), Code::Unavailable);
 }
 
-/// I11: a client that takes nothing holds no budget for long, even if nothing more is sent
-/// to it.
+/// I11: a client that stops reading loses its part of the budget after a timeout, even if
+/// nothing more is sent to it.
 #[tokio::test(start_paused = true)]
 async fn who_takes_nothing_is_given_up_while_nothing_is_sent() {
     let budget = Arc::new(Semaphore::new(3));

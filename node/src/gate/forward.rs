@@ -45,7 +45,7 @@ impl RemoteNode {
         request
     }
 
-    /// Converts a status that comes from the transport, not from the leader, to an error.
+    /// Converts a transport failure to an error. `status` must not be the leader's own answer.
     pub(crate) fn failure(&self, status: &Status) -> ApiError {
         if status.code() == Code::DeadlineExceeded || is_timeout(status) {
             ApiError::Deadline
@@ -150,8 +150,7 @@ pub(crate) fn is_from_huntlog(status: &Status) -> bool {
         .is_some_and(|info| info.domain == ERROR_DOMAIN)
 }
 
-/// Whether nothing of the request can have left this node, because there was no connection
-/// to send it on.
+/// Whether the request was certainly never sent, because there was no connection to send it on.
 fn was_never_sent(status: &Status) -> bool {
     causes(status).any(|cause| cause.is::<tonic::ConnectError>())
 }

@@ -31,7 +31,7 @@ async fn append_to(leader: &RemoteNode) -> ApiError {
     leader.failure(&status)
 }
 
-/// I10: where nobody listens, nothing can have been applied.
+/// I10: if the connection is refused, the request cannot have been applied.
 #[tokio::test]
 async fn a_refused_connection_was_never_sent() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -89,8 +89,7 @@ fn forwarded_requests_say_who_forwards_them() {
     assert_eq!(request.metadata().get(FORWARDED_BY).expect("set"), "1");
 }
 
-/// Forwards an append of `session` with the deadline `time` to a leader that is not
-/// deposed.
+/// Forwards an append of `session`, with `time` as its timeout. The leader is never deposed.
 async fn forwarded(
     leader: &RemoteNode,
     session: &str,

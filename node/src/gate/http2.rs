@@ -13,8 +13,7 @@ use crate::limits;
 
 /// The client connection preface of HTTP/2 (RFC 9113, section 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The length of the preface and of the header of the frame that follows it: the client's
-/// settings.
+/// The length of the preface plus the header of the SETTINGS frame that follows it.
 const BEGINNING_BYTES: usize = PREFACE.len() + 9;
 /// The first bytes of a TLS handshake record, whatever the version.
 const TLS_HANDSHAKE: [u8; 2] = [0x16, 0x03];
@@ -78,8 +77,8 @@ struct Port<F> {
 }
 
 impl<F> Port<F> {
-    /// Warns of a connection that is not HTTP/2, at a limited rate: a scraper of the wrong
-    /// port comes back every few seconds.
+    /// Warns of a connection that is not HTTP/2. The warning is rate-limited, because a metrics
+    /// scraper pointed at the wrong port reconnects every few seconds.
     fn warn(&mut self, beginning: Option<Beginning>) {
         let what = match beginning {
             Some(Beginning::Http1) => "HTTP/1",

@@ -17,14 +17,14 @@ use crate::telemetry::Metrics;
 pub(crate) struct ConnectionInfo {
     pub(crate) share: Option<ConnectionShare>,
     pub(crate) usage: Arc<Usage>,
-    /// A channel that closes with the connection, which drops the sender.
+    /// A channel that closes when the connection ends.
     pub(crate) end: watch::Receiver<()>,
 }
 
 impl ConnectionInfo {
-    /// Counts an append of `bytes` as in flight. Refuses it, unapplied, if the connection
-    /// has too much in flight or too many answers that its client does not take. Requests
-    /// forwarded by other nodes arrive on the peer port, which does not count them.
+    /// Counts an append of `bytes` as in flight. Refuses it as not applied if the connection
+    /// has too much in flight or too many unread answers. Appends that other nodes forward to
+    /// the peer port are not counted.
     pub(crate) fn count_append(
         &self,
         untaken: &Untaken,
@@ -46,7 +46,7 @@ impl ConnectionInfo {
         metrics: &Arc<Metrics>,
     ) -> Result<Option<Arc<Subscribed>>, ApiError> {
         let resource = Resource::SubscribingConnections;
-        // Only connections of the client port have a share.
+        // A connection has a `share` only on the client port, so this skips the peer port.
         let client = extensions.get::<Self>().filter(|it| it.share.is_some());
         let counted = client.map(|it| it.usage.count_subscription(metrics));
         counted

@@ -1,4 +1,4 @@
-//! A limit on the messages prepared for many clients together.
+//! A memory budget for outgoing messages, shared by many readers or subscribers.
 
 use std::sync::Arc;
 
@@ -11,17 +11,18 @@ use crate::limits;
 
 /// The unit that a budget is counted in.
 const UNIT_BYTES: usize = 1024;
-/// The units reserved for a message before its size is known: those of the largest message.
+/// The units reserved for a message before its size is known: enough for the largest message.
 #[expect(clippy::cast_possible_truncation, reason = "a message is a few MiB")]
 const MESSAGE_UNITS: u32 = limits::READ_MESSAGE_BYTES_MAX.div_ceil(UNIT_BYTES) as u32;
 
 /// A byte budget shared by many deliveries.
 ///
-/// Half of the budget is for messages prepared ahead. The other half is reserved for
-/// clients that have taken all their messages, so that slow clients do not delay fast ones.
-/// A delivery waits for the budget only after its client has taken everything. It holds
-/// none of the budget then, so waiting cannot deadlock: room appears once other clients
-/// take their messages or are disconnected.
+/// Read-ahead may use half of the budget. The other half is reserved for clients that have read
+/// all their messages, so that slow clients do not delay fast ones.
+///
+/// A delivery waits for the budget only after its client has read everything. The delivery
+/// holds none of the budget then, so waiting cannot deadlock: room appears once other clients
+/// read their messages or are disconnected.
 #[derive(Clone)]
 pub(crate) struct MessageBudget {
     units: Arc<Semaphore>,

@@ -1,5 +1,5 @@
-//! The path between a socket and a handler: it limits connections, holds requests to their
-//! budgets, and forwards requests to the node that can answer them.
+//! The path between a socket and a handler: it limits connections, enforces the budgets for
+//! requests, and forwards requests to the node that can answer them.
 
 mod accept;
 mod call;

@@ -1,5 +1,6 @@
-//! A layer around the services of a port. It counts requests by method and outcome, and the
-//! open ones of each connection, so that only idle connections are closed to make room.
+//! A layer around the services of a port. It counts requests by method and outcome. It also
+//! tracks each connection's open requests, so that only idle connections are closed to make
+//! room.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -41,13 +42,14 @@ impl<S> Layer<S> for RequestsLayer {
     }
 }
 
-/// A request in progress, counted as cancelled if it is dropped without an outcome.
+/// A request in progress. If it is dropped without an outcome, it counts as cancelled.
 struct Count {
     layer: RequestsLayer,
     method: Method,
     arrived: Instant,
     outcome: Option<Code>,
-    /// The request's place on its connection, unknown in tests without connections.
+    /// The guard that counts the request as open on its connection; `None` in tests without
+    /// connections.
     open: Option<OpenRequest>,
 }
 
@@ -66,7 +68,7 @@ impl Drop for Count {
         let code = self.outcome.unwrap_or(Code::Cancelled);
         let took = self.arrived.elapsed();
         metrics.rpc.observe(*port, self.method, code.into(), took);
-        // Appends have traces of their own.
+        // Slow appends are logged through their own traces, not here.
         let is_exempt =
             self.method.appends() || self.method.is_stream() || self.method.is_administrative();
         if *port == RpcPort::Client && !is_exempt {

@@ -150,9 +150,9 @@ where
     }
 }
 
-/// Replaces the transport's refusal of a message by INVALID_ARGUMENT with details. The
-/// transport refuses a message before any handler sees it: as OUT_OF_RANGE if it is too
-/// large, and as INTERNAL if its bytes do not decode.
+/// Converts the transport's rejection of a request message to INVALID_ARGUMENT with details.
+/// The transport rejects a message before any handler sees it: with OUT_OF_RANGE if it is too
+/// large, and with INTERNAL if it does not decode.
 fn named_faults(response: Response<Body>) -> Response<Body> {
     let header = |name| {
         response
@@ -164,14 +164,15 @@ fn named_faults(response: Response<Body>) -> Response<Body> {
         return response;
     };
     let code = header(GRPC_STATUS).map_or(Code::Ok, |status| Code::from_bytes(status.as_bytes()));
-    // The message is percent-encoded, which leaves its words intact.
+    // The message is percent-encoded, but that does not affect the words that `fault_of` looks
+    // for.
     match fault_of(code, message) {
         Some(fault) => invalid(fault).into_http(),
         None => response,
     }
 }
 
-/// Replaces the transport's refusal of a message of a stream, like [`named_faults`].
+/// Converts the transport's rejection of a streamed message, like [`named_faults`].
 pub(crate) fn named_fault(status: Status) -> Status {
     match fault_of(status.code(), status.message()) {
         Some(fault) if status.details().is_empty() => invalid(fault),
@@ -183,7 +184,7 @@ fn invalid(fault: FieldFault) -> Status {
     ApiError::from(InvalidRequest(vec![fault])).into_status(Operation::Write)
 }
 
-/// Words by which the transport's errors about undecodable bytes are recognised.
+/// Words that identify the transport's errors about undecodable bytes.
 const GARBAGE: [&str; 4] = ["decode", "compress", "Missing", "EOF"];
 
 /// Finds the fault of a request from the transport's status code and message. The wording
@@ -233,11 +234,12 @@ fn shorten_message(headers: &mut HeaderMap) {
     }
 }
 
-/// The path of an answer to its client.
+/// The connection and the budgets that an answer's bytes count against.
 struct AnswerPath {
     connection: Arc<Usage>,
     untaken: Untaken,
-    /// Whether the answer is to an append. It is never refused: the append is applied by now.
+    /// Whether this is the answer to an append. Such an answer is never refused, because the
+    /// append is already applied.
     appends: bool,
     /// The budget of the message being sent, if the answer consists of pages of events.
     pages: Option<InHand>,
@@ -266,7 +268,7 @@ impl AnswerPath {
 /// An answer whose bytes are counted until the client has them.
 pub(crate) struct CountedBody {
     inner: Body,
-    /// The path to the client, unknown in tests without connections.
+    /// The accounting for this answer; `None` in tests without connections.
     way: Option<AnswerPath>,
 }
 

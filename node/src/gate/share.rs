@@ -21,8 +21,9 @@ pub(crate) struct CountedAppend {
 }
 
 impl ConnectionShare {
-    /// Counts an append of `bytes`. It is refused only if the limit is already reached, so
-    /// an append can exceed the limit. The largest batch is thus always admissible.
+    /// Counts an append of `bytes`. The append is refused only if the limit is already reached.
+    /// One append may thus overshoot the limit, so that even the largest batch is admitted
+    /// whenever there is any room.
     pub(crate) fn count(&self, bytes: usize) -> Result<CountedAppend, ApiError> {
         let bytes = bytes.max(limits::IN_FLIGHT_BYTES_PER_APPEND_MIN);
         let counted = |in_flight: usize| {

@@ -131,9 +131,9 @@ impl ConnectionSlots {
     }
 
     /// Closes the connection that has been idle for longest. Does nothing if none is idle.
-    /// Connections that were never used are closed first, so that a flood of them displaces
-    /// only itself. Those with open requests are closed last, and count as idle only after
-    /// a long silence.
+    /// Connections that were never used are closed first, so that a flood of them does not
+    /// evict real clients. Connections with open requests are closed last, and count as idle
+    /// only after a long silence.
     pub(crate) fn close_longest_idle(&self) {
         let taken = self.taken.lock();
         let longest = taken
@@ -191,8 +191,8 @@ impl Usage {
         OpenRequest(self.clone())
     }
 
-    /// Counts the connection among those with subscriptions until the returned permit is
-    /// dropped. Returns `None` if half of the port's slots are held by others of them.
+    /// Counts the connection as carrying subscriptions until the returned permit is dropped.
+    /// Returns `None` if other such connections already hold half of the port's slots.
     pub(crate) fn count_subscription(&self, metrics: &Arc<Metrics>) -> Option<Arc<Subscribed>> {
         let mut now = self.now.lock();
         now.subscribed.upgrade().or_else(|| {
@@ -206,8 +206,8 @@ impl Usage {
         })
     }
 
-    /// Checks whether the connection has to close. If not, wakes the task of `context` once
-    /// it has to.
+    /// Returns `Ready` if the connection has to close. Otherwise the task of `context` is woken
+    /// when that changes.
     pub(crate) fn poll_unwanted(&self, context: &Context<'_>) -> Poll<()> {
         self.task.register(context.waker());
         if self.unwanted.load(Ordering::Acquire) {

@@ -1,10 +1,10 @@
 //! Accounting for the bytes of large answers that clients have not received yet.
 //!
 //! hyper hands a frame to h2 as soon as one byte of it can be sent, then asks for the next
-//! frame or drops the answer's body. Neither shows that the client has the bytes. So a
-//! frame counts until h2 drops its bytes, because they were sent or the stream has ended.
-//! An answer is made, encoded and counted without yielding, so at most one uncounted answer
-//! exists per thread.
+//! frame or drops the answer's body. Neither step shows that the client has the bytes. So a
+//! frame counts until h2 drops its bytes, which happens once they are sent or the stream has
+//! ended. An answer is made, encoded and counted without yielding, so at most one uncounted
+//! answer exists per thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ struct Frames {
 struct Frame {
     connection: Arc<Usage>,
     bytes: usize,
-    /// Whether it is a page of events. Pages have a budget of their own, and count towards
-    /// the node's limit only.
+    /// Whether the frame is a page of events. Pages have a budget of their own. They count
+    /// towards the node's limit, but not towards the connection's.
     is_page: bool,
     since: Instant,
 }
@@ -64,10 +64,10 @@ impl Untaken {
         held.on_connection + bytes <= limits::UNTAKEN_BYTES_PER_CONNECTION_MAX
     }
 
-    /// Whether a client may append over this connection. The answer to an append is never
-    /// dropped, because the append is applied by then. So a client that leaves too much
-    /// unread cannot append. While the whole node is short of room, that holds for every
-    /// client that has not received all of its large answers.
+    /// Whether a client may append over this connection. The check comes before the append,
+    /// because the answer to an applied append cannot be refused. A client cannot append if its
+    /// unread answers have reached the connection's limit. While the node is at its limit, a
+    /// single large unread answer is enough to block the client.
     pub(crate) fn may_append(&self, connection: &Arc<Usage>) -> bool {
         let held = self.held(connection);
         if held.on_connection == 0 {
@@ -80,10 +80,10 @@ impl Untaken {
         held.on_connection < limits::UNTAKEN_BYTES_PER_CONNECTION_MAX
     }
 
-    /// Makes room for the answer to an append, which cannot be refused any more. Closes this
-    /// connection if its client leaves too much unread. Otherwise, while the node has no
-    /// room, closes the connection with the most unread. A client may repeat an append that
-    /// was not answered.
+    /// Makes room for the answer to an append, which cannot be refused any more. If the answer
+    /// would exceed this connection's limit, closes this connection. Otherwise, if it would
+    /// exceed the node's limit, closes the connection with the most unread bytes. Closing is
+    /// safe because a client may retry an unanswered append.
     pub(crate) fn make_room(&self, connection: &Arc<Usage>, bytes: usize) {
         let held = self.held(connection);
         if held.on_connection + bytes > limits::UNTAKEN_BYTES_PER_CONNECTION_MAX {
@@ -114,8 +114,8 @@ impl Untaken {
         held
     }
 
-    /// Counts `bytes` against `connection`, and holds `budget`, until the returned bytes
-    /// are dropped.
+    /// Wraps `bytes`. Until the returned buffer is dropped, its size is charged to `connection`
+    /// and the `budget` permit is held.
     pub(crate) fn count(
         &self,
         connection: &Arc<Usage>,
@@ -141,8 +141,9 @@ impl Untaken {
         })
     }
 
-    /// Closes the connections whose clients have stalled on a frame. Nothing else frees the
-    /// memory that the transport holds for them. Called when other clients need room.
+    /// Closes the connections whose clients have left a frame unread for too long. Only closing
+    /// frees the memory that the transport holds for such a client. Called when other clients
+    /// need room.
     pub(crate) fn close_stalled(&self) {
         let frames = self.0.lock();
         let stalled = |frame: &&Frame| frame.since.elapsed() >= limits::READER_STALL_MAX;
@@ -188,7 +189,8 @@ mod tests {
         assert!(untaken.may_append(&bystander.usage));
         let own = untaken.count(&bystander.usage, answer.slice(..1), None);
         assert!(!untaken.may_append(&bystander.usage), "the node is full");
-        // An answer to an append that was made before closes the fullest connection.
+        // The node is full, but the answer to an applied append cannot be refused. To make
+        // room, the node closes the connection with the most unread bytes.
         untaken.make_room(&bystander.usage, 1);
         let closed = |slot: &ConnectionSlot| slot.usage.is_unwanted();
         assert!(!closed(&bystander));

@@ -38,8 +38,9 @@ pub(super) fn prepare(path: &Path) -> Result<(), DataDirError> {
             "is no directory and cannot be made one",
             "create it for this user",
         ))?;
-    // A directory of an earlier release may be open to others. One without the storage's lock
-    // file may not be a node's at all, and keeps its mode. Only the owner can change it.
+    // An earlier release may have left the directory open to other users. Restrict it only if
+    // the storage's lock file shows that it belongs to a node. Errors are ignored, because only
+    // the owner can change the mode.
     if path.join("lock").exists() {
         let _ = fs::set_permissions(path, Permissions::from_mode(0o700));
     }

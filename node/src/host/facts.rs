@@ -10,8 +10,8 @@ use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use crate::limits;
 
-/// The kernel's files that describe a computer. None holds a name or a secret, unlike the
-/// environment, the command line and the list of all mounts.
+/// The kernel's files that describe a computer. The environment, the command line and the list
+/// of all mounts are left out, because they can hold names or secrets.
 const DESCRIBING: [&str; 7] = [
     "/proc/sys/kernel/osrelease",
     "/proc/loadavg",
@@ -22,12 +22,12 @@ const DESCRIBING: [&str; 7] = [
     "/proc/pressure/memory",
 ];
 
-/// Returns the lowest of the computer's memory and the limits of the process's cgroups.
+/// Returns the computer's memory, capped by the limits of the process's cgroups.
 pub(super) fn memory_bytes() -> Option<u64> {
     let mut lowest = Meminfo::current().ok()?.mem_total;
     let groups = Process::myself().and_then(|process| process.cgroups());
     for group in groups.into_iter().flatten() {
-        // Version 2 has one hierarchy, number 0; version 1 has one for each controller.
+        // cgroup v2 has a single hierarchy, number 0. cgroup v1 has one for each controller.
         let (root, file) = match group.hierarchy {
             0 => ("/sys/fs/cgroup", "memory.max"),
             _ if group.controllers == ["memory"] => {
@@ -43,7 +43,8 @@ pub(super) fn memory_bytes() -> Option<u64> {
     Some(lowest)
 }
 
-/// Returns the mount that holds `dir`: the last of those with the longest path.
+/// Returns the mount that holds `dir`. The longest matching mount point wins, and on a tie the
+/// one listed last.
 pub(super) fn mount_of(dir: &Path) -> Option<MountInfo> {
     let dir = dir.canonicalize().ok()?;
     let mounts = Process::myself().ok()?.mountinfo().ok()?.into_iter();
@@ -52,7 +53,8 @@ pub(super) fn mount_of(dir: &Path) -> Option<MountInfo> {
         .max_by_key(|mount| mount.mount_point.components().count())
 }
 
-/// Finds faults that writes to an open segment do not show: they succeed on a deleted file.
+/// Checks whether the data directory is deleted, read-only or out of inodes. Writes to an open
+/// segment may not reveal this: they succeed even on a deleted file.
 pub(super) fn data_dir_fault(dir: &Path) -> Option<String> {
     ["data-version", "identity", "segments"]
         .into_iter()
@@ -69,7 +71,7 @@ pub(super) fn data_dir_fault(dir: &Path) -> Option<String> {
         })
 }
 
-/// Describes the computer and the files of `data_dir`, for people. Blocks.
+/// Returns a human-readable description of the computer and the files in `data_dir`. Blocks.
 pub(crate) fn describe_host(data_dir: &Path) -> String {
     let mount = mount_of(data_dir).map(|mount| {
         let mut flags: Vec<_> = mount.mount_options.into_keys().collect();

@@ -102,7 +102,7 @@ pub trait Host: Send + Sync + 'static {
         Limits::default()
     }
 
-    /// Returns the feature levels that the node reads: those of its release.
+    /// Returns the feature levels that this node's release can read.
     fn feature_levels(&self) -> LevelRange {
         LevelRange::SUPPORTED
     }

@@ -49,8 +49,8 @@ impl BringUp {
         Err(tasks.failed().await)
     }
 
-    /// Waits until this node belongs to a cluster. If it did before, asks its peers whether
-    /// its data directory is an outdated copy.
+    /// Waits until this node belongs to a cluster. A node that was already a member also asks
+    /// its peers whether its data directory is an outdated copy.
     async fn join_cluster(&self) -> Result<(), NodeError> {
         let cluster = self.changer.state();
         let (identity, peers) = (cluster.identity(), cluster.peers());

@@ -64,7 +64,7 @@ pub enum NodeError {
     /// This node's state differs from its leader's.
     #[error(transparent)]
     Differs(#[from] DiffersFromLeader),
-    /// This node's state differs from that of a quorum.
+    /// This node's state differs from the state that a quorum of voters reports.
     #[error(transparent)]
     Contradicted(#[from] QuorumContradicts),
     /// The cluster has removed this node.

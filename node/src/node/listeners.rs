@@ -131,8 +131,8 @@ impl GrpcServers {
     }
 }
 
-/// Builds the reflection service. It describes the services and all messages that clients
-/// can meet, also those that errors carry.
+/// Builds the reflection service. It describes the services and all messages that clients can
+/// encounter, including error details.
 fn reflection() -> tonic_reflection::server::Builder<'static> {
     let described = [
         FILE_DESCRIPTOR_SET,

@@ -80,7 +80,7 @@ impl Node {
         );
         expose_limits(&metrics, &config, &host.machine_limits(), capacity);
         metrics.slow.set_threshold_ms(config.log.slow_request_ms);
-        // Bind all ports, and answer probes first.
+        // Bind all ports. The admin port starts first, to answer probes during startup.
         let health = Health::starting();
         let client_port = host.bind(&config.listen, Port::Client).await?;
         let peer_port = host.bind(&config.listen, Port::Peer).await?;
@@ -143,7 +143,7 @@ impl Node {
         })
     }
 
-    /// Waits until the node fails, and returns the error. Does not end while all is well.
+    /// Waits until the node fails, and returns the error. Never returns otherwise.
     pub async fn failed(&mut self) -> NodeError {
         let fatal = async { self.fatal.wait_for(Option::is_some).await.ok()?.clone() };
         let error = tokio::select! {
@@ -155,8 +155,8 @@ impl Node {
         error
     }
 
-    /// Stops in good order: refuses new requests, hands leadership over, answers requests
-    /// in flight, and closes the storage. Gives up after [`limits::STOP_TIMEOUT`].
+    /// Shuts down gracefully: refuses new requests, hands leadership over, answers requests in
+    /// flight, and closes the storage. Gives up after [`limits::STOP_TIMEOUT`].
     pub async fn shutdown(self) {
         if tokio::time::timeout(limits::STOP_TIMEOUT, self.stop_in_order())
             .await
@@ -183,7 +183,8 @@ impl Node {
     }
 }
 
-/// Exposes the limits and the numeric settings, so that alerts need no constants for them.
+/// Exposes the limits and the numeric settings as metrics, so that alert rules need not
+/// hard-code them.
 fn expose_limits(metrics: &Metrics, config: &Config, machine: &Limits, capacity: Capacity) {
     metrics.set_limit("sessions", machine.max_sessions.into());
     metrics.set_limit("hunts", machine.hunts_max.into());

@@ -9,12 +9,12 @@ use huntlog_storage::Storage;
 use crate::limits;
 use crate::telemetry::{Condition, Health, Job, Metrics};
 
-/// Interval at which damaged segments are reported to readiness.
+/// Interval at which damaged segments are reported to the node's [`Health`].
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Reads all sealed segments again and again, slowly, until the storage stops. Does nothing
-/// on a single-threaded runtime, whose only thread the reads would block. Only the
-/// simulation has one, and its disks do not decay.
+/// Reads all sealed segments repeatedly and slowly, until the storage stops. Does nothing on a
+/// single-threaded runtime, because the reads would block its only thread. Only the simulation
+/// uses such a runtime, and its disks have no bit rot.
 pub(super) async fn scrub(storage: Storage, metrics: Arc<Metrics>) {
     if huntlog_raft::blocking::is_single_threaded() {
         return;
@@ -58,8 +58,8 @@ fn pace(bytes: u64) -> Duration {
     Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / limits::SCRUB_BYTES_PER_SECOND)
 }
 
-/// Warns while there are damaged segments, found by a scrub or by a reader, and measures
-/// how long the scrub has been idle.
+/// Keeps a health warning active while any segment is known to be damaged, whether a scrub or a
+/// reader found the damage. Also measures how long the scrub has been idle.
 pub(super) async fn watch_segments(storage: Storage, health: Health, metrics: Arc<Metrics>) {
     let mut rounds = tokio::time::interval(REPORT_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

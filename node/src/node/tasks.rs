@@ -27,12 +27,12 @@ impl<T, E: Into<NodeError>> Ending for Result<T, E> {
 }
 
 impl Tasks {
-    /// Runs `task` until it ends, or the node does.
+    /// Runs `task` until it ends or the node stops.
     pub(super) fn spawn(&mut self, task: impl Future<Output: Ending> + Send + 'static) {
         self.0.spawn(async { task.await.into_result() });
     }
 
-    /// Waits until a task fails. Does not end while none does.
+    /// Waits until a task fails. Never returns otherwise.
     pub(super) async fn failed(&mut self) -> NodeError {
         loop {
             match self.0.join_next().await {

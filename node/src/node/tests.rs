@@ -1,5 +1,5 @@
-//! Tests of whole nodes in one process, over real sockets and disks, that need access to a
-//! node's internals.
+//! Tests that need access to a node's internals. They run whole nodes in one process, with real
+//! sockets and disks.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -29,7 +29,7 @@ mod stopping;
 mod succession;
 mod transfer;
 
-/// Timeout for everything that a test waits for, which normally takes far less.
+/// A generous timeout for everything that a test waits for.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Nodes of one cluster, by id from 1.
@@ -97,7 +97,7 @@ impl Nodes {
         self.running.insert(id, node.expect("it starts"));
     }
 
-    /// Returns the configuration and metrics of node `id` of `count`.
+    /// Returns the configuration and metrics for node `id` in a cluster of `count` nodes.
     fn configuration(&self, id: NodeId, count: u64) -> (Config, Arc<Metrics>) {
         let node_dir = self.dir.path().join(format!("node{id}"));
         std::fs::create_dir_all(&node_dir).expect("a directory");
@@ -156,8 +156,8 @@ impl Nodes {
         waited.unwrap_or_else(|_| panic!("node {id} is not ready"));
     }
 
-    /// Waits until the founding level is in force on `id`. After that, nothing but the test
-    /// writes to the log.
+    /// Waits until `id` has applied the cluster's initial feature level. After that, only the
+    /// test writes to the log.
     async fn founded(&self, id: NodeId) {
         let founding = self.running[&id].cluster.identity().founding_level();
         let replica = self.partition(id).replica().clone();
@@ -187,7 +187,7 @@ impl Nodes {
             .collect()
     }
 
-    /// Stops `id` in good order.
+    /// Shuts `id` down gracefully.
     pub(super) async fn stop(&mut self, id: NodeId) {
         let node = self.running.remove(&id).expect("it runs");
         node.shutdown().await;

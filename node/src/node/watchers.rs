@@ -1,5 +1,5 @@
-//! Watchers of a running node. Each returns an error once the node cannot go on, or reports
-//! to readiness and metrics.
+//! Tasks that watch a running node. Some return an error once the node cannot go on. Others
+//! only update its health and metrics.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ const DISK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the segments are counted, which holds the log writer up for a moment.
 const LOG_SIZE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Waits until the node is ready: the leader has confirmed a read index after the start,
-/// and this node has applied up to it. In a new cluster, also waits a while for the feature
-/// level at which the cluster was formed.
+/// Waits until the node is ready: the leader has confirmed a read index after the start, and
+/// this node has applied up to it. In a new cluster, also waits a limited time for the initial
+/// feature level to take effect.
 pub(super) async fn become_ready(
     partition: Arc<Partition>,
     identity: Arc<NodeIdentity>,
@@ -104,7 +104,8 @@ pub(super) async fn watch_raft(
     })
 }
 
-/// Reports a silent leader, or a silent quorum while this node leads.
+/// Reports the node as not ready while its leader is silent. If this node leads, watches for a
+/// silent quorum instead.
 pub(super) async fn watch_leader(partition: Arc<Partition>, health: Health) {
     let mut rounds = tokio::time::interval(limits::LEADER_CHECK_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -223,7 +224,7 @@ pub(super) async fn sample(budget: AppendBudget, health: Health, metrics: Arc<Me
     }
 }
 
-/// Puts the metrics aside every few minutes, for the doctor to compare with.
+/// Saves a copy of the metrics every few minutes, as a baseline for `huntctl doctor`.
 pub(super) async fn keep_earlier_metrics(metrics: Arc<Metrics>) {
     loop {
         tokio::time::sleep(limits::EARLIER_METRICS_INTERVAL).await;
@@ -231,7 +232,8 @@ pub(super) async fn keep_earlier_metrics(metrics: Arc<Metrics>) {
     }
 }
 
-/// Measures the log on disk. The writer counts what it adds; this notices what was deleted.
+/// Measures the log on disk periodically. The log writer only adds to the gauges, so this task
+/// corrects them for deleted segments.
 pub(super) async fn measure_log(log: PartitionLog, metrics: Arc<Metrics>) {
     loop {
         tokio::time::sleep(LOG_SIZE_INTERVAL).await;
@@ -249,8 +251,8 @@ pub(super) async fn measure_log(log: PartitionLog, metrics: Arc<Metrics>) {
     }
 }
 
-/// Warns while the disk hangs. The other voters can commit without the leader's disk, so no
-/// election replaces a leader whose disk hangs. It hands leadership over itself.
+/// Warns while the disk hangs, and hands leadership over. No election would replace a leader
+/// whose disk hangs, because the other voters can commit without that disk.
 pub(super) async fn watch_writes(
     storage: Storage,
     partitions: Arc<Partitions>,
@@ -297,8 +299,8 @@ pub(super) async fn watch_writes(
     }
 }
 
-/// Measures the disk and the limit of memory. Warns while the data directory cannot be used, or
-/// its disk is nearly full: the node stops once it is full.
+/// Measures the disk and the memory limit. Warns while the data directory cannot be used or the
+/// disk is nearly full. A full disk stops the node.
 pub(super) async fn watch_host(
     host: Arc<dyn Host>,
     data_dir: PathBuf,

@@ -6,7 +6,7 @@ use super::write::TimeJump;
 use huntlog_raft::{NodeId, PartitionId, Stopped};
 
 /// Error of an operation on a partition. Its message says what happened. The table in
-/// `crate::answers` adds whether anything has changed, and what to do.
+/// `crate::answers` also tells the caller whether anything has changed, and what to do.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AdminError {
     /// This node is not the leader.
@@ -51,7 +51,8 @@ pub enum AdminError {
     /// The operation took too long. It may still happen.
     #[error("it was not done within {} ms", .0.as_millis())]
     Timeout(Duration),
-    /// The clocks are already past the time that the operator accepts.
+    /// The nodes' clocks are already past the latest time that the operator has approved for
+    /// the log.
     #[error("{0}")]
     ClocksPast(TimeJump),
     /// Nothing is applied yet.

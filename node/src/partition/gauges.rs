@@ -27,7 +27,7 @@ pub(super) async fn follow_group(group: Group, replica: Arc<Replica>, metrics: P
         if state.leader != leader {
             leader = state.leader;
             if leader.is_some() && leader != last_leader {
-                // The first leader that a node sees after its start is no change.
+                // The first leader seen after a start does not count as a leader change.
                 metrics
                     .replica
                     .leader_changes
@@ -97,8 +97,8 @@ fn record(state: &GroupState, progress: &Progress, replica: &Replica, metrics: &
         .inc_by(counters.digests_uncomparable.saturating_sub(counted));
 }
 
-/// Records the members' progress, which only the leader knows. Clears the gauges of those
-/// in `peers` whose progress is no longer known.
+/// Records the members' progress, which only the leader knows. Clears the gauge of any node in
+/// `peers` whose progress is no longer known.
 fn record_peers(progress: &Progress, peers: &mut BTreeSet<NodeId>, metrics: &PartitionMetrics) {
     let members = progress.members.iter().flatten();
     let known: BTreeSet<NodeId> = members.clone().map(|(id, _)| *id).collect();

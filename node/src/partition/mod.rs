@@ -141,8 +141,8 @@ impl Partition {
         let log = parts.storage.partition(parts.id);
         let snapshots = parts.storage.snapshots();
 
-        // Raft needs an undamaged snapshot without a gap between it and the log, and the
-        // records of the entries that the snapshot covers.
+        // Before Raft starts, the newest snapshot must be undamaged, the log must follow it
+        // without a gap, and the entries that it covers need their records.
         keep::set_damaged_snapshots_aside(parts.id, snapshots.clone()).await?;
         keep::bring_snapshot_to_log(log.clone(), snapshots.clone(), &parts.rules).await?;
         match keep::fill_missing_records(log.clone(), snapshots.clone(), &parts.rules).await {
@@ -178,8 +178,8 @@ impl Partition {
                 source,
             },
         })?;
-        // A restored snapshot is not applied entry by entry, so the clock does not know its
-        // time yet.
+        // The clock learns the log's time from applied entries. Restoring a snapshot applies no
+        // entries, so pass the time on here.
         let time_ms = replica.machine().view().time_ms();
         parts.clock.note_applied(parts.id, time_ms);
 
@@ -326,21 +326,22 @@ impl Partition {
         }
     }
 
-    /// Checks that the leader `id` reads commands of the feature level `need`. A leader of
-    /// an older release would drop what it does not know, and accept the rest.
+    /// Checks that the leader `id` supports the feature level `need`. A leader of an older
+    /// release would drop the fields that it does not know, and accept the rest.
     ///
     /// # Errors
-    /// [`WriteError::FeatureLevel`], when the leader does not read them.
-    /// [`WriteError::NoLeader`], when this node does not know yet what the leader reads.
+    /// [`WriteError::FeatureLevel`], when the leader does not support the level.
+    /// [`WriteError::NoLeader`], when this node does not know the leader's levels yet.
     pub fn check_leaders_level(&self, id: NodeId, need: u32) -> Result<(), WriteError> {
         let have = self.level();
-        // Every leader reads the level in force.
+        // Every leader supports the level in force.
         if need <= have {
             return Ok(());
         }
         let connection = self.group.peer_raft().leader_connection();
         let connection = connection.borrow();
-        // The leader may come back under another release, and its connection ends before.
+        // Trust the leader's reported level only while its connection is open. Once the
+        // connection closes, the leader may have restarted with another release.
         let heard = connection
             .as_ref()
             .filter(|leader| leader.vote.node_id == id && leader.end.has_changed().is_ok());
@@ -367,13 +368,12 @@ impl Partition {
             })
     }
 
-    /// Moves the log's time forward to that of the clocks, however long the step, unless
-    /// the clocks are past `until_ms`. Returns the log's time, and whether this call has
-    /// moved it.
+    /// Advances the log's time to the nodes' wall-clock time, however large the jump. Returns
+    /// the log's time, and whether this call has moved it.
     ///
     /// # Errors
-    /// [`AdminError::ClocksPast`], when the clocks are past `until_ms`. Another error, when
-    /// this node does not lead, or stops.
+    /// [`AdminError::ClocksPast`], when the clocks are past `until_ms`. Also fails when this
+    /// node does not lead, or stops.
     pub async fn accept_time(&self, until_ms: u64) -> Result<(u64, bool), AdminError> {
         write::accept_time(&self.group, &self.replica, until_ms).await
     }
@@ -388,8 +388,8 @@ impl Partition {
         keep::take_snapshot(&self.group, &self.replica, snapshots, limit).await
     }
 
-    /// Compares the digest of the replica on `node` with this replica's digest at the same
-    /// log index. Returns the latter, if it is known.
+    /// Compares the digest that `node` reports with this replica's digest at the same log
+    /// index. Returns this replica's digest, if it is known.
     pub fn compare_digest(&self, node: NodeId, theirs: DigestCheck) -> Option<Digest> {
         let ours = self.replica.machine().view().digest_at(theirs.index);
         self.contradictions.compare(node, theirs, ours);
@@ -419,8 +419,8 @@ impl Partition {
         self.histories.lock().find_holder(offset, &others)
     }
 
-    /// Waits until a node other than `leader` leads, and then for
-    /// [`limits::DEPOSED_ANSWER_GRACE`], in which the last answers of `leader` can arrive.
+    /// Waits until a node other than `leader` leads. Then waits another
+    /// [`limits::DEPOSED_ANSWER_GRACE`], so that the old leader's last answers can arrive.
     pub fn deposed(&self, leader: NodeId) -> BoxFuture<'static, ()> {
         let mut group = self.group.watch();
         Box::pin(async move {
@@ -436,7 +436,7 @@ impl Partition {
         })
     }
 
-    /// Waits until the state of a quorum of the voters differs from this node's (I7).
+    /// Waits until a quorum of voters reports digests that differ from this node's (I7).
     pub async fn contradicted(&self) -> QuorumContradicts {
         self.contradictions
             .by_quorum(self.id, || self.group.state().voters())

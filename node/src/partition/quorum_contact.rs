@@ -7,9 +7,9 @@ use huntlog_raft::{Group, RaftTimings};
 
 /// The time since a quorum last acknowledged this node as its leader.
 ///
-/// Raft's own state does not show the loss of a quorum while Raft's core waits for the
-/// disk. By that state, a leader whose disk hangs would lead for ever. The age of the last
-/// acknowledgement shows the loss.
+/// Raft's reported state is not updated while its core waits for the disk. A leader whose disk
+/// hangs would thus seem to lead for ever, even after losing its quorum. The age of the last
+/// acknowledgement reveals the loss.
 #[derive(Clone)]
 pub struct QuorumContact {
     group: Group,
@@ -35,7 +35,7 @@ impl QuorumContact {
         self.group.quorum_contact_age()
     }
 
-    /// Returns whether a quorum follows this node.
+    /// Returns whether a quorum has acknowledged this leader within [`Self::silence_max`].
     pub fn holds(&self) -> bool {
         self.age().is_some_and(|age| age <= self.silence_max)
     }

@@ -30,9 +30,9 @@ pub struct Replica {
     bytes_in_snapshot: AtomicU64,
     /// The feature level of the machine.
     level: AtomicU32,
-    /// The error that stopped applying.
+    /// The error that stopped this replica from applying entries.
     failure: OnceLock<ApplyError>,
-    /// The error of the last snapshot, until one is written.
+    /// The error of the last attempt to write a snapshot; cleared by a success.
     snapshot_failure: watch::Sender<Option<String>>,
     /// Permits to read the log from the disk.
     disk_reads: Arc<Semaphore>,
@@ -79,7 +79,7 @@ impl Replica {
         self.machine.read()
     }
 
-    /// Replaces the state, as damaged memory would.
+    /// Replaces the state, to simulate memory corruption.
     #[cfg(test)]
     pub(crate) fn replace_machine(&self, other: impl FnOnce(&Machine) -> Machine) {
         let mut machine = self.machine.write();
@@ -123,7 +123,7 @@ impl Replica {
         cell
     }
 
-    /// Returns the number of applied events that the slowest subscriber has not come to.
+    /// Returns the number of applied events by which the slowest subscriber lags.
     pub(super) fn subscriber_lag(&self) -> u64 {
         let end = self.tail.mark().end_offset;
         let all = self.subscribers.lock();
@@ -145,7 +145,7 @@ impl Replica {
         self.level.load(Ordering::Relaxed)
     }
 
-    /// Returns the error that stopped applying, if any.
+    /// Returns the error that stopped this replica from applying entries, if any.
     pub fn failure(&self) -> Option<&ApplyError> {
         self.failure.get()
     }
@@ -179,9 +179,9 @@ impl Replica {
             .is_ok()
     }
 
-    /// Waits until every event below `end_offset` is applied, and everything applied by
-    /// then is on this node's own disk: a power cut must not take back what a stale read
-    /// has shown.
+    /// Waits until every event below `end_offset` is applied, and everything applied by then is
+    /// durable on this node. Otherwise a power cut could roll back what a stale read has
+    /// returned.
     ///
     /// # Errors
     /// Returns the end offset reached, if the deadline passes first.
@@ -235,8 +235,8 @@ impl Replica {
             .map(|stamp| self.announced_time_ms(stamp))
     }
 
-    /// Returns the time of a stamp. If it is a long step ahead, logs a warning that names
-    /// the hunts that become due.
+    /// Returns the time of `stamp`. If the stamp moves the log's time far ahead, logs a warning
+    /// that names the hunts that start or end as a result.
     pub(super) fn announced_time_ms(&self, stamp: Stamp) -> u64 {
         if let Some(from_ms) = stamp.from_ms {
             let view = self.machine().view().clone();

@@ -88,7 +88,7 @@ impl Partitions {
             .collect()
     }
 
-    /// Stops all partitions, in good order.
+    /// Shuts all partitions down gracefully.
     pub async fn stop(&self) {
         let all = self.all();
         futures::future::join_all(all.values().map(|partition| partition.shutdown())).await;

@@ -7,13 +7,14 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use crate::limits;
 
-/// A job's failures, counted for metrics and readiness, and its exponential backoff.
+/// Tracks a job's failures for metrics and readiness, and keeps its exponential backoff.
 #[derive(Debug)]
 pub struct Attempts {
     failures: Counter,
-    /// The number of jobs of this kind whose last attempt failed. Each partition can have one.
+    /// The number of jobs of this kind whose last attempt failed. There can be one job per
+    /// partition.
     failing: Gauge<u64, AtomicU64>,
-    /// The last pause; `None` unless the last attempt failed.
+    /// The last backoff delay. Set only if the last attempt failed.
     pause: Option<Duration>,
 }
 
@@ -40,7 +41,7 @@ impl Attempts {
         tokio::time::sleep(pause).await;
     }
 
-    /// Records a success. The next failure is followed by the shortest pause again.
+    /// Records a success, and resets the backoff.
     pub fn note_success(&mut self) {
         if self.pause.take().is_some() {
             self.failing.dec();

@@ -1,7 +1,8 @@
 //! A node's liveness and readiness, with the reasons if it is not live or not ready.
 //!
-//! The parts of a node report problems to a [`Health`], and withdraw a report once its
-//! cause is over. The admin port, the gRPC health service and the shutdown watch it.
+//! The parts of a node report problems to a [`Health`], and withdraw a report once its cause is
+//! over. The reports are watched by the admin port, the gRPC health service and the shutdown
+//! code.
 
 use std::{collections::BTreeMap, sync::Arc};
 

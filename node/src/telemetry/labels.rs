@@ -38,7 +38,7 @@ label! {
         Applied = "applied",
         /// A repetition of an applied batch, which gets the first result again.
         Duplicate = "duplicate",
-        /// Refused by its session or an expected revision.
+        /// Refused because a session check or an expected revision failed.
         Refused = "refused",
         /// Not accepted: a queue or the in-flight limit is full.
         Overloaded = "overloaded",

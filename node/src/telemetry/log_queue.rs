@@ -70,7 +70,7 @@ impl LogQueue {
     pub fn flush(&self) {
         let (written, wait) = mpsc::sync_channel(1);
         if self.messages.send(Message::Flush(written)).is_ok() {
-            // On a timeout nobody reads the lines, so waiting longer is useless.
+            // A timeout means that nobody is reading the output, so waiting longer is useless.
             let _ = wait.recv_timeout(limits::LOG_FLUSH_TIMEOUT);
         }
     }

@@ -76,7 +76,8 @@ fn tell_panics(queue: LogQueue, metrics: &Metrics) {
         let thread = thread::current();
         let name = thread.name().unwrap_or("<unnamed>");
         queue.push(format!("thread '{name}' {panic}\n{backtrace}").into_bytes());
-        // The node outlives the panic of a handler. The payload may quote a request.
+        // The node survives a handler's panic, so count it and keep a line in memory. The line
+        // omits the panic's message, which may quote a request.
         errors.inc();
         let file = panic.location().map(ToString::to_string);
         let line =

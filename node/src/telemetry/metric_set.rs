@@ -11,8 +11,8 @@ pub(super) type Level = Gauge<u64, AtomicU64>;
 pub(super) type Real = Gauge<f64, AtomicU64>;
 
 /// Declares a set of metrics: the struct of their handles, and their registration. With `by
-/// LABELS`, each metric is a family, and the handles for one value of the labels are looked
-/// up together.
+/// LABELS`, each metric is a labelled family, and one lookup returns the handles of all metrics
+/// for the given label values.
 macro_rules! metric_set {
     (
         $(#[$doc:meta])*

@@ -88,7 +88,7 @@ metric_set! {
     }
 }
 
-/// The label of a job's metrics. Prometheus keeps the name `job` for itself.
+/// The label of a job's metrics. Prometheus reserves the label name `job`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct JobLabel {
     task: Job,
@@ -138,7 +138,8 @@ metric_set! {
 type Levels<const N: usize> = Family<[(&'static str, &'static str); N], Level>;
 
 metric_set! {
-    /// Gauges that list something.
+    /// Gauges with one series per item: health conditions, the cluster's id, limits and
+    /// settings.
     Listings {
         health: Levels<2> = "health",
             "1 while /readyz reports this condition, else 0";
@@ -170,7 +171,7 @@ pub struct Metrics {
     disks: DiskFamilies,
     listings: Listings,
     partitions: PartitionFamilies,
-    /// The turn to encode the metrics for a scraper.
+    /// The lock that lets only one scraper encode the metrics at a time.
     scraping: tokio::sync::Mutex<()>,
 }
 
@@ -219,8 +220,8 @@ impl Metrics {
         self.peers.remove(&PeerLabel { peer: id.0 });
     }
 
-    /// Returns the handles of the disk's metrics. They are absent before the first call, so
-    /// that the disk of a starting node does not look full.
+    /// Returns the handles of the disk's metrics. The metrics are not exposed before the first
+    /// call, because their initial zeros would look like a full disk.
     pub fn disk(&self, file_system: &str) -> DiskMetrics {
         let file_system = file_system.to_owned();
         self.disks.handles(&DiskLabel { file_system })
@@ -266,8 +267,8 @@ impl Metrics {
         }
     }
 
-    /// Encodes all metrics, with the present `health`. Scrapers take turns, and other tasks run
-    /// between two turns, so that a crowd of scrapers does not hold up heartbeats.
+    /// Encodes all metrics, with the current `health`. Scrapes run one at a time and yield to
+    /// other tasks in between, so that many scrapers cannot delay heartbeats.
     pub async fn scrape(&self, health: &Health) -> String {
         let _turn = self.scraping.lock().await;
         tokio::task::yield_now().await;
@@ -275,7 +276,7 @@ impl Metrics {
         self.encode()
     }
 
-    /// Returns a record of attempts for one task that does `job`.
+    /// Returns the failure tracker and backoff for one task that runs `job`.
     pub fn attempts(&self, job: Job) -> Attempts {
         let handles = self.jobs.handles(&JobLabel { task: job });
         Attempts::new(handles.failures, handles.failing)

@@ -102,7 +102,7 @@ type Label = (&'static str, &'static str);
 type Counters = Family<(PartitionLabel, [Label; 1]), Counter>;
 
 metric_set! {
-    /// Metrics with a further label, or without a value at first.
+    /// Metrics that have a label besides `partition`, or are absent until they are first set.
     Labelled {
         proposals: Counters = "proposals",
             "Batches proposed here or refused for lack of room, by what became of them";

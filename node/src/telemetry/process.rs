@@ -1,6 +1,6 @@
-//! The standard metrics of a process, read from /proc at each scrape. Names and units are
-//! those of Prometheus's own client libraries; those for bytes read and written and for
-//! peak memory are our own.
+//! The standard metrics of a process, read from /proc at each scrape. Names and units follow
+//! Prometheus's client libraries. The metrics for bytes read, bytes written and peak memory are
+//! our own.
 
 use std::fmt;
 
@@ -14,8 +14,8 @@ use rustix::process::{Resource, getrlimit};
 
 #[derive(Debug)]
 pub(super) struct ProcessCollector {
-    /// The time of the boot, since 1970. It is read once: it moves with each step of the
-    /// clock, which would look like a restart.
+    /// The boot time, in seconds since 1970. It is read only once, because the reported value
+    /// shifts whenever the clock is stepped, which would look like a restart.
     booted_seconds: u64,
 }
 

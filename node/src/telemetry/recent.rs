@@ -1,5 +1,6 @@
-//! A node's recent past, kept in memory for the doctor and for debug bundles. Standard error
-//! belongs to the supervisor, and there may be no Prometheus.
+//! A node's recent logs and metrics, kept in memory for the doctor and for debug bundles. They
+//! may be available nowhere else: standard error goes to the supervisor, and there may be no
+//! Prometheus.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -15,9 +16,9 @@ use crate::limits;
 pub struct Recent {
     /// All log lines, as JSON.
     pub lines: LineRing,
-    /// The lines of slow requests, which other lines do not displace here.
+    /// The log lines of slow requests, kept separately so that other lines cannot evict them.
     pub slow_requests: LineRing,
-    /// The last two encodings of the metrics, the older one first.
+    /// The last two samples of the encoded metrics, the older one first.
     metrics: Mutex<[Option<(Instant, String)>; 2]>,
 }
 
@@ -32,7 +33,8 @@ impl Default for Recent {
 }
 
 impl Recent {
-    /// Keeps the present metrics. Called every [`limits::EARLIER_METRICS_INTERVAL`].
+    /// Stores a sample of the current metrics. Called every
+    /// [`limits::EARLIER_METRICS_INTERVAL`].
     pub fn keep_metrics(&self, encoded: String) {
         let mut kept = self.metrics.lock();
         kept[0] = kept[1].replace((Instant::now(), encoded));
@@ -45,7 +47,7 @@ impl Recent {
     }
 }
 
-/// The newest lines that fit a number of bytes. Lines are numbered from 0.
+/// A ring buffer of the newest lines, limited in bytes. Lines are numbered from 0.
 #[derive(Debug)]
 pub struct LineRing {
     bytes_max: usize,
@@ -80,9 +82,9 @@ impl LineRing {
         }
     }
 
-    /// Returns the page of lines that ends before line number `end`, and the number of its
-    /// first line if there are older ones. A page has [`limits::PAGE_BYTES_MAX`] at most.
-    /// Paging goes backwards, so it ends however fast new lines come.
+    /// Returns the page of lines just before line number `end`, at most
+    /// [`limits::PAGE_BYTES_MAX`]. If older lines remain, also returns the `end` for the next
+    /// call. Paging goes backwards, so it terminates no matter how fast new lines arrive.
     pub fn page_before(&self, end: u64) -> (Vec<String>, Option<u64>) {
         let kept = self.kept.lock();
         let count = usize::try_from(end.saturating_sub(kept.first_number));
@@ -102,7 +104,7 @@ impl LineRing {
 }
 
 impl Write for &LineRing {
-    /// Keeps `line` as one line: `tracing` writes each line in a single call.
+    /// Stores the bytes as one whole line, since `tracing` writes each line in a single call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push_line(String::from_utf8_lossy(line).trim_end());
         Ok(line.len())

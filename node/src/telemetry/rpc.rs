@@ -1,4 +1,4 @@
-//! Requests by method and outcome.
+//! Metrics of gRPC requests, by method and outcome.
 
 use std::time::Duration;
 
@@ -64,7 +64,8 @@ impl Method {
     /// The stream of appends.
     pub const APPEND_STREAM: Self = Self("huntlog.v1.EventService/AppendStream");
 
-    /// Whether the requests or the answers are a stream, whose life says nothing about speed.
+    /// Whether the method streams its requests or answers. A stream's duration says nothing
+    /// about latency.
     pub fn is_stream(self) -> bool {
         let streams = [
             "/AppendStream",
@@ -84,7 +85,8 @@ impl Method {
         Self(known.map_or("other", |index| METHODS[index]))
     }
 
-    /// Whether the method is for operators. Snapshots and changes of members take long.
+    /// Whether the method is for operators. Such calls can be slow by nature, for example
+    /// snapshots and membership changes.
     pub fn is_administrative(self) -> bool {
         self.0.starts_with("huntlog.v1.AdminService/")
     }
@@ -161,7 +163,7 @@ impl RpcMetrics {
             metrics.seconds.clone(),
         );
         registry.register("streams", "Open streams", metrics.streams.clone());
-        // A node without streams shows 0, not nothing.
+        // Create the series now, so that a node without streams reports 0 instead of no value.
         let (port, method) = (RpcPort::Client, Method::APPEND_STREAM.0);
         metrics
             .streams

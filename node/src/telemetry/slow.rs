@@ -22,9 +22,10 @@ pub struct SlowLog {
     /// `log.slow_request_ms`; 0 turns the log off.
     threshold_ms: AtomicU64,
     counted: Family<[(&'static str, &'static str); 1], Counter>,
-    /// The start of the present second, and the lines asked for in it.
+    /// The rate limit's current one-second window: its start, and the number of slow requests
+    /// in it.
     second: Mutex<Option<(Instant, usize)>>,
-    /// The duration of all syncs of the log that have ended.
+    /// The total duration of all completed syncs of the log.
     synced_us: AtomicU64,
 }
 
@@ -33,7 +34,7 @@ impl SlowLog {
         let log = Self::default();
         let help = "Requests and batches that took longer than log.slow_request_ms";
         registry.register("slow_requests", help, log.counted.clone());
-        // A rate needs the series before its first increase.
+        // Create the series at 0, or Prometheus's `rate` would miss the first increase.
         for method in [Method::APPEND, Method::APPEND_STREAM] {
             log.counter_of(method);
         }
@@ -45,12 +46,13 @@ impl SlowLog {
             .get_or_create_owned(&[("method", method.name())])
     }
 
-    /// Sets the duration from which a request is slow; 0 for never.
+    /// Sets the duration at which a request counts as slow; 0 turns the log off.
     pub fn set_threshold_ms(&self, threshold_ms: u64) {
         self.threshold_ms.store(threshold_ms, Relaxed);
     }
 
-    /// Records a sync of the log, so that traces can tell this node's disk from the others'.
+    /// Records a sync of the log, so that traces can show how much of a commit's time went to
+    /// this node's own disk.
     pub fn note_sync(&self, took: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or_default();
         self.synced_us.fetch_add(took_us, Relaxed);
@@ -64,7 +66,7 @@ impl SlowLog {
         }
     }
 
-    /// Counts the request if it was slow. Returns whether it gets a line as well.
+    /// Counts the request if it was slow. Returns whether to log it too, given the rate limit.
     fn count_if_slow(&self, method: Method, took: Duration) -> bool {
         let threshold = Duration::from_millis(self.threshold_ms.load(Relaxed));
         if threshold.is_zero() || took < threshold {
@@ -105,7 +107,7 @@ impl SlowLog {
 pub enum Stage {
     /// Validation and encoding.
     Admit,
-    /// The wait for a place in an entry.
+    /// The wait until the batch is put into a log entry.
     Queue,
     /// From the proposal until a quorum has the entry on disk.
     Commit,
@@ -117,8 +119,8 @@ pub enum Stage {
     Forward,
 }
 
-/// The times of one batch. The trace travels with the batch and is logged when it is dropped,
-/// so a batch that fails or whose caller has left has its line too.
+/// The timings of one batch. The trace travels with the batch, and is logged on drop if the
+/// batch was slow. So a slow batch is logged even if it fails or its caller has gone.
 #[derive(Debug)]
 pub struct AppendTrace {
     log: Arc<SlowLog>,
@@ -128,7 +130,8 @@ pub struct AppendTrace {
     /// The time in each stage that has ended.
     spent: [Option<Duration>; Stage::Forward as usize + 1],
     synced_before_us: u64,
-    /// The duration of this node's syncs that ended during the commit, capped at its length.
+    /// The total duration of this node's syncs that ended during the commit stage, capped at
+    /// the duration of that stage.
     own_sync: Duration,
     pub(crate) partition: PartitionId,
     pub(crate) session: String,

@@ -1,4 +1,5 @@
-//! Tests of the exposition as a scraper sees it, and of log lines as a collector does.
+//! Tests of the metrics as a scraper sees them, and of the log lines as a log collector sees
+//! them.
 
 use std::{
     io::{self, Write},

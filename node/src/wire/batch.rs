@@ -41,8 +41,8 @@ pub fn batch_command(batch: v1::Batch) -> Result<NamedCommand, InvalidRequest> {
     named(batch, command)
 }
 
-/// Adds the session, epoch and sequence of its batch to the command. Fails if the command
-/// is too large.
+/// Labels the command with the batch's session, epoch and sequence. Fails if the command is too
+/// large.
 pub(super) fn named(batch: Batch, command: EncodedCommand) -> Result<NamedCommand, InvalidRequest> {
     let mut faults = Faults::default();
     if command.bytes().len() > limits::COMMAND_BYTES_MAX {
@@ -75,10 +75,10 @@ pub fn level_needed(batch: &v1::Batch) -> u32 {
     levels.max().unwrap_or(FIRST_LEVEL)
 }
 
-/// Checks the sizes of a request's events, each and together.
+/// Checks the size of each event of a request, and their total size.
 pub(super) fn check_sizes(batch: &v1::Batch, faults: &mut Faults) {
     let mut bytes = 0;
-    // Events beyond the limit on their number are not checked.
+    // If the batch has too many events, the excess ones are not checked.
     let events = batch.events.iter().take(limits::BATCH_EVENTS_MAX);
     for (position, event) in events.enumerate() {
         let event_bytes = event.encoded_len();

@@ -16,12 +16,12 @@ use super::outcome::effect_to_proto;
 use super::time::{timestamp_of_ms, timestamp_to_proto};
 use crate::limits;
 
-/// Appends the wire form of a [`v1::CommittedEvent`] to `events`, for an accepted event of
-/// the entry `log_index`.
+/// Encodes an accepted event as a [`v1::CommittedEvent`] and appends it to `events`.
+/// `log_index` identifies the entry that holds the event.
 ///
 /// # Errors
-/// When the definition of a created hunt does not decode, which means that the log is
-/// damaged. Nothing is added then.
+/// When the definition of a created hunt does not decode, which means that the log is damaged.
+/// Nothing is added then.
 pub fn encode_committed(
     partition: PartitionId,
     log_index: u64,
@@ -65,8 +65,8 @@ pub fn encode_committed(
     Ok(())
 }
 
-/// Writes the fields of a [`v1::Event`]. For an event that creates a hunt, `created` is the
-/// content.
+/// Writes the fields of a [`v1::Event`]. If the event creates a hunt, `created` holds the
+/// converted definition.
 fn put_event(event: &EventRef<'_>, created: Option<v1::HuntCreated>, out: &mut Vec<u8>) {
     put_bytes(1, event.hunt.as_bytes(), out);
     put_bytes(2, event.player.as_bytes(), out);

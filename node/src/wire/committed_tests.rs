@@ -1,4 +1,4 @@
-//! Tests of whole round trips: requests through the machine to what readers see.
+//! Round-trip tests: from a request, through the state machine, to the events that readers see.
 
 use bytes::Bytes;
 use huntlog_machine::history::events;
@@ -319,7 +319,7 @@ fn readers_see_the_accepted_events_as_they_were_sent() {
     }
 }
 
-/// Covers the kinds of events that the hunt of the other tests does not have.
+/// Covers the kinds of events that the other tests do not use.
 #[test]
 fn readers_see_hunts_that_pause_and_end() {
     use v1::event::Kind;

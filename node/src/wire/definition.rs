@@ -1,4 +1,4 @@
-//! The conversion of hunt definitions from and to the contract.
+//! The conversion of hunt definitions to and from protobuf messages.
 
 use std::fmt;
 
@@ -155,7 +155,7 @@ pub(super) fn beginning(text: &str) -> &str {
     &text[..text.floor_char_boundary(limits::TEXT_BYTES_MAX)]
 }
 
-/// Whether a title of the definition is cut in answers.
+/// Whether any title in the definition is so long that responses truncate it.
 pub(super) fn has_long_title(definition: &HuntDefinition) -> bool {
     let clues = definition.clues.iter().map(|clue| &clue.title);
     let treasures = definition.treasures.iter().map(|treasure| &treasure.title);
@@ -163,8 +163,9 @@ pub(super) fn has_long_title(definition: &HuntDefinition) -> bool {
     titles.any(|title| title.len() > limits::TEXT_BYTES_MAX)
 }
 
-/// Converts a definition for an answer. Answers to clues are included as hashes only, and
-/// not at all if the definition predates the size limit and exceeds it.
+/// Converts a definition for a response. Answers to clues appear only as hashes. Even the
+/// hashes are left out if the definition exceeds the size limit, which is possible only if it
+/// predates that limit.
 pub fn definition_to_proto(definition: &HuntDefinition) -> v1::HuntDefinition {
     let mut answered = whole_to_proto(definition);
     if answered.encoded_len() > limits::DEFINITION_BYTES_MAX {
@@ -195,7 +196,7 @@ fn whole_to_proto(definition: &HuntDefinition) -> v1::HuntDefinition {
         starts_at: definition.starts_at.map(timestamp_to_proto),
         ends_at: definition.ends_at.map(timestamp_to_proto),
         max_players: definition.max_players,
-        // The first answer rule is sent as 0, as it was before there were other rules.
+        // The first answer rule is sent as 0, to match releases that know no other rule.
         answer_rule: match definition.answer_rule {
             AnswerRule::UpperCase => 0,
             rule => rule.number(),

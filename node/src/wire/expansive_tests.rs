@@ -1,5 +1,5 @@
-//! I11: the largest results that valid requests can have. At every feature level they fit
-//! the limits of records, answers, answers to retries, and reads.
+//! I11: tests of the largest results that valid requests can produce. At every feature level,
+//! the resulting records, answers (also to retries) and reads stay within their size limits.
 
 use bytes::Bytes;
 use huntlog_machine::history::events;
@@ -20,11 +20,11 @@ use super::{
 };
 use crate::limits;
 
-/// The message limit of gRPC clients that do not raise it.
+/// The default message size limit of gRPC clients.
 const CLIENT_DEFAULT_BYTES: usize = 4 << 20;
 
-/// A hunt whose first clues, called gates, unlock all others, and players who all solve
-/// their last gate in the same log entry.
+/// A scenario with a large fan-out. The hunt's first clues, called gates, unlock all other
+/// clues. All players solve their last gate in the same log entry.
 #[derive(Debug, Clone)]
 struct Fan {
     level: u32,
@@ -50,8 +50,8 @@ fn fan() -> impl Strategy<Value = Fan> {
     let gates = prop_oneof![Just(1), 2..=8_usize];
     let sizes = (clues, gates, any::<bool>(), 4..=limits::ID_BYTES_MAX, texts);
     (sizes, 1_usize..5).prop_flat_map(|((clues, gates, is_wide, id_bytes, text_bytes), batches)| {
-        // The event that creates the hunt needs room for each clue: an id, a title, a hash,
-        // and the required clues.
+        // Limit the clues so that the hunt's definition fits into one event. Each clue takes an
+        // id, a title, a hash, and the ids of the clues that it requires.
         let required = if is_wide { gates } else { 1 };
         let clue_bytes = id_bytes + text_bytes + required * (id_bytes + 3) + 40;
         let clues = clues
@@ -175,7 +175,7 @@ impl Fan {
         event(&player.to_string(), Kind::ClueAttempted(attempted))
     }
 
-    /// Sets up a replica with the hunt under way, and players who lack one gate each.
+    /// Sets up a replica with a running hunt, in which each player has one gate left to solve.
     fn set_up(&self) -> Replica {
         let mut replica = Replica {
             machine: Machine::new(PartitionId(0), Limits::default()),
@@ -225,7 +225,8 @@ impl Fan {
         (0..self.batches).map(batch).collect()
     }
 
-    /// Checks that the answer fits every client, and accounts for every clue.
+    /// Checks that the answer is within the clients' message size limit, and that it accounts
+    /// for every clue.
     fn check_answer(
         &self,
         session: usize,
@@ -247,8 +248,8 @@ impl Fan {
     }
 }
 
-/// Counts the clues that an event unlocked, both those that are named and those that are
-/// only counted.
+/// Counts the clues that an event unlocked, whether its effects list them by name or only give
+/// their number.
 fn unlocked(effects: &[v1::Effect]) -> usize {
     use v1::effect::Effect;
     let counts = effects.iter().map(|effect| match &effect.effect {
@@ -290,8 +291,7 @@ proptest! {
             let told = told(result).expect("it was applied");
             fan.check_answer(session, told, false)?;
         }
-        // The batches are sent again. The answers are the results that the sessions have
-        // stored, if any.
+        // Retry the batches. If a session still has its batch's outcome, check that answer too.
         let (_, again) = replica.append(&commands);
         for (session, result) in again.results.iter().enumerate() {
             if let Some(told) = told(result) {
@@ -307,7 +307,8 @@ proptest! {
             }
         }
         prop_assert_eq!(read + check_page(page)?, fan.players);
-        // The player's state names all open clues, even those for which no answer had room.
+        // The player's state lists all open clues, even those whose names did not fit into the
+        // append's answer.
         let player = player_to_proto(replica.machine.view().player("h", "0").expect("registered"));
         prop_assert_eq!(player.open_clues.len(), fan.clues - fan.gates);
         let head = limits::ANSWER_HEAD_BYTES_MAX;

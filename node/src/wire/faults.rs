@@ -73,7 +73,8 @@ impl Faults {
         }
     }
 
-    /// Checks an id that does not exist yet: people have to be able to tell it from others.
+    /// Checks that a new id has no invisible characters and no space at either end, so that
+    /// people can tell it from other ids.
     pub(super) fn new_id(&mut self, id: &str, path: impl fmt::Display) {
         if id.starts_with(' ') || id.ends_with(' ') {
             self.add(&path, "a space at either end is not seen, leave it out");
@@ -87,8 +88,8 @@ impl Faults {
         }
     }
 
-    /// Returns the value in `made`, unless `made` is an error or there are faults here. The
-    /// returned error has the faults of both.
+    /// Returns the value in `made` if neither `made` nor this collector has faults. Otherwise
+    /// returns the faults of both.
     pub(super) fn join<T>(self, made: Result<T, InvalidRequest>) -> Result<T, InvalidRequest> {
         match made {
             Ok(made) => self.finish(made),
@@ -117,8 +118,8 @@ impl Faults {
     }
 }
 
-/// Shortens a text of a fault. The text can quote the request at any length, but is sent in
-/// a header.
+/// Truncates a fault's text. The text may quote an arbitrarily long part of the request, but
+/// has to fit into a header.
 fn shortened(mut text: String) -> String {
     if text.len() > limits::FAULT_TEXT_BYTES_MAX {
         text.truncate(text.floor_char_boundary(limits::FAULT_TEXT_BYTES_MAX));

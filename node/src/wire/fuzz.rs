@@ -1,6 +1,6 @@
-//! Fuzz tests of every client message, as bytes and as values that no well-meaning client
-//! would send. Each is refused with the fields at fault, or becomes a command that the
-//! machine takes. `PROPTEST_CASES` makes the run longer.
+//! Fuzz tests of every client message, with arbitrary bytes and with hostile field values. Each
+//! message is either refused with its invalid fields named, or becomes a command that the state
+//! machine can apply. `PROPTEST_CASES` makes the run longer.
 
 use bytes::Bytes;
 use huntlog_machine::{EntryBuilder, LATEST_LEVEL, Limits, LogId, Machine, encode_raise_level};
@@ -299,8 +299,8 @@ impl Replica {
         replica
     }
 
-    /// Applies an entry of this command alone. A failure would stop every replica, so it
-    /// must not fail.
+    /// Applies an entry that holds only this command. This must succeed, since a failure would
+    /// stop every replica.
     fn apply(&mut self, command: &huntlog_machine::EncodedCommand) {
         let mut entry = EntryBuilder::new(1_000 + self.next_index, None);
         entry.push(command);
@@ -389,8 +389,8 @@ fn take_as_a_question(bytes: &Bytes) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// Decodes the bytes as every message of an operator, and checks each that decodes.
-/// Messages without rules of their own are only decoded, which must not panic.
+/// Tries to decode the bytes as each kind of admin request, and validates those that decode.
+/// Requests without validation rules are only decoded, which must not panic.
 fn take_as_an_operators(bytes: &Bytes) -> Result<(), TestCaseError> {
     if let Ok(request) = v1::ListSessionsRequest::decode(bytes.clone())
         && let Some(page) = checked(page(request.page_size, &request.page_token))?

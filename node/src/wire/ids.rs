@@ -1,9 +1,9 @@
-//! The rules for ids, texts and answers in batches, from feature level 3 on.
+//! The rules for ids, texts and answers in batches, at feature level 3 and above.
 //!
-//! A new id is refused if it has characters that people cannot see, or if it exists already
-//! in decomposed form (NFD). Other new ids are stored in composed form (NFC). Older ids may
-//! be stored in another form. So that they are still found, an id is not changed if it
-//! exists exactly as the client sent it.
+//! A new id is refused if it has invisible characters, or if it exists already in decomposed
+//! form (NFD). Other new ids are stored in composed form (NFC). Older ids may be stored in
+//! another form and must still be found, so an id is left unchanged if it exists exactly as the
+//! client sent it.
 //!
 //! Texts and definitions have size limits. A hunt whose answers come in plain text gets the
 //! newest rule for comparing answers.
@@ -42,7 +42,8 @@ pub fn is_settled(batch: &v1::Batch) -> bool {
         })
 }
 
-/// Returns an event's text that has a limit, with its field and its maximum length.
+/// Returns an event's size-limited text, if it has one, with the field's name and maximum
+/// length.
 fn limited_text(event: &v1::Event) -> Option<(&'static str, &str, usize)> {
     let max = limits::TEXT_BYTES_MAX;
     match event.kind.as_ref()? {
@@ -67,15 +68,16 @@ fn is_plain(id: &str) -> bool {
     id.is_ascii() && !id.starts_with(' ') && !id.ends_with(' ')
 }
 
-/// Checks a request's batch and encodes it. Its ids and answers are first brought into the
-/// form that the log stores. For ids, that depends on which ids exist in `view`.
+/// Checks a request's batch and encodes it. Its ids and answers are first normalised
+/// ("settled") to the form that the log stores. An id's form depends on which ids exist in
+/// `view`.
 ///
-/// The same request may have been applied already at a lower feature level, which stored
-/// the batch as the client sent it. So the command carries the hash of the batch as sent,
-/// by which the machine recognises a retry.
+/// The machine recognises a retry by the batch's hash. The first attempt may have been applied
+/// at a lower feature level, without normalisation. So the command carries the hash of the
+/// batch as the client sent it.
 ///
-/// A retry of an applied batch only asks for the earlier answer, which the machine has. So
-/// ids and texts that a lower level accepted are not faults in a retry.
+/// A retry of an applied batch only fetches the earlier answer from the machine. So a retry is
+/// not refused for ids and texts that a lower level accepted.
 ///
 /// # Errors
 /// Returns every fault, with the path of its field.
@@ -148,8 +150,8 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                     settle_definition(definition, &path, faults);
                 }
             }
-            // Custom events may name players who were never registered. Their ids may be older
-            // than this check, and nothing tells them from new ones.
+            // Player ids in custom events are not checked: an unregistered id may predate
+            // this check, and cannot be distinguished from a new one.
             Some(Kind::PlayerRegistered(_)) if !is_player(&event.player) => {
                 let path = format_args!("{path}.player");
                 check_new_id(&event.player, is_player, path, faults);
@@ -171,8 +173,7 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
     }
 }
 
-/// Checks the id of a new hunt or player: people have to be able to tell it from those that
-/// exist.
+/// Checks that people can tell the id of a new hunt or player from existing ids.
 fn check_new_id(
     id: &str,
     is_known: impl Fn(&str) -> bool,
@@ -213,8 +214,8 @@ fn settle_definition(definition: &mut v1::HuntDefinition, path: &str, faults: &m
     for id in required.flatten() {
         settle_id(id, |_| false);
     }
-    // Answer hashes in a request were made by the first answer rule, unless the request
-    // names another rule.
+    // If the request names no answer rule, any hashes in it were computed with the first rule.
+    // So default to case folding only if there are no hashes.
     let hashed = |clue: &v1::Clue| !clue.answer_hashes.is_empty();
     if definition.answer_rule == 0 && !definition.clues.iter().any(hashed) {
         definition.answer_rule = AnswerRule::CaseFolding.number();
@@ -264,12 +265,13 @@ pub fn find_player<'v>(hunt: &'v Hunt, id: &str) -> Option<PlayerRef<'v>> {
     hunt.player(id).or_else(|| hunt.player(&composed(id)))
 }
 
-/// Adds the composed form (NFC) of each id that does not exist as given. A subscriber can
-/// name a hunt before it is created, and its id is then stored in that form.
+/// Extends the filter with the composed form (NFC) of each id that does not exist as given. A
+/// subscriber can name a hunt that is created later, and that hunt's id will be stored in
+/// composed form.
 pub fn settle_filter(filter: Filter, view: &View) -> Filter {
     let hunts: Vec<_> = filter.hunts.iter().map(|id| find_hunt(view, id)).collect();
-    // Each hunt has players of its own. So both forms are needed unless all of the hunts
-    // have the player as given.
+    // Player ids are per hunt. So the composed form is needed too, unless every hunt in the
+    // filter has the player id exactly as given.
     let is_player = |id: &str| {
         !hunts.is_empty()
             && hunts

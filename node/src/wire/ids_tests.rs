@@ -164,7 +164,7 @@ fn new_ids_are_composed_and_found_in_both_forms() {
     }
 }
 
-/// Returns a machine whose log has ids in both forms, from a lower level.
+/// Returns a machine with both composed and decomposed ids, written at a lower feature level.
 fn fed_with_both_forms() -> Fed {
     let mut fed = Fed::new();
     let events = vec![
@@ -210,7 +210,8 @@ fn filters_find_ids_as_given_first() {
     let both = [DECOMPOSED, COMPOSED];
     assert_eq!(settled(&[DECOMPOSED]).hunts, [DECOMPOSED]);
     assert_eq!(settled(&[DECOMPOSED]).players, [DECOMPOSED]);
-    // The other hunts have no such player yet.
+    // These filters also cover hunts that have no such player yet, so they need both forms of
+    // the player's id.
     for hunts in [&both[..], &[COMPOSED], &[]] {
         let filter = settled(hunts);
         assert_eq!(filter.hunts, hunts);
@@ -296,8 +297,8 @@ fn what_was_applied_without_limits_is_told_when_it_is_repeated() {
     assert!(fed.settled(next).is_err(), "it would be new");
 }
 
-/// Bytes that composed ids and hashed answers add to an event do not count towards its
-/// limit.
+/// An event can grow when its ids are composed and its answers hashed. The growth does not
+/// count towards its size limit.
 #[test]
 fn an_event_at_its_limit_is_taken() {
     let fed = Fed::new();
@@ -445,6 +446,6 @@ fn what_hashing_makes_too_large_is_refused() {
         "{}",
         large.message
     );
-    // Each definition is below its limit, but all together exceed that of a batch.
+    // Each definition is within its own limit, but together they exceed the batch limit.
     assert_eq!(refused(vec![created(500, 79); 5]).path, "batch");
 }

@@ -1,9 +1,9 @@
-//! The conversion between the public contract and the machine: the only place that knows
-//! both.
+//! The conversion between the public contract (the protobuf messages) and the state machine's
+//! types. No other module knows both.
 //!
 //! Requests are checked completely, and every fault is named with the path of its field.
-//! Answers are converted by exhaustive matches, so that a new kind of event, effect or
-//! reason does not compile until it has a place in the contract.
+//! Answers are converted by exhaustive matches, so that a new kind of event, effect or reason
+//! does not compile until it is added to the contract.
 
 mod batch;
 mod committed;

@@ -8,13 +8,12 @@ use huntlog_raft::PartitionId;
 use super::time::timestamp_of_ms;
 use crate::limits::UNLOCKED_BYTES_PER_ANSWER;
 
-/// Builds the answer to a batch that is in the log, appended by this request or by an
-/// earlier one. Without an `outcome`, the batch is so old that its outcomes are no longer
-/// kept.
+/// Builds the answer to a batch that is in the log, appended by this request or by an earlier
+/// one. `outcome` is `None` if the batch is so old that its outcomes are no longer kept.
 ///
-/// The answer fits the default message limit of gRPC clients. Otherwise a client would see
-/// a failure although its batch is applied. At feature levels 1 and 2 the machine names
-/// every unlocked clue. Clues whose names do not fit are only counted here.
+/// The answer must fit the default message limit of gRPC clients, or a client would see a
+/// failure although its batch is applied. At feature levels 1 and 2 the machine lists every
+/// unlocked clue by name, so this function replaces lists that do not fit with a count.
 pub fn append_response(
     partition: PartitionId,
     session: String,
@@ -61,9 +60,8 @@ fn outcome_to_proto(outcome: EventOutcome<'_>, unlocked_left: &mut usize) -> v1:
     }
 }
 
-/// Converts the effects of an event. A long list of unlocked clues is named only if it fits
-/// into `unlocked_left`, which is then reduced by its size. Otherwise the clues are only
-/// counted.
+/// Converts the effects of an event. A long list of unlocked clues is charged to the byte
+/// budget `unlocked_left`. If the list does not fit, it is replaced with a count.
 fn effects_to_proto(effects: Effects<'_>, unlocked_left: &mut usize) -> Vec<v1::Effect> {
     let names = effects.filter_map(|effect| match effect {
         Effect::ClueUnlocked { clue } => Some(clue),
@@ -74,7 +72,8 @@ fn effects_to_proto(effects: Effects<'_>, unlocked_left: &mut usize) -> Vec<v1::
     });
     if bytes > UNLOCKED_BYTES_PER_EVENT_MIN {
         let Some(left) = unlocked_left.checked_sub(bytes) else {
-            // Unlocked clues are an event's last effects, so their number also comes last.
+            // Unlocked clues are an event's last effects, so the count that replaces them goes
+            // last too.
             let others = effects.filter(|effect| !matches!(effect, Effect::ClueUnlocked { .. }));
             let further = further_unlocked(count);
             return others.map(effect_to_proto).chain([further]).collect();
@@ -138,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the contract's name for each number from 1 on, without `prefix`.
+    /// Returns the value names of the protobuf enum `E` without `prefix`, starting at number 1.
     fn names<E>(prefix: &str, name: impl Fn(&E) -> &'static str) -> Vec<String>
     where
         E: TryFrom<i32>,

@@ -52,8 +52,8 @@ pub fn page_size_within(page_size: u32, max: usize) -> Result<usize, InvalidRequ
     }
 }
 
-/// Fills a page with the first of `items`. Returns it with the token of the next page,
-/// which is empty when there is none.
+/// Fills a page from the start of `items`. Returns the page and the next page's token. The
+/// token is empty if this is the last page.
 pub fn fill_page<T: Message>(
     items: impl Iterator<Item = T>,
     size: usize,

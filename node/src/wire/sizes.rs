@@ -79,7 +79,8 @@ struct Shape {
     title_bytes: usize,
     /// Whether each clue requires the first one.
     behind_first: bool,
-    /// The number of typed answers, of one byte each and 34 bytes once hashed.
+    /// The number of plain-text answers per clue. Each is one byte long, and takes 34 bytes
+    /// once hashed.
     answers: usize,
     hints: usize,
     treasures: usize,
@@ -307,7 +308,7 @@ fn the_largest_answers_are_within_their_bounds() {
         (player.encoded_len(), limits::PLAYER_BYTES_MAX),
     ] {
         assert!(bytes <= bytes_max + limits::ANSWER_HEAD_BYTES_MAX);
-        // The bound is close to the largest answer.
+        // The bound must be tight: the largest answer takes over 90% of it.
         assert!(bytes > bytes_max / 10 * 9, "{bytes} of {bytes_max}");
     }
 }

@@ -1,4 +1,4 @@
-//! Conversions between the contract's timestamps and the times of clients and of the log.
+//! Conversions between protobuf timestamps and the internal types for client time and log time.
 
 use std::fmt;
 
@@ -48,10 +48,10 @@ pub(super) fn timestamp_to_proto(time: Timestamp) -> prost_types::Timestamp {
     }
 }
 
-/// Converts the time that an operator accepts, to milliseconds since 1970.
+/// Converts the `until` of an `AcceptTime` request to milliseconds since 1970.
 ///
 /// # Errors
-/// When there is none, or it is out of range.
+/// When it is missing or out of range.
 pub fn time_to_accept(until: Option<prost_types::Timestamp>) -> Result<u64, InvalidRequest> {
     let mut faults = Faults::default();
     if until.is_none() {

@@ -1,5 +1,5 @@
-//! The data version file. It says which releases can read the directory, the salt of its
-//! checksums, and whether it was ever in use.
+//! The data version file. It records which releases can read the directory, the salt for
+//! checksums, and whether the directory was ever in use.
 //!
 //! A directory starts at version 1. The caller raises the version before it stores anything
 //! that older releases cannot read. The version never falls.

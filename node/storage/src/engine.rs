@@ -259,9 +259,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Takes the oldest segment out of the log if no partition keeps any of its entries.
-    /// The open segment starts with a synced checkpoint, so nothing else in the oldest
-    /// segment is needed either. The caller removes the file.
+    /// Takes the oldest segment out of the log if no partition keeps any of its entries. The
+    /// segment's other frames, such as votes, are superseded by the synced checkpoint at the
+    /// start of the open segment. The caller removes the file.
     pub(crate) fn take_released(&mut self) -> Option<ClosedSegment> {
         let oldest = self.closed.front()?;
         let kept = oldest.footer.0.iter().any(|(partition, counts)| {
@@ -331,12 +331,11 @@ fn create_segment(
 ) -> Result<OpenSegment, FatalError> {
     let name = file_name(number);
     let failed = |operation, error| FatalError::io(operation, files.path(&name).display(), error);
-    // Wait for a file descriptor: an error here would stop the node, though nothing is
-    // written yet.
+    // If no file descriptor is free, wait for one. An error would stop the node, and a retry is
+    // safe because nothing is written yet.
     let file = with_descriptor(|| files.create(&name)).map_err(|error| failed("create", error))?;
-    // Preallocated blocks save the file system work in every sync: on ext4, an fdatasync
-    // took 30% less time. The log works without them too, but then a write can find the
-    // disk full.
+    // Preallocation makes every sync cheaper: on ext4, an fdatasync took 30% less time. The log
+    // also works without it, but then a write can fail on a full disk.
     if let Err(error) = file.reserve(segment_bytes) {
         tracing::warn!(file = %files.path(&name).display(), %error, "no space was set aside for the segment");
     }

@@ -59,7 +59,8 @@ impl FatalError {
     }
 }
 
-/// Describes the releases that can read a directory that is too new for this release.
+/// Names the releases that can read a directory, for the error that says this release is too
+/// old.
 pub(crate) fn newer(release: &str) -> String {
     match release {
         "" => "the release that wrote it, or a newer one".to_owned(),
@@ -86,7 +87,7 @@ pub enum WriteError {
     /// The storage has failed; whether this write is durable is known only after a restart.
     #[error("the write may or may not be durable: {0}")]
     Fatal(#[from] FatalError),
-    /// The write does not fit the log as it stands; nothing was written.
+    /// The write conflicts with the log's current state; nothing was written.
     #[error("refused, nothing was written: {reason}")]
     Refused {
         /// The conflict with the log.

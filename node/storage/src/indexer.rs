@@ -1,5 +1,5 @@
-//! The queue of changes for the index, and the indexer's step. Writes are acknowledged
-//! without waiting for either.
+//! The indexer and its queue of index changes. Log writes are acknowledged without waiting for
+//! them to be indexed.
 
 use crate::index::keys::{claims, committed, record};
 use crate::index::{Index, IndexFault, IndexOperation, IndexUpdates, IndexWriter};
@@ -31,7 +31,8 @@ pub(crate) struct IndexQueue {
 struct QueueState {
     batches: VecDeque<UnindexedBatch>,
     records: VecDeque<PendingRecord>,
-    /// The latest pending record of each entry, with its number in `records`.
+    /// The latest pending record of each entry, with the sequence number under which it is
+    /// queued in `records`.
     pending: BTreeMap<(PartitionId, u64), (u64, Bytes)>,
     committed: BTreeSet<PartitionId>,
     /// Number of entry changes that are queued or in the current step. `bytes` is the size
@@ -39,7 +40,8 @@ struct QueueState {
     entries: usize,
     bytes: usize,
     numbers: u64,
-    /// Whether a caller waits, so that changes must not gather any longer.
+    /// Whether a caller is waiting, so the indexer must not delay its step to gather more
+    /// changes.
     urgent: bool,
     busy: bool,
     /// Whether a thread drains the queue. Only then do writers wait for room
@@ -50,7 +52,7 @@ struct QueueState {
 /// The index changes that follow from one batch of the log.
 pub(crate) struct UnindexedBatch {
     pub updates: IndexUpdates,
-    /// Stamp of the last operation in the batch.
+    /// Stamp (sequence number) of the last operation in the batch.
     pub stamp: u64,
     pub bytes: usize,
 }
@@ -249,12 +251,13 @@ pub(crate) struct Indexer {
     pub queue: IndexQueue,
     /// `None` once closed, so that the database is released while handles still exist.
     index: RwLock<Option<Index>>,
-    /// The ranges of records in the index, by partition, without pending ones.
+    /// For each partition, the ranges of log indexes whose records are in the index. Queued
+    /// records do not count.
     claimed: Mutex<BTreeMap<PartitionId, RangeSet>>,
 }
 
 impl Indexer {
-    /// Creates the indexer; `attended` says whether a thread repeats its step.
+    /// Creates the indexer; `attended` says whether a thread drains its queue.
     pub(crate) fn new(
         index: Index,
         claimed: BTreeMap<PartitionId, RangeSet>,

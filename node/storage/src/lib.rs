@@ -10,6 +10,10 @@
 //! waiter; `owner` closes the storage when the last handle is dropped; `partition`,
 //! `snapshot`, `scrub` and `storage` are the handles.
 //!
+//! The *live log* is the part of a log that Raft has not purged. Purged entries stay
+//! readable as *history* until they are *released*. A *derived record* is the result of
+//! applying an entry.
+//!
 //! The files of a data directory ("refused" means that the node refuses to start):
 //!
 //! | name | contents | if it is lost |

@@ -18,8 +18,8 @@ pub const UNINDEXED_BYTES_MAX: usize = 256 << 20;
 /// Number of keys changed in one atomic step of the index. Readers wait during each step,
 /// so it must be short.
 pub(crate) const INDEX_BATCH_KEYS_MAX: usize = 512;
-/// Number of entry changes that one step of the indexer takes from its queue; the same
-/// limit holds for records.
+/// Maximum number of entry changes that the indexer takes from its queue in one step. The same
+/// limit applies to records.
 pub(crate) const INDEX_STEP_MAX: usize = 4096;
 /// Size of one chunk of a derived record, in bytes. Each chunk has its own key.
 pub(crate) const RECORD_CHUNK_BYTES: usize = 16 << 10;
@@ -31,20 +31,21 @@ pub const OPEN_SEGMENTS_MAX: usize = 64;
 pub(crate) const READ_AHEAD_BYTES: usize = 1 << 20;
 /// Bytes of sealed segments that one step of a scrub reads.
 pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
-/// Leadership runs remembered per partition; those of the live log are kept even beyond
-/// this limit. Entries of forgotten runs are read without a check of their leader.
+/// Number of runs (consecutive entries of one leader in one term) remembered per partition.
+/// Runs in the live log are kept even beyond this limit. Once a run is forgotten, reads no
+/// longer check the leader of its entries.
 pub const RUNS_MAX: usize = 4096;
 /// Ranges of history kept per partition; beyond that, the oldest range is forgotten.
 pub(crate) const HISTORY_RANGES_MAX: usize = 64;
-/// Number of older snapshots that are kept; the older they are, the further apart. The
-/// newest two do not count, nor do those that are needed to replay the kept history.
+/// Number of older snapshots that are kept, at intervals that grow with age. The newest two
+/// snapshots, and any that are needed to replay the kept history, are kept in addition.
 pub(crate) const SNAPSHOT_SERIES_MAX: usize = 16;
 /// Largest `meta` of a snapshot.
 pub const SNAPSHOT_META_BYTES_MAX: usize = 16 << 20;
-/// Bytes between syncs of a snapshot that is being written. The log's fdatasync waits for
-/// the snapshot's, so each must be small.
+/// Bytes between syncs of a snapshot that is being written. The log's fdatasync waits for a
+/// running sync of the snapshot, so those syncs must be short.
 pub(crate) const SNAPSHOT_SYNC_BYTES: u64 = 1 << 20;
-/// Free disk space that a snapshot leaves to the log; with less, the snapshot is abandoned.
+/// Disk space that must stay free for the log. A snapshot that would leave less is abandoned.
 pub(crate) const SNAPSHOT_ROOM_LEFT_BYTES: u64 = 16 << 20;
 /// Number of removed files that can wait to be freed step by step; any more are freed at
 /// once.

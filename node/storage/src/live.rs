@@ -1,5 +1,5 @@
-//! The logs of all partitions in memory, with every queued operation, and how far they are
-//! durable.
+//! The in-memory state of each partition's log, including queued operations, and how much of
+//! the log is durable.
 
 use crate::entry::Vote;
 use crate::ranges::RangeSet;
@@ -32,11 +32,12 @@ pub(crate) struct Live {
     /// Log index through which the log is durable.
     pub durable: Option<u64>,
     pub committed: Option<LogId>,
-    /// Ranges of derived records, pending ones included.
+    /// The ranges of log indexes that have derived records, including records still queued for
+    /// the index.
     pub claims: RangeSet,
-    /// A counter that rises with each change that makes locations of entries invalid:
-    /// truncations, purges beyond the log, released history. A reader compares it before
-    /// and after a read from the disk.
+    /// A counter that rises whenever entry locations become invalid: on a truncation, a purge
+    /// beyond the log, or a release of history. A reader compares it before and after a read
+    /// from the disk.
     pub generation: u64,
 }
 
@@ -84,7 +85,8 @@ impl Partitions {
             };
             let partition = self.get(arrival.partition);
             let mut live = partition.live.write();
-            // An entry that was truncated since has left the budget already.
+            // Skip an entry that was truncated meanwhile: its bytes are already back in the
+            // budget.
             if live
                 .tail
                 .get(&arrival.index)
@@ -135,7 +137,7 @@ impl Live {
         }
     }
 
-    /// Applies a frame that is not an entry; returns the bytes that left the tail.
+    /// Applies a frame that is not an entry; returns the number of bytes freed in the tail.
     pub(crate) fn change(&mut self, kind: &FrameKind) -> usize {
         let removed = self.state.apply(kind);
         let mut bytes = 0;
@@ -153,7 +155,7 @@ impl Live {
             }
         }
         match kind {
-            // Entries that a snapshot replaced are durable in the snapshot.
+            // Purged entries count as durable, since a snapshot covers them.
             FrameKind::Purge { .. } => {
                 self.durable = self
                     .durable
@@ -175,8 +177,8 @@ impl Live {
         if committed.index <= durable {
             return Some(committed);
         }
-        // The live log contains the committed entry, so everything before it is committed
-        // too.
+        // The last durable entry precedes the committed entry in the live log, so it is
+        // committed too.
         self.state.id_at(durable)
     }
 }

@@ -102,7 +102,7 @@ impl Mark {
     }
 }
 
-/// Adds advice to the operating system's error if a directory is in the mark's place.
+/// Adds advice to the operating system's error if the mark's path is a directory.
 fn explain(error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::IsADirectory {
         return error;
@@ -175,7 +175,7 @@ mod tests {
             let (_, found) = Mark::open(&files, &salt).unwrap();
             assert_eq!((found.best(), found.damaged()), (Some(at(offset)), false));
         }
-        // The write after a reopen must not replace the slot that is still the best.
+        // The first write after a reopen must not overwrite the slot with the highest mark.
         let (mut mark, _) = Mark::open(&files, &salt).unwrap();
         mark.write(at(400), &salt).unwrap();
         let file = files.open(NAME).unwrap();

@@ -31,7 +31,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 pub(crate) const LOCK: &str = "lock";
 const RESERVE: &str = "reserve";
 
-/// A function that opens the existing index, or with `true` replaces it with an empty one.
+/// A function that opens the existing index. If its argument is `true`, it replaces the index
+/// with an empty one.
 type IndexOpener<'a> = dyn Fn(bool) -> Result<Arc<dyn KeyValue>, IndexFault> + 'a;
 
 impl Storage {
@@ -140,7 +141,8 @@ fn open_with(
 ) -> Result<(Storage, OpenReport), OpenError> {
     let started = Instant::now();
     settle_names(&*files)?;
-    // The version comes first: nothing else in a later release's directory can be read.
+    // Check the version first: if a later release wrote the directory, its other files may be
+    // unreadable.
     let version = DataVersion::load(&*files, options.data_version_max)?;
     let identity = Identity::load(&*files)?;
     let version = match version {
@@ -203,9 +205,9 @@ fn open_with(
     Ok((Storage::new(owner, snapshots, identity, version), report))
 }
 
-/// Creates the directories, and makes the names in them durable. A kill between a rename
-/// and its sync leaves a name that is visible but not durable, and nothing may rely on it
-/// before it is synced.
+/// Creates the directories, and syncs them. If the last process was killed between a rename and
+/// the directory's sync, the new name is visible but not durable. It must be synced before
+/// anything relies on it.
 fn settle_names(files: &dyn Files) -> Result<(), OpenError> {
     for dir in [segment::DIR, snapshot::DIR] {
         files.create_dir(dir).map_err(files.failed("create", dir))?;
@@ -287,8 +289,9 @@ fn unusable(files: &dyn Files, fault: IndexFault) -> OpenError {
     }
 }
 
-/// Refuses a disk with less free space than half of the reserve, before anything is
-/// written. A start that ran out of space half-way would leave a segment behind each time.
+/// Refuses to start if the free disk space is below half the reserve file's size. This is
+/// checked before any write, since each start that ran out of space half-way would leave a
+/// segment behind.
 fn check_room(context: &Context<'_>) -> Result<(), OpenError> {
     let files = &**context.files;
     let needed_bytes = context.options.reserve_bytes / 2;
@@ -306,8 +309,8 @@ fn check_room(context: &Context<'_>) -> Result<(), OpenError> {
     }
 }
 
-/// Recovers the log. On a full disk, deletes the reserve file first; otherwise creates that
-/// file if it is missing.
+/// Recovers the log. If the disk is full, deletes the reserve file and tries again. Otherwise,
+/// creates the reserve file if it is missing.
 fn recover_with_reserve(
     context: &Context<'_>,
     known: PriorKnowledge,

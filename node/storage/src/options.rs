@@ -124,8 +124,8 @@ pub trait Metrics: Send + Sync {
     fn index_stepped(&self, stats: &IndexStats) {
         let _ = stats;
     }
-    /// Records a new segment, and the time taken to seal the previous segment and create
-    /// this one.
+    /// Records a new segment, and the time taken to seal the previous segment and create the
+    /// new one.
     fn segment_begun(&self, segment: u64, took: Duration) {
         let _ = (segment, took);
     }

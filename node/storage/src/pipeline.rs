@@ -169,8 +169,8 @@ impl Pipeline {
         self.fatal.get()
     }
 
-    /// Records the error, unless there was a fatal one before. Fails every waiter with the
-    /// first fatal error, and returns that error.
+    /// Records the error if it is the first fatal one. Fails every waiter with the first fatal
+    /// error, and returns that error.
     pub(crate) fn fail(&self, error: FatalError) -> FatalError {
         if self.fatal.set(error.clone()).is_ok() {
             // After a disk failure, closing must not touch the index. On a disk that works,
@@ -195,12 +195,13 @@ impl Pipeline {
         first
     }
 
-    /// Fails the storage for a fault of the index, and marks the index for a rebuild at the
-    /// next start. A full disk needs no rebuild: the index is as sound as after a crash.
+    /// Fails the storage because of an index fault, and marks the index for a rebuild at the
+    /// next start. A full disk needs no rebuild: it leaves the index as consistent as a crash
+    /// does.
     ///
-    /// If the marker cannot be written, the next start still compares the index with the
-    /// segments, as it always does. If that misses the damage, the next lookup that finds
-    /// it calls this function again.
+    /// If the marker cannot be written, the next start still makes its usual comparison of the
+    /// index with the segments. Should that comparison miss the damage, the next lookup that
+    /// hits the damage calls this function again.
     pub(crate) fn fail_index(&self, fault: IndexFault) -> FatalError {
         let error = match fault {
             IndexFault::Damage(reason) => FatalError::IndexDamaged { reason },

@@ -66,7 +66,8 @@ impl SegmentFiles {
     /// exists; the caller syncs the directory.
     pub(crate) fn remove(&self, segment: u64) -> std::io::Result<()> {
         {
-            // The lock keeps the file from being opened again between the two steps.
+            // The lock keeps readers from reopening the file after it is closed and before it
+            // is removed.
             let mut open = self.open.lock();
             open.retain(|(number, _)| *number != segment);
             match self.files.remove_gradually(&file_name(segment)) {
@@ -93,7 +94,7 @@ impl SegmentFiles {
         self.damaged.lock().clone()
     }
 
-    /// Records damage to a segment, and logs it if it is the segment's first.
+    /// Records damage to a segment. Only the first damage in each segment is logged.
     pub(crate) fn found_damaged(&self, segment: u64, found: String) {
         if let Entry::Vacant(vacant) = self.damaged.lock().entry(segment) {
             tracing::error!(

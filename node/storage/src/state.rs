@@ -1,7 +1,7 @@
 //! The state of a partition's log, without the payloads: a fold over frames.
 //!
-//! The same fold serves the handles (with every queued frame), the writer (with every
-//! written frame, for checkpoints), and opening (with every frame found).
+//! The handles fold every queued frame, the writer folds every written frame (for checkpoints),
+//! and recovery folds every frame that it finds.
 
 use crate::entry::Vote;
 use crate::limits::{HISTORY_RANGES_MAX, RUNS_MAX};
@@ -10,10 +10,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use huntlog_ids::{LogId, NodeId, PartitionId};
 use std::ops::Range;
 
-/// Consecutive entries of one leader in one term, from `first` to the next run's first.
+/// Consecutive entries of one leader in one term, from `first` to the start of the next run.
 ///
-/// If a lookup finds an entry that was truncated since, the entry's leader or term differs
-/// from the run's: in one term, a leader proposes only one entry per log index.
+/// Runs detect index lookups that return a truncated entry. A leader proposes only one entry
+/// per log index in a term, so the truncated entry's leader or term differs from the run that
+/// now covers its log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Run {
     pub first: u64,
@@ -25,10 +26,10 @@ pub(crate) struct Run {
 pub(crate) struct PartitionState {
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
-    /// The last entry, or the last purged one if there is none after it.
+    /// The last entry of the live log, or the last purged entry if the live log is empty.
     pub last: Option<LogId>,
-    /// The readable ranges of log indexes, ascending, none empty; the live log is the end
-    /// of the last one.
+    /// The readable ranges of log indexes, ascending, none empty. The last range ends with the
+    /// live log.
     pub history: Vec<Range<u64>>,
     runs: Vec<Run>,
 }
@@ -86,7 +87,8 @@ impl PartitionState {
         })
     }
 
-    /// The last entry of each leadership among the live entries `first` to `last`.
+    /// Splits the live entries `first` to `last` by term and leader, and returns the last id of
+    /// each part.
     pub(crate) fn leadership_ends(&self, first: u64, last: u64) -> Vec<LogId> {
         let started = self.runs.partition_point(|run| run.first <= first);
         let later = self.runs[started..].iter().map(|run| run.first);
@@ -159,7 +161,7 @@ impl PartitionState {
                 term: id.term,
                 node_id: id.node_id,
             });
-            // The runs of the live log are all needed.
+            // Forget the oldest run only if none of its entries is in the live log.
             if self.runs.len() > RUNS_MAX && self.runs[1].first <= self.live().start {
                 self.runs.remove(0);
             }
@@ -186,9 +188,9 @@ impl PartitionState {
         end
     }
 
-    /// Purges the live log through `upto`: its entries move to history. If the log
-    /// ends before `upto` or differs from it, only committed entries do, and the rest are
-    /// dropped. Returns the first index dropped, or `u64::MAX` if there is none.
+    /// Purges the live log through `upto`; the purged entries become history. If the log does
+    /// not contain `upto`, only committed entries become history, and the rest are dropped.
+    /// Returns the first index dropped, or `u64::MAX` if there is none.
     fn purge(&mut self, upto: LogId, committed_end: u64) -> u64 {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return u64::MAX;

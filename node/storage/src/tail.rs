@@ -11,7 +11,7 @@ const OVERHEAD_BYTES: usize = 160;
 #[derive(Debug, Clone)]
 pub(crate) struct TailEntry {
     pub entry: LogEntry,
-    /// Stamp of the operation that wrote the entry.
+    /// Stamp (sequence number) of the operation that wrote the entry.
     pub stamp: u64,
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn bytes_of(entry: &LogEntry) -> usize {
     entry.payload.len() + OVERHEAD_BYTES
 }
 
-/// The arrival of an entry in its partition's tail.
+/// An item of the eviction queue: identifies an entry that was added to its partition's tail.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Arrival {
     pub partition: PartitionId,
@@ -57,8 +57,9 @@ impl TailBudget {
         self.bytes
     }
 
-    /// Takes the oldest arrival if the budget is exceeded, unless its entry is not indexed
-    /// yet. `indexed` is the stamp of the last indexed operation.
+    /// Pops the oldest arrival for eviction. Returns `None` if the tails are within the budget,
+    /// or if the oldest entry is not indexed yet. `indexed` is the stamp of the last indexed
+    /// operation.
     pub(crate) fn next_to_leave(&mut self, indexed: u64) -> Option<Arrival> {
         if self.bytes <= self.limit || self.arrivals.front()?.stamp > indexed {
             return None;

@@ -12,9 +12,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The callback of a write, called once: when the write is durable, or when it has failed.
-/// It runs on the writer thread (on the caller's if the write is refused), so it must
-/// return quickly and not block.
+/// The callback of a write, called once: when the write is durable, or when it has failed. It
+/// must return quickly and not block, since it runs on the writer thread. For a refused write,
+/// it runs on the caller's thread.
 pub type Done = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 
 /// A callback that is called once, when the queue has room again or is closed.
@@ -220,7 +220,8 @@ impl Writer {
             .flat_map(|operation| &operation.frames)
             .collect();
         if frames.is_empty() {
-            // These operations write nothing, and everything queued before them is durable.
+            // These operations can complete at once: they write nothing, and everything queued
+            // before them is durable.
             operations
                 .into_iter()
                 .for_each(|operation| operation.finish(Ok(())));

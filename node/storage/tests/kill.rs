@@ -1,9 +1,10 @@
-//! SIGKILL at any moment, on real files: a child appends entries and prints the
-//! acknowledged ones; the parent kills it, opens the directory and compares. The child is
-//! this test binary itself, started with an environment variable.
+//! SIGKILL at any moment, on real files: a child appends entries and prints the acknowledged
+//! ones; the parent kills it, opens the directory and compares. The child is this test binary
+//! itself, started with an environment variable.
 //!
-//! This test has a binary of its own. Until its `exec`, a child holds the directory locks of all
-//! tests in the process, and would make them fail to reopen their storage.
+//! This test has a binary of its own, because a forked child inherits all of the process's
+//! directory locks until its `exec`. Other tests in the same process would then fail to reopen
+//! their storage.
 
 #![allow(
     clippy::unwrap_used,
@@ -60,7 +61,8 @@ fn child() {
         });
         done
     };
-    // Truncate up to two uncommitted entries of the last run, as a new leader might.
+    // Truncate up to two uncommitted entries that the previous child wrote, as a new leader
+    // might.
     let keep = log
         .last()
         .map_or(0, |last| last.index + 1)

@@ -23,7 +23,7 @@ const EXCEPTIONS: [(&str, &str); 13] = [
         "RPC_REQUEST_RESPONSE_UNIQUE",
         "huntlog.v1.EventService.AppendStream",
     ),
-    // `AppendStream` and `AppendEntries` carry the same messages of Raft.
+    // `AppendStream` and `AppendEntries` carry the same Raft messages.
     (
         "RPC_REQUEST_STANDARD_NAME",
         "huntlog.peer.v1.PeerService.AppendStream",
@@ -57,7 +57,7 @@ const EXCEPTIONS: [(&str, &str); 13] = [
         "RPC_REQUEST_RESPONSE_UNIQUE",
         "huntlog.peer.v1.PeerService.Vote",
     ),
-    // The names of fields and values are enough here: operators read them through
+    // The admin service's fields and enum values need no comments: operators see them through
     // huntctl.
     ("COMMENT_FIELD", "huntlog/v1/admin_service.proto"),
     ("COMMENT_ENUM_VALUE", "huntlog/v1/admin_service.proto"),
@@ -202,9 +202,9 @@ impl Lint<'_> {
         }
     }
 
-    /// Checks that every public element has a comment. Requests and responses need none,
-    /// because their rpc explains them. Neither do unspecified enum values and the peer
-    /// protocol.
+    /// Checks that every public element has a comment. Requests and responses are exempt,
+    /// because their rpc explains them. Unspecified enum values and the peer protocol are
+    /// exempt too.
     fn comments(&mut self, element: &Element<'_>, of_an_rpc: bool) {
         let rule = match &element.kind {
             _ if !element.file.starts_with("huntlog/v1/") => return,
@@ -270,7 +270,7 @@ fn every_exception_is_needed() {
     }
 }
 
-/// The rules report what breaks them. Those on syntax and imports are not tested.
+/// Each rule detects a breach. The rules on syntax and imports are not tested.
 #[test]
 fn breaches_are_found() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -139,14 +139,14 @@ pub(crate) enum ClusterCommand {
     /// Form a cluster of nodes whose configurations name no initial members.
     /// Safe to repeat.
     Init {
-        /// A node, as ID=PEER_ADDRESS,CLIENT_ADDRESS, such as
-        /// 1=10.0.0.1:7651,10.0.0.1:7650; repeat the option for each node. Without this
-        /// option, wait for the cluster that the nodes' configurations name.
+        /// A node, as ID=PEER_ADDRESS,CLIENT_ADDRESS, such as 1=10.0.0.1:7651,10.0.0.1:7650;
+        /// repeat the option for each node. Without this option, wait until the nodes have
+        /// formed the cluster from their configured initial members.
         #[arg(long = "member", value_parser = parse_member, value_name = "MEMBER")]
         members: Vec<NewNode>,
     },
-    /// Check whether a node can be taken down now and started under another release, and
-    /// name that node.
+    /// Check whether the next node can be restarted with another release now, and say which
+    /// node is next.
     UpgradeCheck,
     /// Confirm that the nodes' clocks are right. Needed when writes are refused because the
     /// clocks are more than 400 days ahead of the log's time, or past the year 2099. The
@@ -157,9 +157,9 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_parser = parse_time, value_name = "TIME")]
         until: prost_types::Timestamp,
     },
-    /// End an upgrade: put in force the highest feature level that any node reads.
-    /// Refused while a node does not read that level, or does not answer. Earlier
-    /// releases can no longer run afterwards. Safe to repeat.
+    /// End an upgrade: activate the highest feature level that any node supports. Refused while
+    /// a node does not support that level, or does not answer. Earlier releases can no longer
+    /// run afterwards. Safe to repeat.
     Finalize,
 }
 
@@ -205,8 +205,7 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Add a node, promote it, and remove another, which may be dead. Safe to
-    /// repeat.
+    /// Add a new node, promote it, and remove the old node, which may be dead. Safe to repeat.
     Replace {
         /// The id of the node to remove.
         old: u64,

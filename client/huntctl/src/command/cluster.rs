@@ -216,8 +216,8 @@ pub(crate) fn node_json(report: &NodeReport) -> Value {
     })
 }
 
-/// Reports whether all nodes are healthy and belong to the cluster `meant`. `meant` is the
-/// cluster id of the first given endpoint that has one.
+/// Reports whether all nodes are healthy and belong to the intended cluster. `meant` is that
+/// cluster's id, taken from the first configured endpoint that reports an id.
 fn health(
     partition: u32,
     format: Format,

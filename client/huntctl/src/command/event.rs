@@ -70,8 +70,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Prints the events from `from` on. Without `from`, reading begins at the earliest offset
-/// that the cluster still has; a message says so if that is not 0.
+/// Prints the events, starting at offset `from`. The default is the earliest offset that the
+/// cluster still has; a notice is printed if that offset is not 0.
 async fn read(
     client: &Client,
     format: Format,
@@ -123,8 +123,8 @@ async fn append(
         match producer.append_batch(vec![event]).await {
             Ok(ticket) => tickets.push(ticket),
             Err(error) if tickets.is_empty() => return Err(error.into()),
-            // The events submitted before this one still get their outcomes, which are
-            // printed first.
+            // Defer the error, so that the outcomes of the events already submitted are printed
+            // first.
             Err(error) => {
                 let number = tickets.len() + 1;
                 first_failure = Some(Failure::Refused(format!(

@@ -116,7 +116,7 @@ async fn get(client: &Client, format: Format, hunt: String) -> Result<(), Failur
     output::table(&["TREASURE", "LIMIT#", "WINNERS"], rows)
 }
 
-/// Returns the number of winners beyond those that the node names.
+/// Returns the number of winners that the node's answer counts but does not list.
 fn further_winners(treasure: &proto::TreasureStats) -> u64 {
     let named = treasure.winners.len() as u64;
     treasure.winner_count.saturating_sub(named)
@@ -251,7 +251,7 @@ fn clue_stats(clues: &[proto::ClueStats]) -> Vec<Value> {
         .collect()
 }
 
-/// Converts to JSON the point in the log that an answer reflects.
+/// Returns, as JSON, the log position that an answer reflects.
 pub(crate) fn as_of(as_of: Option<&proto::AsOf>) -> Value {
     as_of.map_or(Value::Null, |as_of| {
         json!({

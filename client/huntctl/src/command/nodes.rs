@@ -1,4 +1,4 @@
-//! Status requests to each node on its own.
+//! Status requests, sent to each node individually.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl NodeReport {
     }
 }
 
-/// Creates a client of this node alone.
+/// Creates a client that talks only to the node at `address`.
 pub(crate) fn only(address: &str, options: &ClientOptions) -> Result<Client, ConfigError> {
     let options = ClientOptions {
         follow_leader: false,
@@ -39,12 +39,12 @@ pub(crate) fn only(address: &str, options: &ClientOptions) -> Result<Client, Con
     Client::connect([address], options)
 }
 
-/// Asks every known node and every member that the answers name.
+/// Fetches the status of every known node, and of every member listed in their answers.
 pub(crate) async fn survey(
     client: &Client,
     options: &ClientOptions,
 ) -> Result<Vec<NodeReport>, Failure> {
-    // A dead node is reported soon, not only after the whole time-out.
+    // Shorten the time-out, so that a dead node is reported quickly.
     let options = ClientOptions {
         timeout: options.timeout.min(Duration::from_secs(1)),
         ..options.clone()
@@ -53,8 +53,8 @@ pub(crate) async fn survey(
     survey_from(wanted, client.partition(), &options).await
 }
 
-/// Asks the nodes at the `wanted` addresses, and every member of `partition` that the answers
-/// name.
+/// Fetches the status of the nodes at the `wanted` addresses, and of every member of
+/// `partition` listed in their answers.
 pub(crate) async fn survey_from(
     mut wanted: BTreeSet<String>,
     partition: u32,

@@ -11,10 +11,10 @@ use super::nodes::NodeReport;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
-/// The maximum number of log entries that a voter can lack while another one is taken down.
+/// The maximum lag of any voter, in log entries, at which a node may still be taken down.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// The lowest feature level, and the level of a node that reports none.
+/// The lowest feature level. It is also assumed for a node that reports no level.
 const FIRST_LEVEL: u32 = 1;
 
 /// The feature levels of the nodes that answer.
@@ -23,15 +23,15 @@ pub(crate) struct Levels {
     /// The highest level in force on any node. Nodes that are behind in the log report a
     /// lower one.
     in_force: u32,
-    /// The highest level that any node reads.
+    /// The highest level that any node supports.
     highest: u32,
-    /// The nodes that do not read the highest level, each with the levels it reads.
+    /// The nodes that do not support the highest level, each with its supported levels.
     below: Vec<String>,
     /// The nodes that do not answer, each with the reason.
     silent: Vec<String>,
 }
 
-/// Returns the lowest and the highest feature level that the node reads.
+/// Returns the lowest and the highest feature level that the node supports.
 pub(crate) fn range(node: &proto::GetStatusResponse) -> (u32, u32) {
     let max = node.feature_level_max.max(FIRST_LEVEL);
     (node.feature_level_min.clamp(FIRST_LEVEL, max), max)
@@ -77,7 +77,8 @@ impl Levels {
         }
     }
 
-    /// Returns the level that finalize would put in force, if that is possible.
+    /// Returns the level that `finalize` would activate, or `None` if it cannot raise the level
+    /// now.
     fn finalize_to(&self) -> Option<u32> {
         let possible = self.highest > self.in_force && self.obstacles().is_empty();
         possible.then_some(self.highest)
@@ -106,9 +107,9 @@ impl Levels {
     }
 }
 
-/// Lists the members that do not answer, each with the reason. The node that has applied
-/// most of the log says who is a member, because a known address can belong to a node that
-/// was removed long ago. If no node answers, every address is listed.
+/// Lists the members that do not answer, each with the reason. A known address can belong to a
+/// node that was removed long ago, so membership is taken from the node with the highest
+/// applied index. If no node answers, every address is listed.
 fn silent_members(partition: u32, reports: &[NodeReport]) -> Vec<String> {
     let silent: BTreeMap<&str, String> = reports
         .iter()
@@ -139,7 +140,7 @@ fn silent_members(partition: u32, reports: &[NodeReport]) -> Vec<String> {
         .collect()
 }
 
-/// Puts in force the highest level that any member reads.
+/// Activates the highest feature level that any member supports.
 pub(crate) async fn finalize(client: &Client, format: Format) -> Result<(), Failure> {
     let answer = client.finalize_upgrade().await.map_err(|error| match error {
         CallError::Refused(refusal) if refusal.code == Code::Unimplemented => {
@@ -238,8 +239,7 @@ fn judge(partition: u32, reports: &[NodeReport]) -> Verdict {
     }
 }
 
-/// Lists the reasons why the cluster cannot do without one of its voters now. They follow
-/// from what the leader reports.
+/// Lists the reasons why the cluster cannot spare a voter now, based on the leader's status.
 fn spare_voter(partition: u32, leader: u64, reports: &[NodeReport]) -> Vec<String> {
     let leads = |report: &&NodeReport| report.status.as_ref().is_ok_and(|s| s.node_id == leader);
     let Some(part) = reports

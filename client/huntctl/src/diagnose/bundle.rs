@@ -1,4 +1,5 @@
-//! `huntctl debug bundle`. A bundle is made when things are broken, so each part may fail alone.
+//! `huntctl debug bundle`. Bundles are collected from broken clusters, so a part that cannot be
+//! fetched does not fail the whole bundle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -24,10 +25,11 @@ use crate::time::wall_ns;
 
 /// The pause before each sample.
 const PAUSES_SECONDS: [u64; 3] = [0, 1, 1];
-/// The most pages of lines taken from a node. Its 4 MiB make five pages.
+/// The maximum number of pages of log lines to fetch from a node. A node keeps 4 MiB of lines,
+/// which is five pages.
 const PAGES_MAX: usize = 16;
 
-/// The files of a bundle by path, and a line for each part that could not be had.
+/// The files of a bundle by path, and an error line for each part that could not be fetched.
 #[derive(Default)]
 struct Contents {
     files: BTreeMap<String, String>,
@@ -40,7 +42,8 @@ pub(super) async fn write_bundle(
     path: &Path,
     names: bool,
 ) -> Result<(), Failure> {
-    // A wrong path is found before the work, and a failure leaves no half of an archive.
+    // Create a temporary file first, so that a bad path fails early and a later failure leaves
+    // no partial archive.
     let unwritten = || Failure::io(format!("writing {}", path.display()));
     let file = NamedTempFile::new_in(path.parent().unwrap_or(path)).map_err(unwritten())?;
     let redactor = Redactor::new(names);
@@ -83,7 +86,8 @@ impl Contents {
             .insert(format!("node-{}/{name}", node.status.node_id), text);
     }
 
-    /// Adds the metrics of a sample. Its other parts replace those of earlier samples.
+    /// Adds the files of a sample. Metrics are kept for every sample; the other files overwrite
+    /// those of earlier samples.
     fn add_sample(&mut self, sample: &Sample, number: u32, redactor: &Redactor) {
         for (address, why) in &sample.silent {
             self.errors
@@ -150,7 +154,8 @@ impl Contents {
     }
 }
 
-/// Fetches a node's log lines, oldest first. An error loses only the older pages.
+/// Returns a node's log lines, oldest first. Pages are fetched newest first, so an error loses
+/// only the older lines.
 pub(super) async fn fetch_lines(
     client: &Client,
     slow_requests: bool,

@@ -11,7 +11,7 @@ use super::node_checks::leader_silent;
 use super::sample::{NodeSample, Replicas, Sample, in_seconds};
 use crate::command::upgrade;
 
-/// The age up to which a heartbeat shows that a node runs.
+/// A voter counts as up if its last heartbeat is more recent than this.
 const HEARD_SECONDS_MAX: f64 = 1.0;
 
 pub(super) fn nodes_down(sample: &Sample) -> Vec<Evidence> {
@@ -41,12 +41,14 @@ fn voters<'a>(partition: &Replicas<'a>) -> Vec<&'a proto::Member> {
         .collect()
 }
 
-/// Returns the voters' own count, as the rule `huntlog:failure_tolerance` computes it.
+/// Returns the failure tolerance that the voters themselves report. Their gauges are combined
+/// as in the Prometheus rule `huntlog:failure_tolerance`.
 fn voters_to_spare(partition: &Replicas<'_>) -> Option<f64> {
     let label = partition.newest.partition.to_string();
     let (mut counts, mut hung, mut is_settled) = (Vec::new(), 0.0, true);
     for (node, _) in &partition.all {
-        // The others have not greeted a node yet that has just started.
+        // The gauges are unreliable just after a node starts, because its peers have not
+        // contacted it yet.
         is_settled &= node
             .uptime_seconds()
             .is_none_or(|it| it > PEER_SILENCE_SECONDS);
@@ -65,8 +67,9 @@ fn voters_to_spare(partition: &Replicas<'_>) -> Option<f64> {
     )
 }
 
-/// Returns the number of further failures that the partition survives, and the evidence. The
-/// nodes' own count decides: they may reach a voter that this program does not, or the reverse.
+/// Returns the number of further failures that the partition can survive, and the evidence. The
+/// tolerance that the nodes report takes precedence: they may reach a voter that huntctl cannot
+/// reach, or vice versa.
 fn failure_tolerance(partition: &Replicas<'_>) -> (f64, String) {
     let voters = voters(partition);
     let majority = (voters.len() / 2 + 1) as f64;
@@ -93,7 +96,8 @@ pub(super) fn no_quorum(partition: &Replicas<'_>) -> Option<String> {
     (spare < 0.0).then_some(evidence)
 }
 
-/// Checks the tolerance, except of a single node, which is not meant to survive a failure.
+/// Checks whether one more failure would lose the quorum. Skips a partition with a single
+/// voter, which is not meant to survive a failure.
 pub(super) fn failure_tolerance_zero(partition: &Replicas<'_>) -> Option<String> {
     let (spare, evidence) = failure_tolerance(partition);
     (spare == 0.0 && voters(partition).len() > 1).then_some(evidence)
@@ -108,7 +112,7 @@ pub(super) fn no_leader(partition: &Replicas<'_>) -> Option<String> {
     (!led).then(|| format!("0 of {count} answering nodes have a working leader, in term {term}"))
 }
 
-/// Lists the nodes by their values, if there is more than one value.
+/// Lists the nodes grouped by value, or returns `None` if all have the same value.
 fn differences<'a>(values: impl Iterator<Item = (&'a NodeSample, String)>) -> Option<String> {
     let mut nodes = BTreeMap::<_, Vec<_>>::new();
     for (node, value) in values {

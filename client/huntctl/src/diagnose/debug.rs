@@ -8,7 +8,7 @@ use super::sample::Sampler;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
-/// Each column of slow requests, and its key in their lines.
+/// The columns of the slow-request table: each heading, and its key in the JSON log line.
 const COLUMNS: [(&str, &str); 13] = [
     ("ENDED", "timestamp"),
     ("SESSION", "session"),

@@ -39,7 +39,8 @@ pub(crate) async fn run(
             .iter()
             .try_for_each(|line| output::line(line)),
     };
-    // A reader that has seen enough, such as `head`, does not make the cluster healthy.
+    // Findings take precedence over a printing error. Otherwise a closed pipe, as with `head`,
+    // would give exit code 0 for an unhealthy cluster.
     match findings.len() {
         0 => printed,
         1 => Err(Failure::Findings("1 finding".to_owned())),

@@ -1,4 +1,4 @@
-//! Findings, and their forms for people and for programs.
+//! The doctor's findings, and their formatting as text and as JSON.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::sample::NodeSample;
 
-/// A condition that holds.
+/// A detected problem: its condition, and the evidence.
 pub(super) struct Finding {
     pub condition: Condition,
     pub evidence: Vec<Evidence>,
@@ -108,7 +108,7 @@ pub(super) fn report_lines(findings: &[Finding]) -> Vec<String> {
     paragraphs.join(&String::new())
 }
 
-/// Quotes a node's text for a command that an operator may paste into a shell.
+/// Shell-quotes text from a node, for use in a command that an operator may paste.
 fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "./:_-".contains(c);
     match text.chars().all(is_plain) {

@@ -1,5 +1,5 @@
-//! Diagnosis of a cluster that may be broken: `doctor`, `top` and `debug`. Each node is asked
-//! on its own, at its client port, and whatever arrives is used.
+//! Diagnosis of a cluster that may be broken: `doctor`, `top` and `debug`. These commands query
+//! each node directly at its client port, and work with whichever answers they get.
 
 pub(crate) mod args;
 mod bundle;

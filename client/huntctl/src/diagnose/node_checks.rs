@@ -1,7 +1,8 @@
 //! Checks of one node's metrics. Each returns its evidence, if any.
 //!
-//! Alerts judge the 99th percentile of minutes. The doctor sees only seconds, in which one
-//! pause decides that percentile, so it judges [`typical_seconds`].
+//! Alerts use the 99th percentile over several minutes. The doctor samples only a few seconds,
+//! in which a single pause would dominate that percentile, so the checks use
+//! [`typical_seconds`] instead.
 
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::*;
@@ -9,15 +10,17 @@ use huntlog_conditions::thresholds::*;
 use super::sample::{NodeSample, Sample, in_seconds};
 use crate::exposition::Exposition;
 
-/// The typical duration from which appends are slow. Under full load, appends to a healthy
-/// cluster queue for longer than [`APPEND_SECONDS`].
+/// The typical latency above which appends count as slow. It is higher than [`APPEND_SECONDS`],
+/// which even a healthy cluster exceeds under full load.
 const APPEND_TYPICAL_SECONDS: f64 = 4.0 * APPEND_SECONDS;
-/// Distance from this computer's clock, which shows when all nodes are wrong alike.
+/// The maximum skew between a node's clock and this computer's. This check catches clocks that
+/// are all wrong by the same amount.
 const OWN_CLOCK_SECONDS: f64 = 60.0;
 const MIB: f64 = (1 << 20) as f64;
 
-/// Returns a histogram's median, or a quarter of its 95th percentile if stalls make that more.
-/// Returns `None` if there are only a few short observations.
+/// Returns a histogram's typical latency: max(median, p95 / 4). The p95 term reveals repeated
+/// stalls. Returns `None` if there are fewer than 20 observations and they add up to less than
+/// a second.
 fn typical_seconds(metrics: &Exposition, histogram: &str) -> Option<f64> {
     let [count, sum] = ["count", "sum"].map(|it| metrics.value(&format!("{histogram}_{it}")));
     let typical = metrics
@@ -30,7 +33,8 @@ fn joined(texts: impl Iterator<Item = String>) -> Option<String> {
     texts.reduce(|all, next| format!("{all}; {next}"))
 }
 
-/// Checks whether a series of `counter` has grown by more than `most` lately.
+/// Checks whether any series of `counter` has grown by more than `most` in the last few
+/// minutes.
 pub(super) fn counted_lately(
     node: &NodeSample,
     counter: &str,
@@ -60,7 +64,8 @@ pub(super) fn draining(node: &NodeSample) -> Option<String> {
     node.report_of(Condition::Draining).or(by_status)
 }
 
-/// Checks for missing diagnostics, and for conditions that only a later release knows.
+/// Checks whether the node's diagnostics are missing, or report a condition that this release
+/// of huntctl does not know.
 pub(super) fn partial_answer(node: &NodeSample) -> Option<String> {
     let reported = node.diagnostics.conditions.iter();
     let unknown = reported
@@ -113,7 +118,8 @@ pub(super) fn peer_unreachable(node: &NodeSample, sample: &Sample) -> Option<Str
         .metrics
         .by_label("huntlog_peer_last_contact_seconds", "peer");
     joined(peers.into_iter().filter_map(|(peer, silence)| {
-        // A peer that has just started has not been asked yet.
+        // Cap the silence at the peer's uptime: a peer that has just started has not been
+        // contacted yet.
         let running = sample
             .node(peer.parse().ok()?)?
             .uptime_seconds()
@@ -186,7 +192,8 @@ pub(super) fn unknown_outcomes(node: &NodeSample) -> Option<String> {
 pub(super) fn subscriber_lagging(node: &NodeSample) -> Option<String> {
     let gauge = "huntlog_subscriber_lag_events_max";
     let (lag, grown) = (node.metrics.value(gauge), node.added.sum(gauge)?);
-    // A subscriber that has begun since the first sample may well catch up.
+    // Require that the lag was already high in the first sample: a subscriber that started
+    // after that sample may still catch up.
     (lag - grown > SUBSCRIBER_LAG_EVENTS && grown >= 0.0).then(|| {
         format!(
             "{lag} events behind, {grown} more than {:.0} s ago",
@@ -203,7 +210,7 @@ fn nearly_used(used: f64, limit: f64, what: &str) -> Option<String> {
     (used > LIMIT_RATIO * limit).then(|| format!("{used:.0} of {limit:.0} {what}"))
 }
 
-/// Checks the limits of counts. Those of bytes have conditions of their own.
+/// Checks whether any count is near its limit. Limits in bytes have separate conditions.
 pub(super) fn near_limit(node: &NodeSample) -> Option<String> {
     let limits = node.metrics.by_label("huntlog_limit", "what").into_iter();
     joined(
@@ -234,8 +241,9 @@ pub(super) fn descriptor_limit_low(node: &NodeSample) -> Option<String> {
     (places < CLIENT_CONNECTIONS_MIN).then(|| format!("{limit} descriptors, for {places} clients"))
 }
 
-/// Checks the rate of the last minutes, unless the disk has stopped filling, or has room for
-/// all that the retention keeps.
+/// Checks whether the disk will soon be full at the rate of the last few minutes. Reports
+/// nothing if the disk has stopped filling, or if the log can grow to its retention limit and
+/// still fit.
 pub(super) fn disk_filling(node: &NodeSample) -> Option<String> {
     let gauge = "huntlog_disk_free_bytes";
     let seconds = in_seconds(node.diagnostics.earlier_metrics_age?);
@@ -284,8 +292,9 @@ pub(super) fn unsafe_file_system(node: &NodeSample) -> Option<String> {
         .then(|| format!("{name}, {:.0} MiB", bytes / MIB))
 }
 
-/// Checks the age of snapshots. New entries have to wait in both samples, because an idle node
-/// has an old snapshot until a second after its next entry.
+/// Checks for an overdue snapshot. Both samples must show entries that no snapshot covers: an
+/// idle node's snapshot is old by design, and stays old for up to a second after the next entry
+/// arrives.
 pub(super) fn snapshot_stale(node: &NodeSample) -> Option<String> {
     let every = node.config["snapshot.every_seconds"].as_f64()?;
     let gauge = "huntlog_snapshot_pending_bytes";

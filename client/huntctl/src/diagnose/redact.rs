@@ -1,5 +1,5 @@
-//! Redaction by allow-lists: a value that no list names is replaced by a hash. So a field or a
-//! key that a later release adds is hidden until somebody decides otherwise.
+//! Redaction by allow-lists: the value of every unlisted key is replaced by a hash. So fields
+//! and keys that a later release adds are hidden by default.
 
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
@@ -11,18 +11,18 @@ const CONFIG_KEYS: &str = "node.id node.data_dir cluster.name cluster.initial_me
     raft.election_max_ms raft.ignore_digests_through snapshot.every_bytes \
     snapshot.every_seconds retention.max_age_seconds retention.max_bytes log.format \
     log.slow_request_ms";
-/// The fields that stay readable in every log line. Libraries quote headers and payloads in
-/// their messages, so their lines keep nothing else.
+/// The fields that stay readable in every log line. In lines from third-party libraries all
+/// other fields are hidden, because their messages quote headers and payloads.
 const PLACE_FIELDS: &str = "timestamp level target line_number";
-/// The texts that stay readable in huntlog's own lines, beside all numbers and booleans. Nodes
-/// put nothing that a client has sent into them.
+/// The string fields that stay readable in huntlog's own lines. Nodes never put client data
+/// into these fields. Numbers and booleans stay readable too.
 const OWN_FIELDS: &str = "message error fault reason method outcome version cluster cluster_id \
     client peer admin address data_dir dir file log_id index step after gap range missing from \
     to ours theirs contradiction.ours contradiction.theirs silent_ms";
 /// The fields that stay readable with `--names`.
 const NAME_FIELDS: &str = "session hunts";
 
-/// The rules of one bundle.
+/// The redaction settings of one bundle.
 pub(super) struct Redactor {
     names: bool,
     /// Equal values have equal hashes within a bundle. The salt is not kept, so a guess at a

@@ -14,7 +14,7 @@ use crate::exposition::Exposition;
 use crate::failure::Failure;
 use crate::time::wall_ns;
 
-/// A source of samples, which compares each with the one before.
+/// A source of samples. It compares each sample with the previous one.
 pub(crate) struct Sampler {
     pub(super) endpoints: Vec<String>,
     options: ClientOptions,
@@ -29,7 +29,7 @@ pub(crate) struct Sampler {
 pub(super) struct Sample {
     /// The nodes that answer, by id, apart from `strangers`.
     pub nodes: Vec<NodeSample>,
-    /// The nodes of other clusters than the first endpoint's.
+    /// The nodes that belong to a different cluster than the first endpoint.
     pub strangers: Vec<NodeSample>,
     /// The addresses at which no node answers, each with the cause.
     pub silent: Vec<(String, String)>,
@@ -47,11 +47,11 @@ pub(super) struct NodeSample {
     pub metrics: Exposition,
     /// The increase of the metrics in the last five to ten minutes, or since the node's start.
     pub lately: Exposition,
-    /// The increase of the metrics since the sample before; empty if there is none.
+    /// The increase of the metrics since the previous sample; empty without a previous sample.
     pub added: Exposition,
     /// The time that `added` covers.
     pub added_seconds: f64,
-    /// The evidence, if the node was away at the sample before or since.
+    /// The evidence that the node was down at the previous sample, or has been down since.
     pub absence: Option<String>,
     /// The node's wall clock minus this computer's.
     pub clock_ahead_seconds: Option<f64>,
@@ -117,8 +117,8 @@ impl Sampler {
     }
 }
 
-/// Asks a node for everything. The status is asked for again, because the survey may have
-/// waited for a silent node since.
+/// Fetches a node's diagnostics and refreshes its status. The given `status` can be stale,
+/// because the survey that fetched it may then have waited for an unresponsive node.
 async fn ask_node(client: Client, address: String, status: proto::GetStatusResponse) -> NodeSample {
     let (newer, diagnostics) = tokio::join!(client.status(), client.diagnostics());
     let missing = diagnostics
@@ -177,7 +177,7 @@ impl NodeSample {
         self.diagnostics.uptime.map(in_seconds)
     }
 
-    /// Returns the node's own words about a condition, if it reports it.
+    /// Returns the node's message for `condition`, if the node reports that condition.
     pub(super) fn report_of(&self, condition: Condition) -> Option<String> {
         let mut all = self.diagnostics.conditions.iter();
         all.find(|it| it.code == condition.row().id)
@@ -186,7 +186,7 @@ impl NodeSample {
 }
 
 impl Sample {
-    /// Returns the sample, unless no node has answered.
+    /// Returns the sample, or fails if no node has answered.
     pub(super) fn require_answer(self) -> Result<Self, Failure> {
         if !self.nodes.is_empty() {
             return Ok(self);
@@ -240,8 +240,9 @@ impl Sample {
             .map(|member| member.node_id)
     }
 
-    /// Returns the most entries that a node has not received or not applied, of any partition.
-    /// Both indexes of each difference come from one answer, so no time passes between them.
+    /// Returns a node's largest replication lag or apply lag over all partitions, in entries.
+    /// Each lag is the difference of two indexes from one status answer, so both indexes are
+    /// from the same moment.
     pub(super) fn lag_entries(&self, node: &NodeSample) -> Option<u64> {
         let lags = self
             .partitions()
@@ -273,6 +274,6 @@ impl Sample {
 /// The replicas of one partition that have answered.
 pub(super) struct Replicas<'a> {
     pub all: Vec<(&'a NodeSample, &'a proto::PartitionStatus)>,
-    /// The replica that knows most: the leader, if it has answered.
+    /// The most up-to-date replica: the leader, if it has answered.
     pub newest: &'a proto::PartitionStatus,
 }

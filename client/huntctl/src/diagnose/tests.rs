@@ -1,5 +1,5 @@
-//! Tests on made-up answers, of what real nodes cannot be made to say. All other checks are
-//! provoked in `jepsen-tests/tests/cluster/monitoring`.
+//! Tests with fabricated answers, for cases that cannot be provoked on real nodes. All other
+//! checks are tested in `jepsen-tests/tests/cluster/monitoring`.
 
 use huntlog_client::proto;
 use huntlog_conditions::Condition;

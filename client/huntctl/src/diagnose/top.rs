@@ -79,7 +79,8 @@ fn print_sample(sample: &Sample, format: Format) -> Result<(), Failure> {
     }
 }
 
-/// Lists the conditions of the node at `address`; without one, those of the whole cluster.
+/// Lists the conditions of the node at `address`, or the cluster-wide conditions if `address`
+/// is `None`.
 fn health_at(address: Option<&str>, findings: &[Finding]) -> String {
     let concerns = |finding: &&Finding| {
         address.is_none()
@@ -103,7 +104,7 @@ fn health_at(address: Option<&str>, findings: &[Finding]) -> String {
 fn figures_of(node: &NodeSample, sample: &Sample) -> Value {
     let replica = node.status.partitions.first();
     let in_ms = |histogram, quantile| Some(node.added.quantile(histogram, quantile)? * 1e3);
-    // The time of an append, as this node's clients wait for it.
+    // The append latency that this node's clients see. On a follower it includes forwarding.
     let appends = match replica.map(proto::PartitionStatus::role) {
         Some(proto::Role::Leader) => "huntlog_append_seconds",
         _ => "huntlog_forward_seconds",

@@ -34,7 +34,7 @@ pub enum DocumentError {
     /// An event of no kind, or of several.
     #[error("an event needs exactly one kind, such as \"clue_attempted\"; this one has {0}")]
     Kinds(usize),
-    /// A payload given twice.
+    /// A payload given both as `text` and as `hex`.
     #[error("custom: give the payload as \"text\" or as \"hex\", not both")]
     Payload,
 }

@@ -55,7 +55,7 @@ pub(crate) struct PlayArguments {
     /// The hunt to create.
     #[arg(long, default_value = "demo", value_parser = parse_hunt)]
     pub hunt: String,
-    /// The seed of the generated hunt, which determines all of it.
+    /// The random seed; the same seed generates the same hunt.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// The number of teams.
@@ -64,7 +64,7 @@ pub(crate) struct PlayArguments {
     /// The number of clues.
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub clues: u32,
-    /// The number of treasures; more teams claim them than can win.
+    /// The number of treasures; they have more claimants than possible winners.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     pub treasures: u32,
     /// The number of events, over all teams.
@@ -74,8 +74,8 @@ pub(crate) struct PlayArguments {
     pub run: RunArguments,
 }
 
-/// Composes the hunt's id (NFC), as the cluster does with a new one. So the events in the
-/// log are equal to those that were sent. macOS gives names in decomposed form.
+/// Normalises the hunt's id to NFC, as the cluster does with new ids, so that the events in the
+/// log equal the events sent. Names on macOS often come in decomposed form.
 fn parse_hunt(name: &str) -> Result<String, Infallible> {
     Ok(name.nfc().collect())
 }

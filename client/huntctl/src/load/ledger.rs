@@ -1,5 +1,5 @@
-//! The ledger of a run: every acknowledgement, written as it arrives, so that the nodes'
-//! logs can be compared with it later. JSON lines.
+//! The ledger of a run: a JSON Lines file that records every acknowledgement as it arrives.
+//! `verify` later compares the nodes' logs with this file.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -57,7 +57,7 @@ pub(super) struct AcknowledgedBatch {
     pub outcomes_known: bool,
     /// Whether an earlier attempt had already applied the batch.
     pub duplicate: bool,
-    /// The number of attempts; 0 if a continued replay found the batch in the log.
+    /// The number of attempts; 0 if a resumed replay found the batch already in the log.
     pub attempts: u32,
     /// The time the answered attempt was sent, in ns since 1970.
     pub sent_ns: u64,

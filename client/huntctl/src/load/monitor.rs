@@ -56,8 +56,8 @@ pub(super) struct Monitor {
     started_ns: u64,
     counts: Counts,
     latency_us: Histogram<u64>,
-    /// For each acknowledgement, the time its attempt was sent and the time it arrived,
-    /// in ns since 1970.
+    /// The send time and the acknowledgement time of each acknowledged attempt, in ns since
+    /// 1970.
     acks: Vec<(u64, u64)>,
     signal: Option<Signal>,
     mark_file: Option<PathBuf>,
@@ -138,7 +138,7 @@ impl Monitor {
         };
         let text = json!({"acknowledged": done, "wall_ns": wall_ns()}).to_string();
         let name = signal.file.display();
-        // Renamed into place, so that a waiting script never sees half of it.
+        // Write a draft and rename it, so that a waiting script never sees a partial file.
         let draft = signal.file.with_extension("draft");
         std::fs::write(&draft, text)
             .and_then(|()| std::fs::rename(&draft, &signal.file))
@@ -215,9 +215,9 @@ fn read_marks(path: &Path) -> Result<Option<(u64, u64)>, Failure> {
     }
 }
 
-/// Measures the time from the first mark to the first acknowledgement of an attempt that
-/// was sent after the second mark. An earlier attempt may have been answered before the
-/// fault.
+/// Measures the recovery time: from just `before` the fault to the first acknowledgement of an
+/// attempt sent `after` it. Earlier attempts do not count, because they may have been answered
+/// before the fault.
 fn recovery(acks: &[(u64, u64)], (before, after): (u64, u64)) -> Value {
     let next = acks.iter().find(|(sent, _)| *sent > after);
     json!({
@@ -235,7 +235,8 @@ mod tests {
     #[test]
     fn recovery_counts_from_the_kill_to_an_answer_to_something_sent_after_it() {
         const MS: u64 = 1_000_000;
-        // The kill is at 10 ms. The second answer was sent before it, but is read after it.
+        // The kill begins at 10 ms. The second acknowledgement arrives later, but does not
+        // count, because its request was sent before the kill.
         let acks = [(5 * MS, 9 * MS), (8 * MS, 11 * MS), (300 * MS, 350 * MS)];
         let marks = (10 * MS, 12 * MS);
         assert_eq!(recovery(&acks, marks)["to_next_ack_ms"], 340);

@@ -1,5 +1,6 @@
-//! The pace of a run: at most `--rate`, and slow between the signal to a script and the
-//! fault that the script injects. A short recording would otherwise end before the fault.
+//! Rate limiting of a run. A run never exceeds `--rate`. After signalling a script, it slows
+//! down until the script has injected its fault: a short recording would otherwise end before
+//! the fault.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::load::args::RunArguments;
 
-/// The pause between two batches while the script is awaited.
+/// The pause between two batches while waiting for the script.
 const SLOW: Duration = Duration::from_millis(20);
 
 /// The longest wait for the script.
@@ -50,7 +51,7 @@ impl Pace {
         change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Begins the wait for the mark, after the script was given its signal.
+    /// Starts waiting for the mark file. Called after signalling the script.
     pub(super) fn signalled(&self) {
         if self.mark_file.is_some() {
             self.with(|state| state.awaiting_until = Some(Instant::now() + PATIENCE));
@@ -69,9 +70,9 @@ impl Pace {
         awaits
     }
 
-    /// Waits until a batch of `events` events may be submitted. A session's last batch
-    /// also waits for the mark. A call that is dropped while it waits for its turn uses
-    /// up none of the rate.
+    /// Waits until a batch of `events` events may be submitted. Once the script has been
+    /// signalled, a session's last batch also waits for the mark file. A call that is cancelled
+    /// while waiting does not count against the rate.
     pub(super) async fn turn(&self, events: usize, last: bool) {
         let events = u32::try_from(events).unwrap_or(u32::MAX);
         loop {

@@ -33,7 +33,7 @@ pub(super) enum RecordingError {
         /// The fault.
         source: csv::Error,
     },
-    /// The header lacks columns, or has one twice.
+    /// The header lacks a required column, or repeats one.
     #[error(
         "line 1: needed are the columns time, team, puzzle, guess, verdict, each once and separated by commas; there is not one {}",
         .0.join(", nor one ")
@@ -262,8 +262,8 @@ impl Recording {
     }
 }
 
-/// Whether the guess has something to compare under every answer rule: a visible letter
-/// or digit.
+/// Whether the guess contains a visible letter or digit, so that no answer rule normalises it
+/// to an empty string.
 fn is_answer(guess: &str) -> bool {
     // Letters in dark circles and squares are symbols, although Unicode counts them among
     // the alphabetic characters.
@@ -290,8 +290,8 @@ fn find_columns(headers: &csv::StringRecord) -> Result<[usize; 5], RecordingErro
     Ok(found.map(|column| column.expect("none is amiss")))
 }
 
-/// Finds a quoted field that is not closed, or that goes on after its closing quotation
-/// mark. CSV readers accept both, and make one row of several.
+/// Finds a quoted field that is not closed, or that continues after its closing quotation mark.
+/// CSV readers accept both, and silently merge several rows into one.
 fn stray_quote(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let find = |from: usize, wanted: &[u8]| {

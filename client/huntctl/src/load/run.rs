@@ -16,8 +16,8 @@ use crate::load::ledger::{AcknowledgedBatch, LedgerWriter, Record, fingerprint};
 use crate::load::monitor::{Acknowledgement, Monitor};
 use crate::load::pace::Pace;
 
-/// The maximum number of unanswered batches in each session. The client library has fewer
-/// in flight, so it always has another batch to send.
+/// The maximum number of unanswered batches in each session. It exceeds the client library's
+/// in-flight limit, so that the library always has another batch to send.
 const OUTSTANDING: usize = 64;
 
 /// A batch to submit, with its planner's tag.
@@ -72,8 +72,8 @@ impl Run {
         })
     }
 
-    /// Submits `batches` in order and calls `done` with each acknowledgement. Stops
-    /// submitting at the first batch that fails, and waits for those under way.
+    /// Submits `batches` in order and calls `done` with each acknowledgement. Stops submitting
+    /// at the first failure, and waits for the batches in flight.
     pub(super) async fn drive<T>(
         &self,
         producer: &Producer,
@@ -204,8 +204,8 @@ impl Run {
         Ok(Failure::from(error).during(&context))
     }
 
-    /// Records a batch that was applied in an earlier run, and counts `counted` of its
-    /// events.
+    /// Records a batch that was applied in an earlier run, and adds `counted` events to the
+    /// run's progress.
     pub(super) fn recovered(&self, counted: u64, batch: AcknowledgedBatch) -> Result<(), Failure> {
         if lock(&self.monitor).recovered(counted)? {
             self.pace.signalled();
@@ -239,8 +239,8 @@ pub(super) fn offset(outcome: &proto::EventOutcome) -> Option<u64> {
     }
 }
 
-/// Derives a session name from the content to submit, so that the same command finds its
-/// session again after a crash, and another command never does.
+/// Derives a session name from the content to submit. The same command thus finds its session
+/// again after a crash, and a different command gets a different session.
 pub(super) fn session_name(what: &str, hunt: &str, fingerprint: &str, index: usize) -> String {
     let mut end = hunt.len().min(64);
     while !hunt.is_char_boundary(end) {

@@ -242,7 +242,8 @@ fn compare(
     }
     let place = (sequence, event.log_index);
     match sessions.get_mut(session) {
-        // The same batch in another log entry, or an earlier batch: applied twice.
+        // Count a duplicate if the session's sequence goes backwards, or repeats in another log
+        // entry.
         Some(last) if sequence <= last.0 && place != *last => {
             findings.duplicated += 1;
             findings.add_fault(format!(

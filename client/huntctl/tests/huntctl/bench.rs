@@ -73,7 +73,8 @@ async fn what_cannot_be_is_refused_before_anything_runs() {
             "not one --batch",
         ),
         (
-            // One request every ten seconds, and none in the second that is measured.
+            // At this rate a batch is due only about every ten seconds, so none falls into the
+            // measured second.
             &[
                 "append",
                 "--rate",
@@ -231,8 +232,8 @@ async fn a_short_run_gives_every_figure_and_leaves_nothing_behind() {
     let output = huntctl(&arguments).await;
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
     let told: Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
-    // The warm-up of 500 ms and the measured 2 s, at 400 events/s. The events that create
-    // the hunts are not counted, because they come from another session.
+    // The load runs at 400 events/s for 2.5 s, including 500 ms of warm-up. The events that
+    // create the hunts are not counted, because they come from another session.
     assert_eq!(told["verified"]["events"], 1_000, "{told:#}");
     assert_eq!(told["verified"]["lost"], 0);
     assert_eq!(told["verified"]["duplicated"], 0);

@@ -115,7 +115,7 @@ fn recording(rows: usize) -> String {
 
 const ROWS: usize = 420;
 
-/// I2, I3, I5
+/// Invariants I2, I3, I5 in ARCHITECTURE.md.
 #[tokio::test]
 async fn a_recording_is_replayed_in_order_and_every_verdict_agrees() {
     let space = Workspace::new();
@@ -203,7 +203,8 @@ async fn a_faulty_file_sends_nothing() {
             &format!("{good}{}", row(2_000).repeat(4_096)),
             "lines 2 to 4097, one batch, take",
         ),
-        // The log has each guess as typed and in normal form.
+        // This batch is too large only because the log stores each guess twice: as typed and
+        // normalised.
         (
             &format!("{good}{}", row(3_000).repeat(1_000)),
             "lines 2 to 1002, one batch, take",
@@ -219,7 +220,7 @@ async fn a_faulty_file_sends_nothing() {
     assert_eq!(peers.state().sessions().count(), 0);
 }
 
-/// macOS gives names in decomposed form.
+/// The hunt's id is normalised to NFC, because names on macOS often come in decomposed form.
 #[tokio::test]
 async fn a_recording_is_replayed_into_a_hunt_with_a_composed_id() {
     let space = Workspace::new();
@@ -260,7 +261,7 @@ async fn reading_begins_with_what_is_kept() {
     assert_eq!(code(&output), 3, "what is asked for is gone");
 }
 
-/// Names that strangers chose cannot send control characters to the operator's terminal.
+/// Untrusted names cannot send control characters to the operator's terminal.
 #[tokio::test]
 async fn names_are_shown_as_they_are() {
     let space = Workspace::new();
@@ -275,7 +276,7 @@ async fn names_are_shown_as_they_are() {
             &["hunt", "list"],
             &["hunt", "get", name],
             &["hunt", "scoreboard", name],
-            // Refused, with the name in the message.
+            // This command fails, and its error message quotes the name.
             &["hunt", "create", "h", "--file", name],
         ] {
             let output = huntctl(&peers, &[arguments, &["-o", format]].concat()).await;
@@ -490,7 +491,7 @@ async fn hunts_and_events_are_made_and_read() {
         stdout(&tail)
     );
     let status = huntctl(&peers, &["cluster", "status"]).await;
-    // A line of columns, three nodes, and a line with the feature level.
+    // A header line, one line for each of three nodes, and a line with the feature level.
     assert_eq!(stdout(&status).lines().count(), 5, "{}", stdout(&status));
     let health = json(&peers, &["cluster", "health"]).await;
     assert_eq!(health["healthy"], true);

@@ -7,7 +7,7 @@ use crate::error::{AppendError, Cause, Disposition, Refusal};
 use crate::status::{Handling, handling};
 
 impl<P, R> Sequencer<P, R> {
-    /// Takes the answer to the oldest unanswered batch of the current stream.
+    /// Handles the answer to the oldest unanswered batch of the current stream.
     pub fn answered(
         &mut self,
         epoch: u64,
@@ -80,8 +80,8 @@ impl<P, R> Sequencer<P, R> {
                 self.reopen = true;
                 self.forgotten = true;
             }
-            // The state machine's recorded decision about this batch is an outcome,
-            // whatever happened to earlier attempts.
+            // The state machine has recorded this refusal as the batch's result. So the batch
+            // is certainly not applied, even if an earlier attempt's outcome is unknown.
             Handling::Decided => {
                 self.acknowledged = self.acknowledged.max(sequence);
                 let cause = Cause::Refused(refusal);

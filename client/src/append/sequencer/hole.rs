@@ -6,8 +6,8 @@ use super::{Pending, Phase, Sequencer};
 use crate::error::{AppendError, Cause};
 
 impl<P, R> Sequencer<P, R> {
-    /// Closes holes and sends everything unresolved again, once nothing is in flight after
-    /// a refusal, a lost stream or a passed deadline.
+    /// Recovers from a refusal, a lost stream or a missed deadline: closes holes, and rewinds
+    /// so that all unresolved batches are sent again. Does nothing while batches are in flight.
     pub(super) fn settle_if_quiet(&mut self) {
         if !self.settling || !self.in_flight.is_empty() || !matches!(self.phase, Phase::Open) {
             return;
@@ -35,8 +35,8 @@ impl<P, R> Sequencer<P, R> {
         self.phase = Phase::Opening;
     }
 
-    /// Gives the batches behind the hole lower sequences, without a new epoch. This is safe
-    /// because every attempt to send them was refused for certain: no old copy can arrive
+    /// Shifts the batches after the hole down to lower sequences, without a new epoch. This is
+    /// safe because every attempt to send them was definitely refused: no old copy can arrive
     /// under a sequence that now belongs to another batch.
     fn close_in_place(&mut self, first: usize) {
         let next = self.pending[first].sequence;

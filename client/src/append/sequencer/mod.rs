@@ -10,17 +10,18 @@
 //! - After a refusal, nothing is sent until everything in flight is answered. Then
 //!   everything unresolved is sent again, in order, from the first. So a stream carries at
 //!   most one copy of a batch at a time, and each answer belongs to one attempt.
-//! - An attempt whose answer was lost, or says UNKNOWN, makes its batch *unknown*, and
-//!   later refusals do not change that (I10). The batch stays unknown until it gets an
-//!   outcome, which can be that of a duplicate, or until a fence settles it.
-//! - A batch that fails without using up its sequence leaves a hole, and the cluster
-//!   refuses everything behind a hole. If none of the batches behind the hole can have
-//!   reached the cluster, they move up. Otherwise the session is opened again: the new
-//!   epoch fences every copy still in the network, and the answer reports the last sequence
-//!   applied. Batches up to that one were applied, and are sent again for their outcomes.
-//!   Later ones were not and never will be, so they can safely get new sequences.
-//! - A session that is unknown to the cluster, or comes back `fresh`, was forgotten.
-//!   Unknown batches then stay unknown and go back to the caller; only batches that were
+//! - If an attempt's answer is lost or says UNKNOWN, its batch becomes *unknown*, and later
+//!   refusals do not change that (I10). The batch stays unknown until a retry returns its
+//!   outcome, possibly as a duplicate, or until reopening the session shows whether it was
+//!   applied.
+//! - A batch that fails without using up its sequence leaves a hole, and the cluster refuses
+//!   everything after a hole. If no batch from the hole on is unknown, the later batches are
+//!   renumbered to close it. Otherwise the session is opened again: the new epoch fences every
+//!   copy still in the network, and the answer reports the last sequence applied. Batches up to
+//!   that sequence were applied, and are sent again to get their outcomes. Later batches were
+//!   not applied and never will be, so they can safely get new sequences.
+//! - If the cluster answers SESSION_UNKNOWN, or reopens a session as `fresh`, it has forgotten
+//!   the session. Unknown batches then fail as UNKNOWN; only batches that were
 //!   certainly not applied are renumbered (I3). One case would go unnoticed: the cluster
 //!   forgets the session while one of our batches is in flight, and another producer opens
 //!   it again. This case cannot happen: the cluster remembers a session for at least an
@@ -60,8 +61,8 @@ pub struct SequencerConfig {
 /// The sequence that a batch is to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Numbering {
-    /// The next free sequence. The batch may get another one later, but only if it has
-    /// certainly not been applied.
+    /// The next free sequence. The batch may be renumbered later, but only if it has certainly
+    /// not been applied.
     Next,
     /// Exactly this sequence.
     At(u64),
@@ -72,11 +73,11 @@ pub enum Numbering {
 pub struct Resolution<P, R> {
     /// The submitted payload.
     pub payload: P,
-    /// The batch's last sequence.
+    /// The batch's sequence, after any renumbering.
     pub sequence: u64,
     /// The number of times the batch was sent.
     pub attempts: u32,
-    /// The time at which the answered attempt, or the last one, was sent.
+    /// The time at which the last attempt was sent, if there was any.
     pub last_sent: Option<Moment>,
     /// The result of the batch.
     pub result: Result<R, AppendError>,
@@ -98,8 +99,8 @@ pub struct Outgoing<'a, P> {
 pub enum Advice {
     /// Go on.
     Continue,
-    /// The node reaches no leader now: pause the connection, or change to another node,
-    /// before [`Sequencer::next_send`] is called again.
+    /// The node cannot reach a leader now: pause the connection, or switch to another node,
+    /// before calling [`Sequencer::next_send`] again.
     Unavailable(Arc<Refusal>),
     /// The answer matches nothing that was sent: the stream cannot be trusted.
     BreakStream,
@@ -142,7 +143,7 @@ struct InFlight {
 
 #[derive(Debug)]
 enum Phase {
-    /// An opening is wanted or under way; nothing is in flight.
+    /// The session needs to be opened, or is being opened. No batches are in flight.
     Opening,
     Open,
     /// Nothing more is sent; batches in flight may still be answered.
@@ -156,14 +157,14 @@ pub struct Sequencer<P, R> {
     config: SequencerConfig,
     phase: Phase,
     epoch: u64,
-    /// The last sequence applied when the session was last opened.
+    /// The last applied sequence, as the cluster reported it at the session's latest opening.
     opened_at: u64,
-    /// The highest sequence known to be used up.
+    /// The highest sequence known to be used up: the cluster has recorded a result for it.
     acknowledged: u64,
     next_sequence: u64,
     /// The unresolved batches, in ascending order of their sequences.
     pending: VecDeque<Pending<P>>,
-    /// The batches that the current stream owes answers for, in the order sent.
+    /// The unanswered batches on the current stream, in the order sent.
     in_flight: VecDeque<InFlight>,
     /// Sending continues with the first pending batch at or above this sequence.
     cursor: u64,
@@ -255,15 +256,15 @@ impl<P, R> Sequencer<P, R> {
         std::mem::take(&mut self.resolved)
     }
 
-    /// Takes a batch, and returns its sequence. If the previous batch has a later deadline,
-    /// this batch gets that deadline too.
+    /// Queues a batch, and returns its sequence. If the previous batch has a later deadline,
+    /// `deadline` is extended to match.
     ///
-    /// Batches that were already applied when the session was opened can be submitted
-    /// again, in ascending order of their sequences, to get their results.
+    /// Batches that were already applied when the session was opened can be resubmitted, in
+    /// ascending order of their sequences, to get their results.
     ///
     /// # Errors
     /// Returns the payload and the cause when the session is dead, or when the sequence is
-    /// neither the next one nor that of such a repeated batch.
+    /// neither the next one nor a valid resubmission.
     pub fn submit(
         &mut self,
         payload: P,
@@ -346,7 +347,8 @@ impl<P, R> Sequencer<P, R> {
         })
     }
 
-    /// Records that the session was opened under the nonce of the latest opening.
+    /// Records that the session was opened. The answer must belong to the request with the
+    /// latest nonce.
     pub fn opened(&mut self, epoch: u64, last_sequence: u64, fresh: bool) {
         if !self.wants_opening() {
             return;
@@ -477,8 +479,8 @@ impl<P, R> Sequencer<P, R> {
         }
     }
 
-    /// Reports a batch as failed to its caller before its sequence is known to be used up.
-    /// The batch stays pending, as a hole to be closed.
+    /// Tells the caller that a batch has failed. The batch's sequence may still be unused, so
+    /// the batch stays pending, as a hole to be closed.
     fn abandon(&mut self, index: usize, cause: Cause) {
         let batch = &mut self.pending[index];
         let error = AppendError::new(batch.disposition(), cause);

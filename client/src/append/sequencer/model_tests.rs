@@ -155,8 +155,9 @@ struct World {
     late: Vec<Request>,
     opening: Option<u64>,
     nonces: u64,
-    /// Whether the session was forgotten while it had unresolved batches, and has not been
-    /// opened here since. No other producer opens it then: `limits::TIMEOUT` ensures that.
+    /// Whether the cluster forgot the session while it had unresolved batches, and this
+    /// producer has not reopened it yet. The model lets no other producer open it meanwhile,
+    /// because `limits::TIMEOUT` rules that case out.
     forgotten_alive: bool,
     submitted: usize,
     /// The payloads with a fixed sequence, and that sequence.

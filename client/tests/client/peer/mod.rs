@@ -113,7 +113,8 @@ impl Peers {
     pub(crate) fn restart(&mut self, index: usize) {
         let address = self.shared.addresses[index];
         let listener = loop {
-            // The killed runtime closes its listener in the background.
+            // Retry while the address is in use: the killed runtime closes its listener in the
+            // background.
             match std::net::TcpListener::bind(address) {
                 Ok(listener) => break listener,
                 Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {

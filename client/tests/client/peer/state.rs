@@ -68,7 +68,7 @@ pub(crate) struct State {
     /// The offset below which events have been removed.
     pub released: u64,
     pub hunts: Hunts,
-    /// The faults of the next appends, one each.
+    /// The faults to inject into the next appends, one entry per append.
     pub faults: VecDeque<Option<Fault>>,
     /// The generator of random faults, and the share of appends that they hit.
     pub chaos: Option<(StdRng, f64)>,

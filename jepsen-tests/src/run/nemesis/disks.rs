@@ -13,9 +13,8 @@ use crate::cluster::Cluster;
 use crate::injection::Injection;
 use crate::node::NodeProcess;
 
-/// The space that is left free on a disk at first, and then filled by small writes. A
-/// file system cannot allocate all of its space at once, because it needs some for its
-/// metadata.
+/// The free space that is left after one large allocation, and then filled by small writes. A
+/// file system cannot allocate all of its space at once, because it needs some for metadata.
 const LAST_BYTES: u64 = 64 << 10;
 const PIECE_BYTES: usize = 4 << 10;
 
@@ -44,8 +43,8 @@ impl Injector {
             )));
         }
         if self.stage.plan.nemesis == Nemesis::One(Fault::DiskFull) {
-            // This restores the free space on every disk. Otherwise the data written
-            // since the last fault could fill another disk.
+            // Reset the free space on every disk. Otherwise ordinary writes could fill up a
+            // disk that the fault does not target.
             for other in cluster.nodes().iter().map(|node| node.spec().id) {
                 cluster.disk(other).fill(SCARCE_BYTES)?;
             }
@@ -83,8 +82,8 @@ impl Injector {
         })
     }
 
-    /// Detaches strace and starts the node again. If a sync failed and the node has not
-    /// ended, that is a finding.
+    /// Detaches strace, and restarts the node if it has exited. Records a finding if the node
+    /// kept running after a failed sync.
     pub(super) async fn end_failing(
         &mut self,
         id: u64,
@@ -110,7 +109,7 @@ impl Injector {
     ) -> Result<Option<String>, FaultError> {
         {
             let cluster = self.cluster.lock().await;
-            // A node that was replaced meanwhile has taken its disk with it.
+            // If the node was replaced meanwhile, its disk is gone too.
             if !cluster.has_disk(id) {
                 return Ok(replaced());
             }
@@ -139,7 +138,7 @@ impl Injector {
     }
 }
 
-/// The note on a node that was replaced during the fault.
+/// The note to record when the target node was replaced during the fault.
 pub(super) fn replaced() -> Option<String> {
     Some("it was replaced meanwhile".to_owned())
 }

@@ -1,4 +1,5 @@
-//! Checks for the effect of a fault. A fault without an effect did not land.
+//! Checks that a fault has an observable effect. Only then does it count as injected
+//! ("landed").
 
 use std::time::Duration;
 
@@ -9,9 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::metrics::gauge;
 
-/// The interval between checks. There is no event for an effect.
+/// The polling interval. Nothing signals when a fault takes effect.
 const POLL: Duration = Duration::from_millis(50);
-/// The time limit for a node's metrics.
+/// The time limit for fetching a node's metrics.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 /// The metric for the difference between a node's clock and the others'.
 const SKEW: &str = "huntlog_clock_skew_seconds";
@@ -54,7 +55,8 @@ impl Injector {
             Hold::Clock(_, seconds) => Ok(self.clock_is_off(injected.nodes[0], *seconds).await),
             Hold::Slow(injection) => Ok(injection.count() > 0),
             Hold::Lie(injections) => Ok(injections.iter().any(|one| one.count() > 0)),
-            // The node has to end. Damage that the inspection names is handled above.
+            // These faults have taken effect once the node exits. Damage reported by `inspect
+            // --verify` counts even if the node keeps running; see above.
             Hold::Failing(_) | Hold::Ballast(_) | Hold::Flipped { named: false, .. } => {
                 let mut cluster = self.cluster.lock().await;
                 let node = cluster.find(injected.nodes[0]);

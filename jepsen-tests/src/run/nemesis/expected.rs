@@ -4,13 +4,13 @@ use super::super::excuses::{Expected, Said};
 use super::super::faults::Fault;
 use crate::OPENRAFT_CORE_ENDED;
 
-/// The exit statuses of a node: a failure while running, a lack of a resource such as
-/// room on the disk, and unusable data.
+/// A node's exit statuses. `FAILED` is a failure while running, `LACKING` is a missing resource
+/// such as disk space, and `DATA` is unusable data.
 const FAILED: i32 = 1;
 const LACKING: i32 = 3;
 const DATA: i32 = 4;
 
-/// The causes that name a failing or full disk.
+/// Error texts that indicate a failing or full disk.
 const DISK: &[&str] = &[
     "Input/output error",
     "No space left on device",
@@ -18,10 +18,10 @@ const DISK: &[&str] = &[
     // The file system was shut down under the node.
     "Read-only file system",
 ];
-/// Any cause: the message alone is enough.
+/// Matches every cause, so that only the beginning of the message counts.
 const ANYTHING: &[&str] = &[""];
 
-/// A failed write of the log or the index, with its consequences.
+/// The errors logged during and after a failed write to the log or the index.
 const STORAGE_FAILS: &[Said] = &[
     said("the storage has failed and refuses everything", DISK),
     said("the node stops", DISK),
@@ -34,24 +34,24 @@ const STORAGE_FAILS: &[Said] = &[
     ),
     said("RaftCore::main error: when Write ", DISK),
     said("when Write Apply(", DISK),
-    // The task that applies entries has ended first.
+    // Logged if the task that applies entries ends before Raft's core does.
     said(
         "RaftCore::main error: when Write Apply(",
         &["channel closed"],
     ),
-    // This follows an entry that was not written.
+    // After one entry fails to be written, the next is refused because it would leave a gap.
     said(
         "io_completed: IOFlushed error: refused, nothing was written",
         &["does not follow the last one"],
     ),
     said("raft did not stop cleanly", ANYTHING),
-    // The scrub may fail to read before the log's writer fails.
+    // The scrubber may hit a read error before the log's writer notices the failed disk.
     said("a segment is damaged", DISK),
     said("a snapshot is damaged and set aside", DISK),
     said("the snapshot's header is damaged", ANYTHING),
 ];
-/// openraft has ended before it answered when the leader was last heard, which stale reads
-/// ask. Every release logs this error.
+/// The error logged, in every release, if openraft stops before it answers a query for its
+/// state. A stale read makes this query to learn when the node last heard from the leader.
 const UNANSWERED: Said = said("openraft::raft::Raft<_, _>::with_raft_state: ", ANYTHING);
 /// openraft logs an error for each request that reaches it while it stops.
 const RAFT_STOPS: &[Said] = &[
@@ -66,7 +66,7 @@ const RAFT_STOPS: &[Said] = &[
     ),
     said("HeartbeatWorker(", &["failed to send HeartbeatProgress"]),
 ];
-/// The index has lost its unsynced data and is rebuilt.
+/// The errors logged when the index has lost its unsynced data and is rebuilt.
 const INDEX_BEHIND: &[Said] = &[
     said("the index is damaged; building it anew", ANYTHING),
     said("the index has blobs", ANYTHING),
@@ -145,13 +145,13 @@ pub(crate) static RESTARTED: Expected = Expected {
     errors: &[RAFT_STOPS],
     panics: &[],
 };
-/// No end and no error.
+/// The node must neither exit nor log an error.
 static NOTHING: Expected = Expected {
     statuses: &[],
     errors: &[],
     panics: &[],
 };
-/// The members change: a node that no longer leads logs an error.
+/// During a membership change, a node that has lost leadership may log an error.
 pub(crate) static MEMBERS_CHANGE: Expected = Expected {
     statuses: &[],
     errors: &[CHANGE_REFUSED],

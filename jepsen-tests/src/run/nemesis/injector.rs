@@ -1,4 +1,4 @@
-//! The state shared by all faults, and the record of a fault that persists.
+//! The state shared by all faults, and the record of an active fault.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ pub(super) enum Hold {
     Failing(Injection),
     /// strace is attached and nothing is synced. The power is cut at the end.
     Lie(Vec<Injection>),
-    /// The file fills the disk.
+    /// The ballast file that fills the disk.
     Ballast(PathBuf),
     /// One bit of the byte `at` in the node's file was flipped.
     Flipped {

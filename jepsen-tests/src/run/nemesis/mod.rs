@@ -29,7 +29,7 @@ use crate::names::name_of;
 use injector::{FaultError, Hold, Injected};
 use victims::Who;
 
-/// The time without a fault before the first one and after each, in milliseconds.
+/// The quiet time before the first fault and between faults, in milliseconds.
 const QUIET_MS: std::ops::Range<u64> = 1_500..4_000;
 /// The probability that the nemesis `all` injects a light fault together with another.
 const BESIDE: f64 = 1.0 / 3.0;
@@ -37,8 +37,8 @@ const BESIDE: f64 = 1.0 / 3.0;
 const LIGHT_LIMIT: Duration = Duration::from_secs(4);
 
 impl Injector {
-    /// Injects one fault after another until `end`, when all are healed. Two can
-    /// overlap, but then one of them is light: it leaves every node able to work.
+    /// Injects one fault after another until `end`, and then heals everything. Two faults
+    /// overlap only if one of them is light, meaning that it leaves every node able to work.
     pub(crate) async fn run(mut self, end: Instant) -> Vec<Finding> {
         let faults = self.stage.plan.nemesis.faults();
         while !faults.is_empty() {
@@ -62,8 +62,8 @@ impl Injector {
         self.findings
     }
 
-    /// Draws a light fault to go with `fault`. There is one only sometimes, and only
-    /// under `all`.
+    /// Sometimes picks a light fault to overlap with `fault`. Always returns `None` unless the
+    /// nemesis is `all`.
     fn light(&mut self, fault: Fault) -> Option<Fault> {
         if self.stage.plan.nemesis != Nemesis::Mix(Mix::All) || !self.random.random_bool(BESIDE) {
             return None;
@@ -73,8 +73,8 @@ impl Injector {
         (!suited.is_empty()).then(|| suited[self.random.random_range(0..suited.len())])
     }
 
-    /// Injects `fault` and heals it. If there is a `light` fault, it persists
-    /// meanwhile. Returns false when a fault cannot be healed.
+    /// Injects `fault` and heals it. The `light` fault, if any, is active throughout. Returns
+    /// false when a fault cannot be healed.
     async fn act(&mut self, fault: Fault, hold: Duration, light: Option<Fault>) -> bool {
         let mut beside = None;
         if let Some(light) = light {
@@ -89,8 +89,8 @@ impl Injector {
         }
         let ended = self.one(fault, hold).await;
         let mut healed = true;
-        // The light fault has to end before a failure of the main fault is handled,
-        // because `failed` heals all faults.
+        // End the light fault before handling an error from the main fault, because `failed`
+        // heals all faults.
         if let Some((light, injected)) = beside
             && let Err(error) = self.end(light, injected).await
         {
@@ -174,8 +174,8 @@ impl Injector {
         self.findings.push(finding);
     }
 
-    /// Records the nodes that have ended since the last call. An end that no fault
-    /// explains is a finding. Starts the ended nodes again, except those in `held`.
+    /// Records the nodes that have exited since the last call, and restarts those not in
+    /// `held`. An exit that no fault explains is a finding.
     async fn look(&mut self, held: &[u64]) {
         let cluster = Arc::clone(&self.cluster);
         let mut cluster = cluster.lock().await;

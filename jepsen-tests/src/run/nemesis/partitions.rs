@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::network::Rule;
 
-/// The time for which a flapping leader is cut off or connected, in milliseconds.
+/// The time between flaps of the leader's connections, in milliseconds.
 const FLAP_MS: std::ops::Range<u64> = 100..600;
 
 /// A rule that drops everything from `from` to `to`.

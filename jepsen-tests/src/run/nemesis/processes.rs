@@ -56,8 +56,8 @@ impl Injector {
         Ok(())
     }
 
-    /// Starts the nodes that do not run and returns a note on them. Nodes that were
-    /// replaced meanwhile are skipped.
+    /// Restarts those of `nodes` that have exited, and returns a note that lists them, if there
+    /// are any. Nodes that were replaced meanwhile are skipped.
     pub(super) async fn start(&self, nodes: &[u64]) -> Result<Option<String>, FaultError> {
         let mut cluster = self.cluster.lock().await;
         let mut ended = Vec::new();
@@ -142,8 +142,8 @@ impl Injector {
             }
             node.start()?;
             match cluster.wait_ready().await {
-                // `look` judges nodes that have ended. The end can be right: a node that
-                // was removed from the cluster while it was down ends when it starts.
+                // Exits are left for `look` to judge, because they can be legitimate: a node
+                // that was removed from the cluster while it was down exits at startup.
                 Ok(()) | Err(ClusterError::Ended { .. }) => {}
                 Err(late) => {
                     let what = format!("after the restart of node {id}: {late}");

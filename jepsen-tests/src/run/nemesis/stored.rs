@@ -22,7 +22,7 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(20);
 const REFUSAL_POLL: Duration = Duration::from_millis(50);
 
 impl Injector {
-    /// Changes a byte of a follower's log while the node is down, and starts it again.
+    /// Kills a follower, changes a byte of its log, and restarts the follower.
     pub(super) async fn damage(&mut self) -> Result<Injected, FaultError> {
         let id = self.follower().await?;
         let mut cluster = self.cluster.lock().await;
@@ -30,16 +30,16 @@ impl Injector {
         let file = oldest_segment(&node.spec().data_dir())?;
         node.kill().await?;
         let bytes = fs::read(&file).map_err(FaultError::io("reading a segment"))?;
-        // Preallocated space that was not written is zero. The second half of the
-        // written part is avoided, because the kill may have torn the last write.
+        // Trailing zeros are unused preallocated space. Damage only the first half of the
+        // written bytes, because the kill may have torn the last write.
         let written = bytes
             .iter()
             .rposition(|byte| *byte != 0)
             .unwrap_or_default();
         let at = self.random.random_range(0..=written / 2);
         flip(&file, at)?;
-        // The node reads old entries only on request, which may not happen while the
-        // damage is there. An inspection finds the damage in any case.
+        // The node reads old entries only on demand, so it may not notice the damage before it
+        // is repaired. An offline inspection finds the damage in any case.
         let inspected = node.inspect().await;
         if inspected.is_err() {
             flip(&file, at)?;
@@ -74,7 +74,7 @@ impl Injector {
             node.kill().await?;
             "it ran with what an inspection names"
         };
-        // The node may have released the segment meanwhile.
+        // The node may have deleted the segment meanwhile.
         if file.exists() {
             flip(file, at)?;
         }
@@ -86,8 +86,8 @@ impl Injector {
     pub(super) async fn empty(&mut self) -> Result<Injected, FaultError> {
         let id = self.follower().await?;
         let mut cluster = self.cluster.lock().await;
-        // The cluster refuses an emptied node only if it knows the node's earlier data
-        // directory. It certainly does once the node is in service.
+        // The cluster refuses an emptied node only if it has recorded the node's old data
+        // directory. That record exists once the node is in service.
         if ready(&cluster, id).await != Some(true) {
             return Err(FaultError::NoTarget(format!("node {id} is not in service")));
         }
@@ -139,7 +139,7 @@ impl Injector {
         others_were_there
     }
 
-    /// Restarts the node on its own data.
+    /// Restarts the node on its original data directory.
     pub(super) async fn end_emptied(
         &mut self,
         id: u64,
@@ -177,7 +177,7 @@ fn is_damaged(inspection: &Value, file: &Path) -> bool {
     of_it.any(|finding| finding["severity"] != "note")
 }
 
-/// Whether the node `id` is in service, if it answers.
+/// Whether the node `id` is in service; `None` if it does not answer.
 async fn ready(cluster: &Cluster, id: u64) -> Option<bool> {
     let status = cluster.status(id).await?;
     Some(status.partitions.first()?.ready)

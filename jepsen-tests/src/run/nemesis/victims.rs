@@ -13,7 +13,7 @@ pub(super) enum Who {
     Minority,
     Majority,
     All,
-    /// Any number of nodes.
+    /// A random number of nodes, at least one.
     Some,
 }
 

@@ -28,7 +28,7 @@ use timeline::{Gap, Latency, Window};
 pub enum Outcome {
     /// The history breaks no invariant, and there are no findings.
     Valid,
-    /// The history breaks an invariant, or the cluster has a finding.
+    /// The history breaks an invariant, or a finding shows that the cluster misbehaved.
     Invalid,
     /// Too little happened for a verdict.
     NoVerdict,
@@ -118,8 +118,8 @@ impl Summary {
         }
     }
 
-    /// The longest time without an acknowledged write in each fault: median and
-    /// maximum.
+    /// The median and maximum write outage over all faults. A fault's outage is its longest
+    /// time without an acknowledged write.
     #[must_use]
     pub fn silence_ms(&self) -> Option<(u64, u64)> {
         let mut silences: Vec<u64> = self

@@ -40,7 +40,7 @@ fn shades(windows: &[Window], height: Range<f64>) -> Vec<Rectangle<(f64, f64)>> 
     let style = FAULT.mix(0.25).filled();
     windows
         .iter()
-        // A fault that was over at once gets a visible width.
+        // Give instantaneous faults a minimum width, so that they are visible.
         .map(|window| (window.start_s, window.stop_s.max(window.start_s + 0.1)))
         .map(|(start, stop)| Rectangle::new([(start, height.start), (stop, height.end)], style))
         .collect()

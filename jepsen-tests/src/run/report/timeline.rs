@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::history::{Event, Fault, History, Kind, Op, Phase, Process};
 
-/// The time after a fault during which its effects still count.
+/// The time after a fault's end during which a write outage is still attributed to the fault.
 const AFTERMATH_NS: u64 = 5_000_000_000;
 const SECOND_NS: u64 = 1_000_000_000;
 const NS_PER_MS: u64 = 1_000_000;
@@ -31,13 +31,13 @@ pub struct Window {
     pub nodes: Vec<u64>,
     /// The time of the beginning.
     pub start_s: f64,
-    /// The time of the healing, or the end of the history if the healing is not in it.
+    /// The time when the fault was healed. If no healing is recorded, the end of the history.
     pub stop_s: f64,
     /// The longest time without an acknowledged write, from the fault's beginning until
     /// a while after its end.
     pub silence_ms: u64,
-    /// The time from the fault's beginning to the first acknowledgement of a write that
-    /// was sent since then; none if there was no such write.
+    /// The time from the fault's start until a new write is acknowledged; `None` if none ever
+    /// is. Writes sent before the fault do not count.
     pub recovery_ms: Option<u64>,
     /// The time from the fault's end until a write is acknowledged.
     pub healing_ms: Option<u64>,
@@ -59,8 +59,8 @@ pub struct Spread {
     pub median_ms: u64,
     /// The maximum.
     pub max_ms: u64,
-    /// The number of faults whose duration is unknown, usually because no write was
-    /// acknowledged afterwards.
+    /// The number of faults without a measurement, usually because no write was acknowledged
+    /// afterwards.
     pub never: usize,
 }
 
@@ -154,8 +154,8 @@ pub(super) fn seconds(history: &History) -> Vec<Second> {
     seconds
 }
 
-/// The longest time between two acknowledged writes, not counting the time of faults
-/// that left no quorum.
+/// The longest period without an acknowledged write, excluding the periods in which a fault
+/// left no quorum.
 pub(super) fn gap(history: &History, takes_quorum: impl Fn(&Fault) -> bool) -> Option<Gap> {
     let mut writes = history.events().iter().filter(|event| is_write(&event.op));
     let mut since = writes.next()?.time_ns;
@@ -179,7 +179,7 @@ pub(super) fn gap(history: &History, takes_quorum: impl Fn(&Fault) -> bool) -> O
     })
 }
 
-/// Lists the faults with their beginning, and with their end if it is in the history.
+/// Lists each fault with its start time and, if the history records one, its end time.
 fn faults(history: &History) -> impl Iterator<Item = (&Fault, u64, Option<u64>)> {
     let events = history.events();
     let begun = events.iter().enumerate();
@@ -197,8 +197,8 @@ pub(super) fn windows(history: &History) -> Vec<Window> {
     let oks: Vec<u64> = writes.iter().map(|(time, _)| *time).collect();
     let last = |events: &mut dyn Iterator<Item = &Event>| events.last().map_or(0, |e| e.time_ns);
     let end = last(&mut history.events().iter());
-    // Nothing is written during the final reads, so that time does not count as
-    // silence.
+    // Measure outages only up to the last write, because nothing is written during the final
+    // reads.
     let last_write = last(&mut history.events().iter().filter(|event| is_write(&event.op)));
     let mut windows = Vec::new();
     for (fault, start, stop) in faults(history) {
@@ -221,8 +221,8 @@ pub(super) fn windows(history: &History) -> Vec<Window> {
     windows
 }
 
-/// The time at which the fault `name`, which has just begun, was healed; none if
-/// another fault of that name begins first.
+/// The time at which the fault `name` was healed. `later` holds the events after its start.
+/// Returns `None` if another fault of that name begins first.
 fn stop(later: &[Event], name: &str) -> Option<u64> {
     let of_it = |event: &&Event| matches!(&event.op, Op::Fault(fault) if fault.name == name);
     let next = later.iter().find(of_it)?;

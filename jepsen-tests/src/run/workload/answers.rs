@@ -1,4 +1,4 @@
-//! The outcome to record for an answer to an append.
+//! Maps the answer to an append to an outcome in the history.
 
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::{Accepted, EventOutcome};
@@ -6,7 +6,7 @@ use huntlog_client::{AppendError, Cause, Disposition};
 
 use crate::history::OpenOp;
 
-/// The acceptance of a batch's only event, if it was accepted.
+/// Returns the outcome of a batch's only event; `None` unless the event was accepted.
 pub(crate) fn accepted(outcomes: Option<&Vec<EventOutcome>>) -> Option<&Accepted> {
     match outcomes?.first()?.outcome.as_ref()? {
         Outcome::Accepted(accepted) => Some(accepted),
@@ -14,7 +14,7 @@ pub(crate) fn accepted(outcomes: Option<&Vec<EventOutcome>>) -> Option<&Accepted
     }
 }
 
-/// Ends an operation that was not acknowledged, as failed or as unknown.
+/// Records an unacknowledged append as failed or as unknown, depending on the error.
 pub(super) fn unacknowledged(open: OpenOp<'_>, error: &AppendError) {
     if is_not_applied(error) {
         open.fail(error);
@@ -23,10 +23,10 @@ pub(super) fn unacknowledged(open: OpenOp<'_>, error: &AppendError) {
     }
 }
 
-/// Whether a history may record the append as failed. The library has to report that
-/// the append was not applied, and the append must not have timed out. An append that
-/// has timed out may still arrive. The library may report that nothing is in flight,
-/// but it is under test here and is not trusted.
+/// Whether a history may record the append as failed, which requires that the library reports
+/// it as not applied. An append that timed out never counts as failed, because it could still
+/// arrive. This holds even if the library reports nothing in flight: the library is under test
+/// and is not trusted.
 pub(super) fn is_not_applied(error: &AppendError) -> bool {
     let timed_out = matches!(error.cause(), Cause::DeadlineExceeded { .. });
     error.disposition() == Disposition::NotApplied && !timed_out

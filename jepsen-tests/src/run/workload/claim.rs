@@ -40,7 +40,7 @@ pub(super) struct Claims {
 #[derive(Debug)]
 struct Group {
     hunts: Arc<Vec<String>>,
-    /// The number of hunts that any player of the group has begun.
+    /// The number of hunts that the group's fastest player has begun.
     begun: Arc<AtomicUsize>,
 }
 
@@ -74,7 +74,7 @@ fn player(number: u32) -> String {
     format!("player-{number}")
 }
 
-/// The events that lead up to a running hunt.
+/// The events that set up a hunt and start it.
 fn setup(hunt: &str) -> Vec<Event> {
     let registered = (0..PLAYERS).map(|number| event::player_registered(hunt, &player(number), ""));
     [

@@ -1,4 +1,5 @@
-//! The running clients of a workload, by name, with their number and their time-outs.
+//! Tracks a workload's running clients by name, and chooses the number of workers and their
+//! time-outs.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,19 +11,18 @@ use tokio::time::{Instant, timeout_at};
 
 use super::super::finding::{Finding, names};
 
-/// The number of workers that share the rate. Each has at most one open operation and
-/// waits for nodes that do not answer. There are enough workers that some are always
-/// free.
+/// The number of workers that share the rate. Each runs one operation at a time and can block
+/// on an unresponsive node, so there are enough workers that some are always free.
 pub(super) fn workers(rate: u32) -> u32 {
     (rate / 10).clamp(16, 128)
 }
 
-/// A time-out so long that the client library's own always comes first.
+/// A time-out so long that the client library always times out first.
 pub(super) const LIBRARYS: Duration = Duration::from_secs(3_600);
 
-/// Draws a client's time-out for a write, which is usually `long`. One write in thirty
-/// is given up at about the time when its answer comes, as when a client crashes, so that
-/// its outcome is often unknown.
+/// Picks the time-out for a write: usually `long`, but at most 3 ms for one write in thirty.
+/// This imitates a client that crashes just as the answer is due, and often leaves the outcome
+/// unknown.
 pub(super) fn patience(random: &mut SmallRng, long: Duration) -> Duration {
     match random.random_range(0..30) {
         0 => Duration::from_millis(random.random_range(0..=3)),
@@ -48,8 +48,8 @@ impl Clients {
         self.names.insert(task.id(), name.into());
     }
 
-    /// Lets each client end its open operations. Clients that have not ended by the
-    /// deadline are named and aborted, and the outcome of their operations is unknown.
+    /// Waits for each client to finish its operations. Clients still running at the deadline
+    /// are reported and aborted, and the outcome of their operations is unknown.
     pub(super) async fn finish(&mut self, deadline: Instant) -> Vec<Finding> {
         let mut findings = Vec::new();
         while let Ok(Some(ended)) = timeout_at(deadline, self.tasks.join_next_with_id()).await {

@@ -49,8 +49,8 @@ pub(super) async fn drain(keys: &Keys, stage: &Stage, deadline: Instant) -> Vec<
     findings(join_all(readers).await.into_iter().flatten().collect())
 }
 
-/// Turns the reasons into findings. All late reads are one finding, however many keys
-/// there are.
+/// Turns failed reads into findings. All reads that missed the deadline are combined into one
+/// finding.
 fn findings(stuck: Vec<Stuck>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut late = Vec::new();
@@ -78,13 +78,14 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads the whole key. `node` serves the subscription as long as it answers.
+    /// Does all final reads of the key. The subscription starts on `node`, and switches to the
+    /// leader-following client if a poll fails.
     async fn read_all(&mut self, node: Client) -> Result<(), Stuck> {
         let (key, stage) = (self.key, self.stage);
         let whole = format!("reading {}", key.name);
         let read = async |client: &mut _| key.read(client, &stage.client, None, None).await;
-        // If an acknowledged value is not in this read, it is lost, and the checkers
-        // report it. The other reads therefore wait only for what this read returned.
+        // The remaining reads wait only for the entries that this read returns. An acknowledged
+        // value that is missing here is lost, and the checkers report it.
         let end = self.until_read(&whole, read).await?;
         let mut subscription = key.subscription(&node);
         let polling = format!("the subscription to {}", key.name);
@@ -105,8 +106,8 @@ impl Reader<'_> {
                 Err(_) => return Err(Stuck::Late(polling)),
             }
         }
-        // The nodes' own copies come last, so that a node that does not answer holds up
-        // no other read.
+        // Read each node's own copy last, so that an unresponsive node cannot hold up the reads
+        // above.
         for node in stage.nodes() {
             let own = format!("reading {} from node {}'s own copy", key.name, node.id);
             let read = async |client: &mut _| key.stale_read(client, &node, None, end).await;
@@ -115,7 +116,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Repeats a read until it is answered, refused for good, or late.
+    /// Retries a read until it succeeds, is refused permanently, or misses the deadline.
     async fn until_read<T>(
         &mut self,
         what: &str,

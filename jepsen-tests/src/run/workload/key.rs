@@ -1,5 +1,5 @@
-//! One key: a hunt whose accepted events are the key's values. Clients read and poll
-//! it. It remembers the furthest entry that any client knows of.
+//! One key: a hunt whose accepted events are the key's values. Clients read and poll the key,
+//! which tracks the latest entry that they have seen.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -26,7 +26,7 @@ pub(crate) struct Key {
 struct KeyState {
     /// The furthest entry known, with its offset in the partition.
     known: Option<EntryPosition>,
-    /// The next offset of the subscription in the partition.
+    /// The partition offset at which the subscription resumes.
     subscribed: u64,
     /// The number of entries that the subscription has delivered.
     delivered: u64,
@@ -76,8 +76,8 @@ impl Key {
         }
     }
 
-    /// Makes a linearizable read of the entries from `from` on, or of all if `from` is
-    /// none. Returns the place of the last entry.
+    /// Makes a linearizable read that starts at `from`, or at the key's beginning if `from` is
+    /// `None`. Returns the position of the last entry.
     pub(super) async fn read(
         &self,
         client: &mut history::Client,
@@ -113,8 +113,9 @@ impl Key {
         }
     }
 
-    /// Reads a node's own copy from `from` on, or all of it if `from` is none. The copy
-    /// has to include `known`, if that is given.
+    /// Makes a stale read of a node's own copy. It starts at `from`, or at the key's beginning
+    /// if `from` is `None`. If `known` is given, the node must have that entry before it
+    /// answers.
     pub(super) async fn stale_read(
         &self,
         client: &mut history::Client,

@@ -1,6 +1,6 @@
-//! The keys that values are appended to: their hunts, and the subscriptions to them. A
-//! key takes a limited number of operations, because some checkers search through the
-//! possible orders of all operations. Then the next key is used.
+//! The keys that values are appended to, with their hunts and subscriptions. Workers move on to
+//! the next key after a fixed number of operations, because some checkers search through all
+//! possible orders of a key's operations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,7 +26,7 @@ const POLLS_PER_KEY: u32 = 120;
 /// The number of hunts created by one batch.
 const HUNTS_PER_BATCH: usize = 500;
 
-/// The keys in the order of their use. Each lane has one key in use at a time.
+/// All keys, divided into lanes. A lane is a list of keys that are used one after another.
 #[derive(Debug)]
 pub(crate) struct Keys {
     lanes: Vec<Arc<Lane>>,
@@ -39,7 +39,7 @@ pub(crate) struct Lane {
 }
 
 impl Keys {
-    /// Makes keys for `ops` operations, with `lanes` of them in use at a time.
+    /// Creates enough keys for `ops` operations. `lanes` keys are in use at a time.
     pub(super) fn new(prefix: &str, lanes: usize, ops: u64) -> Self {
         let per_lane = usize::try_from(ops).unwrap_or(usize::MAX) / (OPS_PER_KEY * lanes) + 2;
         let lane = |lane: usize| {
@@ -94,7 +94,7 @@ impl Keys {
 }
 
 impl Lane {
-    /// The key of the next `count` operations; none once all are used up.
+    /// The key for the next `count` operations; `None` once the lane's keys are used up.
     pub(super) fn next(&self, count: usize) -> Option<Arc<Key>> {
         let ops = self.used.fetch_add(count, Ordering::Relaxed);
         self.keys.get(ops / OPS_PER_KEY).cloned()

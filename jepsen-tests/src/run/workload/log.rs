@@ -24,8 +24,8 @@ use crate::values::{Batch, value_event};
 const LANES: usize = 4;
 /// The maximum number of values in a batch.
 const BATCH_MAX: usize = 16;
-/// The number of a producer's most recently acknowledged batches that can be sent
-/// again. The cluster remembers the outcomes of more batches than that.
+/// Resends are picked from this many of a producer's latest acknowledged batches. The cluster
+/// remembers the outcomes of more batches than that.
 const RESENT_AMONG: usize = 16;
 
 #[derive(Debug)]
@@ -74,7 +74,8 @@ fn events(appends: &[Append]) -> Vec<proto::Event> {
 
 struct Worker {
     stage: Arc<Stage>,
-    /// The recorded clients: one for each value of a batch. The first one also reads.
+    /// The worker's clients in the history. Each value of a batch is recorded under a separate
+    /// client. The first client also records the reads.
     clients: Vec<Client>,
     random: SmallRng,
     name: String,
@@ -118,8 +119,8 @@ impl Worker {
         }
     }
 
-    /// Draws a batch size. Most batches have one value, so that not every append waits
-    /// for a large batch.
+    /// Draws a batch size. Most batches have one value, so that appends are not always held up
+    /// by large batches.
     fn batch_size(&mut self) -> usize {
         match self.random.random_range(0..4) {
             0 => self.random.random_range(2..=BATCH_MAX),
@@ -223,7 +224,7 @@ impl Worker {
         let batch = Batch::invoke(&mut self.clients, appends, Op::Resend);
         let answer = node.events().append(request).await;
         match self.stage.heard_status(answer) {
-            // The history has the answer.
+            // The answer only needs to be recorded in the history.
             Ok(response) => drop(batch.answered(Some(&response.into_inner().outcomes))),
             Err(status) => batch.unknown(status),
         }

@@ -57,14 +57,14 @@ impl Load {
         Ok(load)
     }
 
-    /// Lets every client end its open operations, until the deadline.
+    /// Waits for every client to finish its open operations, but not past the deadline.
     pub(crate) async fn finish(&mut self, stage: &Stage, deadline: Instant) -> Vec<Finding> {
         stage.stop();
         self.clients.finish(deadline).await
     }
 
-    /// Reads every key whole and drains every subscription until the deadline. This
-    /// happens after the load has ended and the faults are healed.
+    /// Reads every key in full and drains every subscription, giving up at the deadline. Called
+    /// after the load has ended and the faults are healed.
     pub(crate) async fn drain(&self, stage: &Arc<Stage>, deadline: Instant) -> Vec<Finding> {
         let mut findings = Vec::new();
         if let Some(log) = &self.log {

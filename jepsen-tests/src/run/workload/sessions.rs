@@ -59,8 +59,8 @@ impl Sessions {
                 random: stage.random(&format!("session-{number}")),
                 session: format!("shared-{}", number / CONTENDERS),
             };
-            // All contenders for a session write to one lane, so that their appends
-            // meet in the same keys.
+            // All contenders for a session use the same lane, so that they append to the same
+            // keys.
             let lane = self.keys.lane(number / CONTENDERS);
             let name = format!("program {number} of {}", program.session);
             clients.spawn(name, program.run(lane, Pace::new(self.rate, programs)));
@@ -209,8 +209,8 @@ async fn send(stage: &Stage, random: &mut SmallRng, batch: Batch) -> Sent {
             Ok(response) => return Sent::Answered(response.into_inner()),
             Err(status) => status,
         };
-        // A later refusal says nothing about an earlier attempt that may have arrived.
-        // A time-out says nothing at all, whether the client's or the node's.
+        // Once unknown, the outcome stays unknown: a refusal says nothing about earlier
+        // attempts. A time-out, on the client or on the node, always counts as unknown.
         unknown |= !is_not_applied(&status) || status.code() == Code::DeadlineExceeded;
         if !is_transient(&status) || Instant::now() > deadline {
             return if unknown {

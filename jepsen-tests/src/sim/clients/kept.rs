@@ -12,7 +12,7 @@ use super::{Shared, earliest_kept};
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Found {
     first: u64,
-    /// The end of the offsets that follow `first` without a gap.
+    /// The exclusive end of the contiguous offsets that start at `first`.
     end: u64,
     misplaced: Option<u64>,
 }

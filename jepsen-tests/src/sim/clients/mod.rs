@@ -70,8 +70,8 @@ pub(super) struct Shared {
     pub(super) hit: Arc<AtomicU64>,
     /// Whether retention deletes history in this world.
     pub(super) gives_up: bool,
-    /// How often each session was forgotten and opened again; `None` in worlds that forget
-    /// no session within a run.
+    /// The number of times that each session expired and was opened again; `None` in worlds
+    /// where sessions do not expire within a run.
     pub(super) forgotten: Option<Arc<Mutex<BTreeMap<String, u64>>>>,
     /// Values that must not be in the log (I9).
     pub(super) never: Arc<Mutex<BTreeSet<u64>>>,
@@ -80,8 +80,8 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Returns the state for the clients of another partition. Their sessions, and what
-    /// they see of the partition, are separate.
+    /// Returns the shared state for the clients of another partition. Sessions and observations
+    /// are tracked separately for each partition.
     pub(super) fn of_partition(&self, partition: u32) -> Self {
         Self {
             partition,
@@ -161,7 +161,8 @@ impl Shared {
         self.seen.lock().violations.push(what.into());
     }
 
-    /// Returns an (offset in its hunt, value) pair for each event that carries a value.
+    /// Returns an (offset, value) pair for each event that carries a value. The offset is the
+    /// position within the event's hunt.
     fn entries_of(&self, events: &[CommittedEvent]) -> Vec<(u64, u64)> {
         let entries = values(events);
         let never = self.never.lock();
@@ -193,9 +194,8 @@ impl Shared {
         }
     }
 
-    /// Returns the name of a session in the history. Sessions of different partitions have
-    /// different names there. A session that was forgotten and opened again gets a new
-    /// name.
+    /// Returns the name under which the history records a session. The name differs for each
+    /// partition, and changes whenever the session expires and is opened again.
     fn historic(&self, session: &str) -> String {
         let times = self.forgotten.as_ref().map_or(0, |forgotten| {
             forgotten.lock().get(session).copied().unwrap_or_default()
@@ -207,8 +207,8 @@ impl Shared {
     async fn pause(&self, time: Duration) {
         let mut phase = self.phase.clone();
         let now = *phase.borrow_and_update();
-        // The result can be ignored. `wait_for` fails only if the sender of phases is
-        // gone, and the sender is the world, which outlives its clients.
+        // Ignore the result: `wait_for` fails only if the sender is dropped. The world owns the
+        // sender and outlives its clients.
         let _ = tokio::time::timeout(time, phase.wait_for(|phase| *phase != now)).await;
     }
 
@@ -237,8 +237,8 @@ impl Shared {
             })
         });
         let follow_leader = node.is_none();
-        // Clients that give up on a node early reach a new leader while the old one does
-        // not know yet that it was deposed.
+        // With a short time-out, a client can reach the new leader before the old leader learns
+        // that it was deposed.
         let answer_timeout = match follow_leader && random.one_in(2) {
             true => Duration::from_millis(60 + random.below(300)),
             false => Duration::from_secs(2).min(timeout),
@@ -266,17 +266,17 @@ impl Shared {
 pub(super) trait Program: Send + Sync + 'static {
     /// Runs the process on the machine `ip`.
     fn run(self: Arc<Self>, shared: Shared, ip: IpAddr) -> BoxFuture<'static, ()>;
-    /// Returns whether its work in this phase is done.
+    /// Returns whether the program has finished its work for `phase`.
     fn done(&self, phase: Phase) -> bool;
-    /// Returns whether it has nothing in flight that could still be applied.
+    /// Returns whether the program has nothing in flight that could still be applied.
     fn quiet(&self) -> bool {
         true
     }
-    /// Returns whether it is part of the workload, and not only a watcher or an operator.
+    /// Returns whether the program is part of the workload, unlike a watcher or an operator.
     fn is_workload(&self) -> bool {
         true
     }
-    /// Returns its name, for messages.
+    /// Returns the program's name, for messages.
     fn name(&self) -> String;
 }
 

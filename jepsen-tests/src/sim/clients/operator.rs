@@ -1,4 +1,4 @@
-//! The operator sets up the hunts, and then carries out orders on the cluster.
+//! The operator sets up the hunts, and then runs admin commands ("orders") on the cluster.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ use crate::sim::node::{client_address, peer_address};
 use crate::sim::random::Random;
 use crate::values;
 
-/// An operation on the cluster.
+/// An admin command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::sim) enum Order {
     TransferLeader,
@@ -83,13 +83,13 @@ impl Order {
 }
 
 impl Operator {
-    /// Returns whether no order that changes the members is queued or being carried out.
+    /// Returns true if no membership change is queued or in progress.
     pub(in crate::sim) fn leaves_members(&self) -> bool {
         let state = self.state.lock();
         !state.changing && !state.orders.iter().any(Order::changes_members)
     }
 
-    /// Returns whether every order to finalize was carried out.
+    /// Returns whether every order to finalize an upgrade has been carried out.
     pub(in crate::sim) fn is_finalized(&self) -> bool {
         self.state.lock().to_finalize == 0
     }
@@ -201,8 +201,9 @@ impl Operator {
         }
     }
 
-    /// Raises the feature level. Once all faults are healed, it retries until it succeeds,
-    /// because by then every node is up and upgraded, or will be.
+    /// Raises the feature level. Tries only once while faults are being injected. After healing
+    /// it retries until it succeeds, because every node is then bound to come up with the new
+    /// release.
     async fn finalize(&self, client: &Client, shared: &Shared) -> Result<(), CallError> {
         loop {
             let done = client.finalize_upgrade().await;
@@ -213,7 +214,7 @@ impl Operator {
         }
     }
 
-    /// Records the fault that an order stands for, now that it has taken effect.
+    /// Records a completed order as the corresponding fault.
     fn note_done(&self, shared: &Shared, order: &Order) {
         let start = |fault, nodes: &[u64]| shared.fault(fault, FaultPhase::Start, nodes);
         match order {

@@ -19,16 +19,16 @@ use crate::history::{Append, Op, Open};
 use crate::sim::random::Random;
 use crate::values::{Batch, definition, value_event};
 
-/// The time-outs of appends. Some producers give up after a while. The others wait as
-/// long as a client can, so their pending appends have to be acknowledged after the
-/// healing.
+/// The two append time-outs that a producer can have. The first makes the producer give up
+/// after a while. The second is the longest that a client allows, so pending appends outlast
+/// the faults and have to be acknowledged after healing.
 pub(in crate::sim) const TIMEOUTS: [Duration; 2] =
     [Duration::from_secs(8), Duration::from_secs(30 * 60)];
 const PACE_HEALED: Duration = Duration::from_millis(50);
 
 pub(in crate::sim) struct Producer {
     pub(in crate::sim) session: String,
-    /// The number that makes its values differ from those of all other producers.
+    /// A number that keeps this producer's values distinct from those of other producers.
     pub(in crate::sim) serial: u64,
     pub(in crate::sim) keys: u64,
     /// The number of batches in flight at once.
@@ -37,8 +37,8 @@ pub(in crate::sim) struct Producer {
     pub(in crate::sim) timeout: Duration,
     /// The time between two appends.
     pub(in crate::sim) pace: Duration,
-    /// The maximum number of values that it appends under faults. The checker's work grows
-    /// with the number of values.
+    /// The maximum number of values to append while faults are being injected. It limits the
+    /// checker's work, which grows with the number of values.
     pub(in crate::sim) values_max: u64,
     pub(in crate::sim) disk: Mutex<Disk>,
 }
@@ -62,9 +62,9 @@ pub(in crate::sim) struct Sent {
     /// Whether the batch expects an empty hunt. No hunt is empty, so this batch must be
     /// refused, without an effect on other batches in the same log entry (I9).
     expects_empty_hunt: bool,
-    /// The feature level that the batch needs. From level 2 on it carries its values in
-    /// announcements. From level 3 on it also creates a hunt with the second rule for
-    /// answers.
+    /// The feature level that the batch needs. At level 2 and above, its values are sent as
+    /// announcements. At level 3 and above, it also creates a hunt that compares answers by
+    /// case folding.
     level: u32,
 }
 
@@ -182,9 +182,8 @@ impl Producer {
         };
 
         let mut under_way = FuturesUnordered::new();
-        // The session has applied batches up to the sequence `last`. They are this
-        // producer's, unless another producer of the session has used the same sequences.
-        // The latest few are sent again.
+        // Resend the latest few batches up to `last`, the session's last applied sequence. They
+        // are duplicates, unless another producer on this session used the same sequences.
         let again: Vec<(u64, Sent)> = {
             let mut disk = self.disk.lock();
             disk.sent.retain(|sequence, _| *sequence <= last);
@@ -209,7 +208,7 @@ impl Producer {
         loop {
             let phase = shared.phase();
             let full = under_way.len() >= self.window;
-            // After the healing the pace is fast. Slow producers that share a session would
+            // Speed up once the faults are healed. Slow producers that share a session would
             // fence each other for ever.
             let pace = match phase {
                 Phase::Chaos => self.pace,
@@ -225,8 +224,8 @@ impl Producer {
                 biased;
                 Some(went_on) = under_way.next() => {
                     if !went_on {
-                        // Later batches are not applied either, and each of them has to
-                        // report that.
+                        // A batch has failed. Before reopening the session, wait for the other
+                        // batches in flight, so that their outcomes are recorded.
                         while under_way.next().await.is_some() {}
                         return Over::Reopen;
                     }
@@ -342,7 +341,8 @@ impl Producer {
                         shared.violation("I9: a batch without an expectation was refused for one");
                     }
                     if again {
-                        // Another producer of the session has used this sequence.
+                        // Do not resend this batch again: another producer of the session may
+                        // have used its sequence number.
                         this.disk.lock().sent.remove(&seq);
                     }
                     match error.disposition() {

@@ -1,4 +1,4 @@
-//! A reader of any node, with linearizable and stale reads.
+//! A client that makes linearizable and stale reads on random nodes.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ pub(in crate::sim) struct Reader {
     pub(in crate::sim) keys: u64,
     pub(in crate::sim) claims: u64,
     pub(in crate::sim) pace: Duration,
-    /// The time after which the reader gives up on a node. If it is short, the reader asks
-    /// more nodes during a fault, a deposed leader among them.
+    /// The time after which the reader gives up on a node. With a short time-out it tries more
+    /// nodes during a fault, and is more likely to reach a deposed leader.
     pub(in crate::sim) patience: Duration,
     pub(in crate::sim) disk: Mutex<Disk>,
 }
@@ -33,7 +33,7 @@ pub(in crate::sim) struct Reader {
 pub(in crate::sim) struct Disk {
     random: Random,
     places: ReaderPositions,
-    /// The first retained entries of keys whose beginning was deleted.
+    /// The first retained position of each key whose oldest entries were deleted.
     starts: ReaderPositions,
     /// The number of keys that the reader has read whole at the end of the run.
     finished: u64,
@@ -75,7 +75,7 @@ impl Program for Reader {
 }
 
 impl Reader {
-    /// Reads a key. If `whole` is a node, reads all of the key from that node. Otherwise
+    /// Reads a key. If `whole` holds a node id, reads the entire key from that node. Otherwise
     /// chooses a node at random, and usually continues where the last read ended. Returns
     /// whether the read succeeded.
     async fn read(
@@ -99,7 +99,9 @@ impl Reader {
                 None => *disk.random.pick(&members),
             };
             let known = disk.places.get(key).copied().unwrap_or_default();
-            // Only a stale read that starts earlier can show that it lacks something known.
+            // Stale reads start at the key's beginning more often than linearizable reads do.
+            // Only a read from the beginning can reveal that a node lacks entries that the
+            // reader has already seen.
             let from_the_start = whole.is_some() || disk.random.one_in(if stale { 2 } else { 8 });
             let given_up = from_the_start && disk.starts.contains_key(key);
             let place = match from_the_start {
@@ -170,7 +172,7 @@ impl Reader {
                 }
             }
         }
-        // Record the answer, and go on from there next time.
+        // Record the answer, and remember where it ended for the next read.
         let end = place.entries + entries.len() as u64;
         let offset = reader.next_offset();
         {
@@ -190,8 +192,8 @@ impl Reader {
         true
     }
 
-    /// Finds the key's first entry from `earliest` on, after everything before was
-    /// deleted.
+    /// Finds the key's first retained entry, after retention has deleted everything before the
+    /// offset `earliest`.
     async fn start_again(&self, shared: &Shared, client: &Client, key: &str, earliest: u64) {
         let mut reader = client.read(ReadRequest {
             from_offset: earliest,
@@ -205,8 +207,8 @@ impl Reader {
                         break entries;
                     }
                 }
-                // All entries are deleted. The hunt's revision tells how many there were,
-                // once nothing is appended any more.
+                // All of the key's entries are deleted. Appends have stopped in this phase, so
+                // the hunt's revision tells how many entries there were.
                 Ok(None) if shared.phase() == Phase::Draining => {
                     let asked = GetHuntRequest {
                         hunt: key.to_owned(),
@@ -277,8 +279,8 @@ impl Reader {
         true
     }
 
-    /// Reads everything that is retained, and every key whole, from each of `members`.
-    /// Must be called once nothing is appended any more.
+    /// Reads the whole retained log, and every key in full, from each of `members`. Call this
+    /// only after all appends have stopped.
     pub(in crate::sim) async fn finish(
         self: Arc<Self>,
         shared: Shared,

@@ -1,5 +1,5 @@
-//! A subscriber. It keeps its next offset on its disk, and goes on from there after a
-//! crash, at any node that answers.
+//! A subscriber. It saves its next offset on its disk. After a crash it resumes from that
+//! offset, on any node that answers.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -70,7 +70,8 @@ impl Program for Subscriber {
                     Ok(page) => {
                         let entries = shared.entries_of(&page);
                         from = subscription.next_offset().unwrap_or(from);
-                        // The program writes the entries and the offset in one step.
+                        // The entries are recorded and the offset is saved atomically: no crash
+                        // can come in between.
                         self.disk.lock().next_offset = from;
                         shared.coverage.lock().polls += 1;
                         invoked.ok(op(Some(entries)));

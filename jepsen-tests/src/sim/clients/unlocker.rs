@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use super::{Phase, Program, Shared};
 use crate::sim::random::Random;
 
-/// The number of key clues in each hunt. Each clue to be unlocked requires the first clue
-/// and one of the keys.
+/// The number of clues in each hunt that act as keys. Each locked clue requires the first clue
+/// and one of these keys.
 const KEYS: u64 = 6;
 
 pub(in crate::sim) struct Unlocker {
@@ -40,14 +40,12 @@ impl Disk {
         }
     }
 
-    /// Returns the events of a new hunt from its creation on, each with the number of
-    /// clues it unlocks.
+    /// Returns all events of a new hunt, each with the number of clues that the event unlocks.
     fn next_hunt(&mut self) -> Vec<(Event, u64)> {
         self.hunts += 1;
         let hunt = &format!("unlocked-{}", self.hunts);
-        // The number of clues is limited, so that the names of all clues that a batch
-        // unlocks take less than 8 MiB. If they took more, the entry's record would leave
-        // names out at feature levels 1 and 2.
+        // Limit the number of clues, so that one batch unlocks less than 8 MiB of clue names.
+        // Above that size, the entry's record would omit names at feature levels 1 and 2.
         let behind = 100 + self.random.below(1_500);
         let players = 2 + self.random.below((1 << KEYS) - 1);
         let key = |number: u64| format!("key-{number}");
@@ -58,8 +56,8 @@ impl Disk {
             ..Clue::default()
         };
         let gate = || "gate".to_owned();
-        // Each clue in the middle requires the gate and a key. The gate is the first clue
-        // and the keys are the last, so that the two are as far apart as possible.
+        // The list of clues starts with the gate and ends with the keys. Each clue in between
+        // requires the gate and one key, so its two prerequisites are as far apart as possible.
         let clues = [clue(gate(), Vec::new())]
             .into_iter()
             .chain((0..behind).map(|number| {
@@ -143,8 +141,8 @@ impl Program for Unlocker {
     }
 }
 
-/// Checks that each right answer accounts for every clue it unlocked, by name or by
-/// number.
+/// Checks that the outcome of each correct answer either names or counts every clue that the
+/// answer unlocked.
 fn judge(shared: &Shared, outcomes: &[EventOutcome], unlocked: &[u64]) {
     for (outcome, unlocked) in outcomes.iter().zip(unlocked) {
         let Some(Outcome::Accepted(accepted)) = &outcome.outcome else {
@@ -163,8 +161,8 @@ fn judge(shared: &Shared, outcomes: &[EventOutcome], unlocked: &[u64]) {
     }
 }
 
-/// Returns two numbers of clues that an event has unlocked: those given by name in its
-/// effects, and those that are only counted there.
+/// Returns how many unlocked clues an event's effects list by name, and how many more they only
+/// count.
 fn accounted(accepted: &Accepted) -> (u64, u64) {
     let (mut told, mut by_number) = (0, 0);
     for effect in &accepted.effects {

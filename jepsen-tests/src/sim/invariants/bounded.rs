@@ -1,8 +1,8 @@
 //! I11: every table and queue has a limit and keeps to it.
 //!
 //! The check reads the metrics that nodes report. In some worlds the tables of the state
-//! machine are small enough to fill up. The other limits are too high for the few clients
-//! of a world to reach, and have tests of their own.
+//! machine are small enough to fill up. A world has too few clients to reach the other limits,
+//! so separate tests cover those.
 
 use huntlog_machine::Limits;
 use huntlog_node::limits::{

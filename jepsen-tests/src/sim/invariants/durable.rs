@@ -18,8 +18,9 @@ pub(in crate::sim) enum Held {
 
 /// Checks that the acknowledged entry at `index` is on a quorum of the disks.
 ///
-/// A majority of one of the sets in `voters` has to hold the same entry. Any set will do,
-/// because the world does not know which one was in force when the entry was committed.
+/// In at least one of the sets in `voters`, a majority has to hold the same entry. Any set will
+/// do, because the simulation does not know which set was in force when the entry was
+/// committed.
 pub(in crate::sim) fn durable(
     index: u64,
     disks: &BTreeMap<u64, Held>,

@@ -12,7 +12,7 @@ use super::Said;
 /// The leaderships seen so far.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct LeadersRise {
-    /// By node: the highest term, and the highest pair of term and leader that it followed.
+    /// By node: its highest term, and the highest (term, leader) that it has followed.
     highest: BTreeMap<u64, (u64, (u64, u64))>,
     /// Every leadership seen: its term and node.
     led: BTreeSet<(u64, u64)>,
@@ -31,7 +31,7 @@ impl LeadersRise {
             ));
         }
         *term = said.term;
-        // 0 means no leader: the node has voted, and waits.
+        // 0 means that the node knows of no leader, for example during an election.
         if said.leader != 0 {
             let follows = (said.term, said.leader);
             if follows < *leadership {

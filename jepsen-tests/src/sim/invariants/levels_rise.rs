@@ -1,6 +1,6 @@
-//! I7: the feature level is a function of the log. At one log index every node has the
-//! same level, at later indexes the level is never lower, and no entry needs a level that
-//! is not in force yet.
+//! I7: the feature level is a function of the log. All nodes have the same level at the same
+//! log index, and the level never decreases as the index grows. No entry needs a level that is
+//! not in force yet.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(in crate::sim) struct LevelsRise {
     /// By level: the lowest and the highest index, and the node that reported the
     /// highest.
     seen: BTreeMap<u32, (u64, u64, u64)>,
-    /// By level: the lowest index that needs it.
+    /// By level: the index of the first entry known to need that level.
     needed: BTreeMap<u32, u64>,
 }
 

@@ -1,19 +1,18 @@
-//! I12: a node names the damage that it finds and the cause, and does not stop for any
+//! I12: a node reports any damage that it finds, with the cause, and does not stop for any
 //! other reason.
 //!
-//! Simulated disks lose unsynced writes in a power cut, and fail on request. A node has to
-//! accept the data that is left after a power cut. It may stop for a failed disk, but only
-//! if the disk was made to fail since the process started, and if the node's message names
-//! that failure.
+//! Simulated disks lose unsynced writes in a power cut, and can be made to fail. A node has to
+//! accept the data that is left after a power cut. It may stop because of a disk failure only
+//! if one was injected since the process started, and its error message names that failure.
 
 /// The error of a sync that was made to fail.
 const FAILED_SYNC: &str = "simulated EIO";
 /// The error of a disk without power.
 const NO_POWER: &str = "the simulated machine is down";
-/// The part of the message about a removed member that follows the node's name.
+/// The text that follows the node's name in a removed member's error message.
 const REMOVED: &str = " was removed from ";
 
-/// The world's facts about a node that reports an error.
+/// The facts that the simulation knows about a node that reports an error.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::sim) struct Known {
     pub(in crate::sim) node: u64,
@@ -28,14 +27,14 @@ pub(in crate::sim) struct Known {
 /// The explanation of a node's error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::sim) enum Explained {
-    /// Its disk failed, as it was made to.
+    /// An injected disk failure.
     Disk,
     /// The node was told that it is no longer a member. This is checked against the final
     /// list of members.
     Removed,
 }
 
-/// Explains an error that a node has logged, or has stopped for.
+/// Finds the fault that explains an error that a node has logged or exited with.
 ///
 /// # Errors
 /// Returns the text when no fault explains it.

@@ -1,5 +1,6 @@
-//! The invariants of every world, beyond those that the clients' history can show (see
-//! [`crate::check`]). Each has its own file, which cites its source.
+//! The invariants that every simulated world must hold, in addition to the checks on the
+//! clients' history ([`crate::check`]). Each invariant has its own file, which cites its
+//! source.
 
 mod bounded;
 mod durable;

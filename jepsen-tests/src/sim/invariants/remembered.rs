@@ -1,16 +1,15 @@
-//! I3: a session is forgotten only after it has been idle for long enough, by the log's
-//! time.
+//! I3: a session is forgotten only after it has been idle for long enough, by the log's time.
 //!
-//! The moment of forgetting is not observable. It lies between the last acknowledged use of
-//! the session and the opening that found it forgotten, so the time between these two has
-//! to be long enough.
+//! The moment of forgetting is not observable. It lies after the session's last acknowledged
+//! use, and before a client reopens the session and finds it forgotten. So the check requires
+//! enough time between that use and the reopening.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The observed uses of sessions that can be forgotten.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Remembered {
-    /// The log's time at log indexes, in milliseconds.
+    /// The log's time in milliseconds, by log index.
     times: BTreeMap<u64, u64>,
     sessions: BTreeMap<String, Session>,
 }
@@ -21,7 +20,7 @@ struct Session {
     applied: BTreeSet<u64>,
     /// Log indexes of the session's batches and openings.
     used: BTreeSet<u64>,
-    /// Log indexes of openings that found the session forgotten.
+    /// The log indexes at which the session was opened after the cluster had forgotten it.
     anew: BTreeSet<u64>,
 }
 
@@ -69,9 +68,10 @@ impl Remembered {
         (judged, violations)
     }
 
-    /// Returns the longest time that the session can have been idle before the opening at
-    /// `anew`, in milliseconds. Only its uses since the previous opening in
-    /// [`Session::anew`] count. Returns `None` if none of them is a batch.
+    /// Returns an upper bound on the session's idle time before it was found forgotten at log
+    /// index `anew`, in milliseconds. If the session was also forgotten earlier
+    /// ([`Session::anew`]), only its uses since then count. Returns `None` if none of these
+    /// uses is a batch.
     fn idle_at_most(&self, session: &Session, anew: u64) -> Option<u64> {
         let began = session.anew.range(..anew).next_back().copied();
         let life = began.unwrap_or(0)..anew;
@@ -114,7 +114,7 @@ mod tests {
         let mut seen = seen();
         seen.opened("a", 30, true);
         seen.opened("a", 40, true);
-        // No batch is known from the second life.
+        // No batch is known between the two openings, so only the first is judged.
         assert_eq!(seen.judge(3_000), (1, Vec::new()));
         seen.applied("a", 31);
         assert_eq!(seen.judge(3_000), (2, Vec::new()));

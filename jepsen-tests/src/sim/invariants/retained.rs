@@ -15,9 +15,9 @@ pub(in crate::sim) struct Kept {
 /// allows for a segment of the largest size.
 const SEGMENT_OVER_BYTES: u64 = 128 << 10;
 
-/// Checks the node that retains the most of the log, because the others may have installed
-/// a snapshot instead. `retention` is the number of bytes that have to stay; `None` means
-/// all.
+/// Checks that a node retains at least `retention` bytes of log; `None` means the whole log.
+/// Call it for the node that retains the most: the others may have less because they installed
+/// a snapshot.
 pub(in crate::sim) fn retained(
     node: u64,
     kept: Kept,

@@ -127,10 +127,10 @@ impl Nemesis {
         id: u64,
         wrong: ClockFault,
     ) -> Option<Hit> {
-        // In worlds with few sessions, only one node's clock is wrong at a time. If most
-        // clocks were wrong, the log's time could stand still for longer than a run. Then
-        // no session would become idle, and a client that needs a free one would wait in
-        // vain.
+        // In worlds with a low session limit, only one node's clock is wrong at a time. If most
+        // clocks were wrong, the log's time could stand still for the rest of the run. No
+        // session would then become idle and be evicted, so a client could wait for ever to
+        // open a new session.
         let is_of_another =
             |active: &Active| matches!(active.undo, Undo::SetRight { node, .. } if node != id);
         if world.setup.has_few_sessions() && self.active.iter().any(is_of_another) {

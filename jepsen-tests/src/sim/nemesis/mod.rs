@@ -1,8 +1,8 @@
 //! The nemesis injects faults. Their kinds and times follow from the seed.
 //!
-//! Faults overlap, and each undoes only its own effect when it ends. A fault is counted,
-//! and recorded in the history, once it takes effect, because a request to a disk or to the
-//! operator can fail.
+//! Faults overlap, and each undoes only its own effect when it ends. Some faults are only
+//! requested from a disk or from the simulated operator, and may never happen. So a fault is
+//! counted and recorded in the history only once it takes effect.
 
 mod machines;
 mod network;
@@ -31,7 +31,7 @@ pub(super) use releases::{NEW, earlier_release};
 const PACE: std::ops::Range<Duration> = Duration::from_millis(200)..Duration::from_millis(2_500);
 /// The duration of a fault.
 const LASTS: std::ops::Range<Duration> = Duration::from_millis(200)..Duration::from_secs(5);
-/// The delay until held-back data arrives when all faults are healed.
+/// The delay from healing all faults until held-back data arrives.
 const LATE_AT_HEALING: std::ops::Range<Duration> =
     Duration::from_millis(1)..Duration::from_millis(50);
 
@@ -72,7 +72,7 @@ enum Undo {
 enum Hit {
     /// The fault has taken effect.
     Now(Vec<u64>),
-    /// The fault is requested. The code that sees it take effect counts it.
+    /// The fault is only requested so far. It is counted later, when it takes effect.
     Later(Vec<u64>),
 }
 
@@ -125,8 +125,8 @@ impl Nemesis {
         let possible: Vec<Fault> = all.clone().filter(happens).collect();
         let drawn = possible.iter().copied().filter(|_| random.one_in(3));
         let mut kinds: Vec<Fault> = drawn.collect();
-        // Most runs isolate the leader for a while, because few other faults last long
-        // enough to leave a leader that does not know that it was deposed.
+        // Most runs include isolating the leader. Few other faults last long enough to produce
+        // a stale leader.
         if random.one_in(2) && !kinds.contains(&Fault::PartitionLeader) {
             kinds.push(Fault::PartitionLeader);
         }
@@ -150,8 +150,8 @@ impl Nemesis {
         }
     }
 
-    /// Ends the faults that are due, and injects new ones. Must be called at each tick of
-    /// the chaos.
+    /// Ends the faults that are due, and injects new ones. Must be called at each tick of the
+    /// chaos phase.
     pub(super) fn act(&mut self, world: &mut World) {
         let (due, later) = self
             .active
@@ -201,8 +201,8 @@ impl Nemesis {
                 world.start_client(number);
             }
         }
-        // An operator that was told to finalize the upgrade retries until all nodes are
-        // upgraded.
+        // If finalizing has begun, the upgrade must be completed: the operator keeps retrying
+        // while any node is old.
         if self.ends_upgraded || self.finalizing {
             upgrade_all(world);
         }
@@ -383,7 +383,7 @@ impl Nemesis {
         Some(Hit::Later(vec![node]))
     }
 
-    /// Adds a node and promotes it, or removes one, in turn.
+    /// Alternates between adding a node (and promoting it) and removing a node.
     fn change_members(&mut self, world: &mut World, ids: &[u64]) -> Option<Hit> {
         if world.operator().state.lock().busy {
             return None;
@@ -419,7 +419,7 @@ impl Nemesis {
     }
 }
 
-/// Records that bytes of lost connections are on their way to these hosts.
+/// Records in the history that delayed bytes of severed connections are in flight to `hosts`.
 fn landed_late(world: &World, fault: Fault, hosts: &BTreeSet<IpAddr>) {
     if !hosts.is_empty() {
         let at = |id: &u64| hosts.contains(&node_ip(*id));

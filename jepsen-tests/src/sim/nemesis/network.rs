@@ -108,9 +108,8 @@ impl Nemesis {
         (reset > 0).then(|| Hit::Now(scene.ids.clone()))
     }
 
-    /// Breaks connections for the side that opened them, while the last bytes sent still
-    /// arrive later. By then the same data may have been sent again over another
-    /// connection.
+    /// Drops connections on the connecting side, whose last bytes still reach the peer later.
+    /// By then the sender may have resent the same data over a new connection.
     pub(super) fn late_bytes(&mut self, world: &World, fault: Fault, scene: &Scene) -> Option<Hit> {
         let nodes = ips(&scene.ids);
         let from = if self.random.one_in(3) {

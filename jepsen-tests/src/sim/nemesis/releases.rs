@@ -1,4 +1,4 @@
-//! Faults of an upgrade: nodes of two releases, and the raising of the feature level.
+//! Injected upgrades: running mixed releases, and raising the feature level.
 
 use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL, LevelRange};
 use huntlog_storage::Crash;
@@ -11,9 +11,9 @@ use crate::sim::world::World;
 /// The feature levels that the current release reads.
 pub(in crate::sim) const NEW: LevelRange = LevelRange::SUPPORTED;
 
-/// Draws an earlier release, by the feature levels that it reads. The simulation runs the
-/// current release, limited to these levels, in its place. `scripts/upgrade` runs the real
-/// releases.
+/// Picks an earlier release at random and returns its feature levels. The simulation
+/// imitates it by limiting the current code to those levels. `scripts/upgrade` tests the
+/// real releases.
 pub(in crate::sim) fn earlier_release(random: &mut Random) -> LevelRange {
     let earlier: Vec<u32> = (FIRST_LEVEL..LATEST_LEVEL).collect();
     LevelRange {
@@ -30,8 +30,8 @@ impl Nemesis {
         earlier.unwrap_or(NEW)
     }
 
-    /// Restarts a node with the other release: an upgrade or a downgrade. No node is
-    /// downgraded after the first fault `Finalize`.
+    /// Restarts a node with the other release: an upgrade or a downgrade. No node is downgraded
+    /// once a `Finalize` fault has been injected.
     pub(super) fn other_release(&mut self, world: &mut World, id: u64) -> Option<Hit> {
         let other = match world.nodes.get(&id)?.levels == NEW {
             false => NEW,
@@ -45,7 +45,7 @@ impl Nemesis {
     /// upgrade, sometimes before the last node is upgraded.
     pub(super) fn finalize(&mut self, world: &mut World) -> Option<Hit> {
         self.finalizing = true;
-        // Nodes about to be downgraded stay with the new release.
+        // Cancel pending downgrades.
         for node in world.nodes.values_mut() {
             node.next_levels = node.next_levels.map(|_| NEW);
         }

@@ -1,5 +1,5 @@
-//! The state of the links between hosts. A link has its usual properties, apart from the
-//! effects of current faults. A fault that ends removes only its own effect.
+//! The state of the links between hosts. Each link has default properties, which active faults
+//! modify. A fault that ends removes only its own effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

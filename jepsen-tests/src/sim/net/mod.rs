@@ -102,9 +102,9 @@ impl Net {
         state.resume(|pipe| pairs.contains(&(pipe.from, pipe.to)));
     }
 
-    /// Holds back new data on some connections, and returns these connections. They are
-    /// chosen at random, each with the given chance. Only connections that the first host
-    /// of a pair has opened to the second can be chosen.
+    /// Picks connections at random, each with the given chance, holds back their new data, and
+    /// returns them. For each pair `(from, to)`, the candidates are the connections that `from`
+    /// opened to `to`.
     pub(super) fn hold_some(&self, pairs: &[Pair], chance_per_mille: u64) -> Vec<PipeId> {
         let mut state = self.0.lock();
         let made: Vec<PipeId> = state

@@ -17,13 +17,12 @@ use crate::sim::random::Random;
 /// The size of the buffer for one direction of a connection, in bytes. The writer waits
 /// while the buffer is full.
 pub(super) const PIPE_BYTES: usize = 256 * 1024;
-/// The delay before a lost segment is retransmitted: Linux's minimum. RFC 6298's is a
-/// second.
+/// The retransmission timeout. This is Linux's minimum; RFC 6298 specifies one second.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 /// The delay before a lost connection attempt is repeated.
 const RETRANSMIT_OPENING: Duration = Duration::from_secs(1);
-/// The time from the arrival of late bytes until their receiver learns that the other end
-/// has closed the connection.
+/// The delay between delivering a severed connection's last bytes and telling the receiver that
+/// the connection is closed.
 const LATE_END: Duration = Duration::from_millis(500);
 
 /// The id of one direction of a connection.

@@ -36,8 +36,8 @@ impl World {
         }
     }
 
-    /// Cuts the power of the node's machine in the middle of one of its disk's next
-    /// operations. The fault is counted when that happens.
+    /// Schedules a power cut in the middle of an upcoming operation on the node's disk. The
+    /// fault is counted when the cut happens.
     pub(in crate::sim) fn tear_a_write(&mut self, id: u64, fault: Fault, after: u64) {
         if let Some(machine) = self.nodes.get_mut(&id) {
             machine.disk.stop_after(after);

@@ -66,8 +66,8 @@ impl Group {
         self.hold_against_disks(acknowledged, nodes, setup)
     }
 
-    /// Checks the newest acknowledged entry, and the retention, against what a power cut
-    /// now would leave on the disks.
+    /// Examines what a power cut now would leave on each disk. Records whether the newest
+    /// acknowledged entry would survive, and checks that enough log is retained.
     fn hold_against_disks(
         &mut self,
         acknowledged: u64,
@@ -99,8 +99,8 @@ impl Group {
             violations.extend(retained(id, kept, SEGMENT_BYTES, setup.retention_bytes).err());
         }
         drop(coverage);
-        // I1 is judged at the end of the run, because the newest set of voters may not have
-        // been reported yet.
+        // I1 (a quorum has synced every acknowledged entry) is judged at the end of the run,
+        // because the newest set of voters may not have been reported yet.
         self.disks_seen.push((acknowledged, disks));
         violations
     }

@@ -9,7 +9,7 @@ use crate::sim::middlebox::Middlebox;
 use crate::sim::node::Counted;
 use crate::sim::trace::LOG_IS_CUT;
 
-/// The interval between checks of the disks and the bounds.
+/// The interval between checks of the disks, and of the nodes' metrics against their limits.
 pub(super) const JUDGE: Duration = Duration::from_millis(2_500);
 /// The interval between checks of the disks while a disk is slow.
 pub(super) const JUDGE_SLOW: Duration = Duration::from_millis(400);
@@ -23,7 +23,8 @@ impl World {
         }
     }
 
-    /// Checks I1 at the end of a run, for all partitions.
+    /// Checks I1 (a quorum has synced every acknowledged entry) at the end of a run, for all
+    /// partitions.
     pub(in crate::sim) fn judge_disks(&mut self) {
         for group in &mut self.groups {
             let judged = group.judge_disks(&self.nodes, &self.setup);
@@ -31,7 +32,7 @@ impl World {
         }
     }
 
-    /// Counts the samples at which partitions have different leaders.
+    /// Increments a coverage counter if the partitions currently have different leaders.
     pub(super) fn note_leaders(&self) {
         let leaders = self.groups.iter().filter_map(Group::leader);
         let apart = leaders.collect::<BTreeSet<u64>>().len() > 1;
@@ -67,7 +68,7 @@ impl World {
         }
     }
 
-    /// Returns the facts about the node `id` by which its errors are judged.
+    /// Returns the facts needed to decide whether an error of the node `id` is expected.
     pub(super) fn known(&self, id: u64) -> Known {
         let machine = self.nodes.get(&id);
         Known {
@@ -79,8 +80,8 @@ impl World {
         }
     }
 
-    /// Checks that nodes that were told of their removal are not in the final list of
-    /// members.
+    /// Checks that a node is absent from the final list of members if it was told of its
+    /// removal.
     pub(in crate::sim) fn judge_removed(&mut self) {
         let members = self.common().seen.lock().members().unwrap_or_default();
         for id in members.iter().filter(|id| self.said_removed.contains(id)) {

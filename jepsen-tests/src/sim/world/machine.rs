@@ -27,12 +27,13 @@ pub(in crate::sim) struct NodeMachine {
     pub(in crate::sim) process: Option<Process>,
     pub(in crate::sim) handle: Option<NodeHandle>,
     pub(in crate::sim) disk: Disk,
-    /// The first members in its configuration.
+    /// The `initial_members` of its configuration.
     pub(super) initial: Vec<u64>,
     pub(super) clock_faults: BTreeMap<u64, ClockFault>,
     /// The feature levels that its process reads.
     pub(in crate::sim) levels: LevelRange,
-    /// The feature levels that its next process will read, if that runs another release.
+    /// The feature levels that the node will read after its next restart, if it changes
+    /// release.
     pub(in crate::sim) next_levels: Option<LevelRange>,
     /// The number of processes that the machine has run so far.
     pub(in crate::sim) life: u64,
@@ -67,7 +68,7 @@ impl NodeMachine {
         }
     }
 
-    /// Returns the sum of the faults of its clocks.
+    /// Returns the combined error of the machine's active clock faults.
     fn clock(&self) -> ClockFault {
         let sum = |sum: ClockFault, fault: &ClockFault| ClockFault {
             wall_ahead_ms: sum.wall_ahead_ms + fault.wall_ahead_ms,
@@ -76,7 +77,7 @@ impl NodeMachine {
         self.clock_faults.values().fold(ClockFault::default(), sum)
     }
 
-    /// Passes the machine's clocks on to its process.
+    /// Applies the machine's clock offset and drift to its process.
     pub(super) fn set_clock(&mut self) {
         let clock = self.clock();
         if let Some(process) = &mut self.process {

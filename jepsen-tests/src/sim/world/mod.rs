@@ -119,13 +119,13 @@ impl World {
         }
     }
 
-    /// Returns the first group's state, for access to what the clients of all partitions
-    /// share.
+    /// Returns the state that the clients of all partitions share. It is reached through the
+    /// first group.
     pub(super) fn common(&self) -> &Shared {
         &self.groups[0].shared
     }
 
-    /// Returns the operator for tasks that concern whole nodes: the first partition's.
+    /// Returns the first partition's operator, which also handles node-wide tasks.
     pub(super) fn operator(&self) -> &Operator {
         &self.groups[0].operator
     }

@@ -1,4 +1,4 @@
-//! Debug bundles: without secrets, and of clusters that are broken.
+//! Tests of debug bundles: they contain no secrets, and can be collected from broken clusters.
 
 use std::fs;
 use std::path::Path;
@@ -26,7 +26,7 @@ fn unpacked(archive: &Path, members: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
-    // Everything is logged, and every request is slow.
+    // Log verbosely, and treat every request as slow.
     let config = "# sesame-comment\n[log]\nslow_request_ms = 1\n\
                   level = 'debug,h2=trace,sled=warn,openraft=info,sesame_filter=off'\n";
     let mut cluster = Cluster::prepare(1, config).expect("files");
@@ -46,7 +46,7 @@ async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
     ] {
         fs::write(spec.data_dir().join(stray), "sesame-content").expect("written");
     }
-    // A start logs the stray files that it finds.
+    // At startup, the node logs any stray files that it finds.
     cluster.node(1).stop().await.expect("stopped");
     cluster.start_all().expect("started");
     cluster.wait_ready().await.expect("ready");
@@ -89,7 +89,7 @@ async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
         "the log has some"
     );
 
-    // The bundles, without and with names.
+    // Collect one bundle without `--names` and one with it.
     let file = cluster.dir().join("bundle.tar.gz");
     for names in [&[][..], &["--names"]] {
         let words = [

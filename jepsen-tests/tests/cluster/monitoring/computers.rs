@@ -66,8 +66,8 @@ impl Drop for Thaw<'_> {
     }
 }
 
-/// The check needs ten minutes of the node's time, so its clock runs 15 times as fast. The alert
-/// needs half an hour of real time, and is left to promtool.
+/// The doctor's check needs ten minutes on the node's clock, so that clock runs 15 times as
+/// fast. The alert would need half an hour of real time, so only promtool tests it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_disk_fills_steadily() {
@@ -122,7 +122,7 @@ async fn files_of_the_data_directory_go_bad() {
         .append(request("writer", epoch, 1, 100_000))
         .await
         .expect("appended");
-    // A start seals the segment, and the scrub reads it ten seconds later.
+    // A restart seals the segment, and the scrub reads it ten seconds later.
     ward.cluster.node(1).stop().await.expect("stopped");
     ward.cluster.start_all().expect("started");
     ward.cluster.wait_ready().await.expect("ready");
@@ -223,7 +223,7 @@ async fn nobody_reads_a_node_s_log() {
     ward.finds(LogLinesDropped, "dropped in the last").await;
 }
 
-/// Makes a cgroup (version 1) within this process's own. It is removed when dropped.
+/// Creates a child of this process's cgroup (version 1). It is removed when dropped.
 fn memory_group() -> Option<MemoryGroup> {
     let own = fs::read_to_string("/proc/self/cgroup").ok()?;
     let (_, own) = own.lines().find_map(|line| line.split_once(":memory:"))?;

@@ -1,4 +1,4 @@
-//! The metrics of real nodes, held against the rules and the dashboards.
+//! Checks the metrics of real nodes against the Prometheus rules and the dashboards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,7 +12,7 @@ use super::ward::{CALM, Ward};
 use crate::hostile::{create_hunt, open, request};
 use crate::support::get;
 
-/// Every label there is. Each has few values, and none comes from a client.
+/// All allowed labels. Each has low cardinality, and no value comes from a client.
 const LABELS: &str = "cluster cluster_id code file_system key kind le method node_id partition peer port \
     reason result task version what";
 
@@ -159,7 +159,8 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
     .expect("written");
     promtool(["check", "rules"], &file).await;
 
-    // One more rule names a metric that does not exist. Only that name may stay empty.
+    // As a control, add a query for a metric that does not exist. Every other metric must have
+    // series.
     let rules = prometheus.all_rules().await;
     let queries = rules
         .iter()
@@ -183,13 +184,13 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
         }
         (empty.len() <= 1).then_some(())
     };
-    // After a timeout, the next line says more than the error.
+    // Ignore a timeout: the assertion below gives a better message.
     let _ = ward.cluster.wait_for("series", filled).await;
     assert_eq!(Vec::from_iter(empty), ["huntlog_misspelt_total"]);
     for rule in prometheus.all_rules().await {
         assert_eq!(rule["health"], "ok", "{rule}");
     }
-    // The speed and the file system are those of the computer that runs the test.
+    // Ignore alerts about speed and the file system, which depend on the test machine.
     let pending = "ALERTS{alertname!~'.*Slow|.*UnsafeFileSystem'}";
     assert_eq!(prometheus.series(pending).await, 0);
 }

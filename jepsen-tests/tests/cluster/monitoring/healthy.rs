@@ -84,7 +84,7 @@ async fn twenty_healthy_clusters_are_called_healthy() {
             } else if shape == "with a new member" {
                 let new = start_waiting_with(&mut cluster, 9, CALM).await;
                 with_node(&endpoints, &["member", "add"], &new).await.done();
-                // A cluster has one voter at least, and seven at most.
+                // Order the steps so that the cluster always has one to seven voters.
                 let mut steps = [["member", "promote", "9"], ["member", "remove", "1"]];
                 steps.rotate_left(usize::from(count == 7));
                 for step in steps {

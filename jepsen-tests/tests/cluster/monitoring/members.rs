@@ -75,7 +75,7 @@ async fn an_operator_leaves_things_half_done() {
     )
     .await;
     for _ in 0..6 {
-        // A transfer that another node wins is a change too.
+        // Ignore the result: the leader changes even if a node other than the target wins.
         ask(&endpoints, &["leader", "transfer"]).await;
     }
     ward.finds(LeaderChanges, "changes in the last").await;
@@ -117,7 +117,8 @@ async fn an_upgrade_is_not_finished() {
 #[ignore = "scripts/test --all conditions"]
 async fn a_node_ends_again_and_again() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
-    // The node is killed when its supervisor exits, even if the test fails.
+    // `--pdeathsig` kills the node when its supervisor exits, so that even a failed test leaves
+    // no process behind.
     let supervisor = "while :; do\n\
         setpriv --pdeathsig KILL \"$node\" \"$@\" & sleep 3; kill -9 $!; wait\ndone";
     let program = crate::surroundings::started_by(cluster.dir(), supervisor);
@@ -134,7 +135,7 @@ async fn a_retention_is_taken_back_too_late() {
     load.progress(&ward.cluster, 20).await;
     ward.order("snapshot").await;
     load.progress(&ward.cluster, 20).await;
-    // A start closes the segment, so that the retention can delete it.
+    // A restart seals the segment, so that retention can delete it.
     let node = ward.cluster.node(1);
     node.stop().await.expect("stopped");
     node.start_with(&[("HUNTLOG_RETENTION__MAX_AGE_SECONDS", "1")])
@@ -151,7 +152,7 @@ async fn a_retention_is_taken_back_too_late() {
     ward.finds(HistoryDiffers, "0 on node 2, 3").await;
 }
 
-/// Relays connections to `target`, and holds what arrives for it back for `delay`.
+/// Relays connections to `target`, and delays the data sent to `target` by `delay`.
 async fn relay(listener: TcpListener, target: String, delay: watch::Receiver<Duration>) {
     while let Ok((mut near, _)) = listener.accept().await {
         let (target, delay) = (target.clone(), delay.clone());
@@ -197,7 +198,8 @@ async fn the_links_to_a_node_are_slow_and_then_cut() {
     delay.send_replace(Duration::from_hours(1));
     ward.finds(PeerUnreachable, "node 3 has not answered").await;
     ward.finds(FailureToleranceZero, "2 of 3 voters").await;
-    // Each batch of the one session is an entry. A busy computer takes minutes for a thousand.
+    // Build up a lag of 1,000 entries: with a single session, each batch is one entry. Wait in
+    // steps, because a busy computer takes minutes for all of them.
     for _ in 0..20 {
         load.progress(&ward.cluster, 50).await;
     }

@@ -34,7 +34,7 @@ pub(super) async fn promtool(arguments: [&str; 2], file: &Path) {
     if let Some(program) = program("promtool") {
         let mut command = Command::new(program);
         command.args(arguments).arg(file);
-        // Each case makes a database and syncs it.
+        // Prefer a RAM disk, because promtool creates and syncs a database for each test case.
         if Path::new("/dev/shm").is_dir() {
             command.env("TMPDIR", "/dev/shm");
         }
@@ -90,7 +90,7 @@ impl Prometheus {
     /// Calls the HTTP API. Returns `None` while Prometheus is starting.
     pub(super) async fn call_api(&self, path: &str) -> Option<Value> {
         let mut stream = TcpStream::connect(&self.address).await.ok()?;
-        // An answer in HTTP/1.0 has no chunks.
+        // HTTP/1.0 avoids chunked encoding in the response.
         let request = format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n");
         stream.write_all(request.as_bytes()).await.ok()?;
         let mut answer = String::new();

@@ -68,8 +68,7 @@ async fn one_line_says_where_the_time_of_a_slow_append_went() {
     }
 }
 
-/// Starts callers that send one batch again and again over one connection, whatever they are
-/// answered.
+/// Starts callers that keep resending one batch over one connection, and ignore the answers.
 async fn start_callers(ward: &mut Ward, id: u64, count: usize, bytes: usize) -> JoinSet<()> {
     let mut events = ward.events_of(id).await;
     create_hunt(&mut events).await;

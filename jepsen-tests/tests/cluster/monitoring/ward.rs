@@ -1,4 +1,4 @@
-//! A cluster under the eyes of the doctor and of Prometheus.
+//! A test cluster that is monitored by `huntctl doctor` and by Prometheus.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -14,15 +14,15 @@ use super::prometheus::Prometheus;
 use crate::members::ask;
 use crate::support::huntctl;
 
-/// The time in which a condition has to show. The slowest take half a minute.
+/// The time limit for detecting a condition. The slowest conditions take half a minute.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Timers with which a busy computer causes no election.
+/// Raft timeouts that are long enough to avoid spurious elections on a busy computer.
 pub(super) const CALM: &str =
     "[raft]\nheartbeat_ms = 100\nelection_min_ms = 700\nelection_max_ms = 1000\n";
 
 pub(super) struct Ward {
-    /// Declared first, so that it ends before its directory is removed.
+    /// Declared first, so that Prometheus is stopped before its directory is removed.
     pub prometheus: Option<Prometheus>,
     pub cluster: Cluster,
 }
@@ -62,8 +62,8 @@ impl Ward {
         ask(&self.cluster.endpoints(), &words).await.done()
     }
 
-    /// Waits until the doctor names `condition` with `evidence` among its words, and until
-    /// the condition's alert is pending.
+    /// Waits until the doctor reports `condition` in a finding that contains `evidence`, and
+    /// until the condition's alert is pending.
     pub(super) async fn finds(&self, condition: Condition, evidence: &str) {
         let row = condition.row();
         let deadline = Instant::now() + PATIENCE;

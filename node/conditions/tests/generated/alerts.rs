@@ -3,14 +3,14 @@
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::*;
 
-/// Returns the time for which a condition has to last, and its expression.
+/// Returns the `for` duration and the PromQL expression of a condition's alert.
 pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
     use Condition::*;
     let reported = format!("huntlog_health{{code='{}'}} == 1", condition.row().id);
     let (delay, expression): (_, &str) = match condition {
         Failed | DigestsDiffer => return None,
         Starting | Forming | CatchingUp | SnapshotFailed | JobFailed => ("5m", &reported),
-        // Under load the last gibibyte lasts seconds.
+        // Alert on the trend too, because under load the last GiB fills within seconds.
         DiskNearlyFull => (
             "30s",
             &format!(
@@ -26,8 +26,9 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         ),
         TimeJump | DataDirUnusable | SegmentDamaged | DiskHangs => ("30s", &reported),
         Draining => ("1h", &reported),
-        // A ready node has a leader, even if that one cannot be scraped. A starting node has no
-        // series of its partitions.
+        // Any ready node suppresses the alert: it proves that there is a leader, even if the
+        // leader cannot be scraped. The `or` covers starting nodes, which export no partition
+        // series yet.
         NoLeader => (
             "30s",
             "(max by (job, partition) (huntlog:leads) == 0 \
@@ -140,8 +141,8 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "5m",
             &format!("huntlog:limit_used:ratio{{what!~'.*_bytes'}} > {LIMIT_RATIO}"),
         ),
-        // The short window ends the alert after a burst, and the offset keeps a new series from
-        // being judged by its first minutes.
+        // The 30m window clears the alert soon after a burst of writes. The `offset` suppresses
+        // it until the series is 30 minutes old.
         DiskFilling => (
             "1h",
             &format!(
@@ -192,7 +193,8 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "5m",
             &format!("huntlog_limit{{what='client_connections'}} < {CLIENT_CONNECTIONS_MIN}"),
         ),
-        // Errors at a node's start are counted before its first scrape, so they never increase.
+        // `increase` misses errors logged before a node's first scrape, so the second clause
+        // covers recently started nodes.
         ErrorsLogged => (
             "0m",
             "increase(huntlog_log_errors_total[10m]) > 0 \

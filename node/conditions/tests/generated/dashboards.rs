@@ -16,7 +16,7 @@ pub(crate) struct Panel {
     expression: &'static str,
     /// The name of each line of a graph; `None` for a single number.
     legend: Option<&'static str>,
-    /// The value at which the colour changes, with the lower and the upper colour.
+    /// The value at which the colour changes, and the colours below and above it.
     threshold: Option<(f64, [&'static str; 2])>,
     runbook: Option<Condition>,
 }
@@ -117,7 +117,7 @@ fn datasource() -> Value {
     json!({"type": "prometheus", "uid": "${datasource}"})
 }
 
-/// A variable that chooses one value of `label` among those of `series`.
+/// A dashboard variable that selects one of the values that `label` has in `series`.
 fn variable(label: &str, title: &str, series: &str) -> Value {
     json!({
         "type": "query",

@@ -1,5 +1,5 @@
-//! The table of panels. In an expression, `@` stands for the labels that the dashboard's
-//! variables choose, and `[~]` for Grafana's interval for rates.
+//! The table of panels. In an expression, `@` stands for the label matchers set by the
+//! dashboard's variables, and `[~]` for Grafana's rate interval.
 
 use huntlog_conditions::Condition::*;
 use huntlog_conditions::thresholds::*;

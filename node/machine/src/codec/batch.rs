@@ -10,9 +10,9 @@
 //! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
 //! ```
 //! Two batches are the same if their bodies are equal. The hash of the body detects a
-//! sequence that is used again with other content. A batch whose encoding differs from
-//! that of earlier levels carries the hash of the earlier encoding, so that a retry is
-//! recognised although the level was raised in between.
+//! sequence number that is reused with other content. If earlier feature levels encode a batch
+//! differently, the batch carries the hash of that earlier encoding (command 4). So a retry is
+//! recognised even if the level was raised after the first attempt.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -85,9 +85,9 @@ pub fn encode_batch(batch: &Batch) -> EncodedCommand {
     encode(batch, None)
 }
 
-/// Encodes a batch whose ids and answer rules the leader has settled. `requested` is the
-/// batch as the client sent it. The command carries the payload hash of `requested`, so
-/// that a retry encoded by [`encode_batch`] is recognised as the same batch.
+/// Encodes a batch after the leader has resolved its ids and answer rules. `requested` is the
+/// batch as the client sent it. The command carries the payload hash of `requested`, so that a
+/// retry encoded by [`encode_batch`] is recognised as the same batch.
 ///
 /// # Panics
 /// As [`encode_batch`].
@@ -150,14 +150,14 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
     }
 }
 
-/// Encodes the opening of a session, which takes it over from any owner.
+/// Encodes a command that opens a session and takes it over from any current owner.
 #[must_use]
 pub fn encode_open_session(name: &str, nonce: &[u8]) -> EncodedCommand {
     encode_reopen_session(name, nonce, 0)
 }
 
-/// Encodes the opening of a session by the owner of `epoch`; 0 takes the session over
-/// from any owner.
+/// Encodes a command that reopens a session for the producer that holds `epoch`. Epoch 0 takes
+/// the session over from any owner.
 #[must_use]
 pub fn encode_reopen_session(name: &str, nonce: &[u8], epoch: u64) -> EncodedCommand {
     let mut out = Vec::with_capacity(name.len() + nonce.len() + 14);
@@ -203,13 +203,13 @@ pub enum CommandRef<'a> {
     OpenSession {
         /// The session's name.
         name: &'a str,
-        /// A nonce that tells a retry from another opening.
+        /// A nonce that distinguishes a retry from a new request to open the session.
         nonce: &'a [u8],
         /// The epoch to continue from; 0 takes the session over from any owner.
         epoch: u64,
     },
-    /// The raising of the feature level. Every release that knows levels reads this
-    /// command, whatever level it names, so a release that is too old notices.
+    /// Raises the feature level. Every release with feature levels can decode this command,
+    /// even for an unknown level, and so can detect that it is too old.
     RaiseLevel {
         /// The new level, unless a higher one is in force.
         level: u32,
@@ -227,7 +227,7 @@ pub struct BatchRef<'a> {
     pub epoch: u64,
     /// The batch's number in the session.
     pub sequence: u64,
-    /// The hash of the batch's encoding at an earlier level, if that differs.
+    /// The hash that earlier feature levels give this batch, if they encode it differently.
     known_as: Option<u64>,
     pub(crate) body: &'a [u8],
 }
@@ -255,7 +255,8 @@ impl<'a> CommandRef<'a> {
                 let nonce = reader.bytes("nonce")?;
                 let epoch = match reader.is_empty() {
                     true => 0,
-                    // Each command has only one encoding: 0 is left out.
+                    // Epoch 0 is encoded by omission. An explicit 0 is refused, so that each
+                    // command has only one encoding.
                     false => match reader.varint("epoch")? {
                         0 => return Err(DecodeError::OutOfRange { what: "epoch" }),
                         epoch => epoch,
@@ -300,7 +301,8 @@ impl<'a> BatchRef<'a> {
         Ok(Body::decode(self.body)?.events)
     }
 
-    /// Returns the hash that tells a retry from another batch under the same sequence.
+    /// Returns the hash that distinguishes a retry from a different batch with the same
+    /// sequence.
     pub(crate) fn payload_hash(&self) -> u64 {
         self.known_as.unwrap_or_else(|| xxh3_64(self.body))
     }
@@ -398,7 +400,7 @@ impl<'a> Body<'a> {
     }
 }
 
-/// An iterator over the events of a batch, in order. It ends after damage.
+/// An iterator over the events of a batch, in order. It ends after the first decoding error.
 #[derive(Debug, Clone)]
 pub struct Events<'a> {
     reader: Reader<'a>,

@@ -51,8 +51,8 @@ pub(crate) fn put_definition(out: &mut Vec<u8>, definition: &HuntDefinition) {
         }
     }
     out.put_varint(definition.max_players.into());
-    // The default rule is left out, so that definitions are encoded as before there were
-    // other rules.
+    // The default rule is omitted, so that the encoding matches that of releases with only one
+    // rule.
     if definition.answer_rule != AnswerRule::default() {
         out.put_varint(definition.answer_rule.number().into());
     }
@@ -133,8 +133,8 @@ fn optional_timestamp(reader: &mut Reader<'_>) -> Result<Option<Timestamp>, Deco
     }
 }
 
-/// Reads a list. It grows with the items read, so that a damaged count reserves no
-/// memory. It keeps no room for more, because a hunt's definition stays in memory.
+/// Reads a list. The vector is not preallocated, because the count may be damaged. It is shrunk
+/// to fit, because a hunt's definition stays in memory.
 fn list<'a, T>(
     reader: &mut Reader<'a>,
     what: &'static str,

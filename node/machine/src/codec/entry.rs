@@ -36,8 +36,8 @@ pub struct EntryBuilder {
 }
 
 impl EntryBuilder {
-    /// Starts an entry with the proposer's time (milliseconds since 1970) and the digest
-    /// of the leader's own machine.
+    /// Starts an entry with the proposer's time (milliseconds since 1970) and the digest of the
+    /// leader's state machine.
     #[must_use]
     pub fn new(stamp_ms: u64, check: Option<DigestCheck>) -> Self {
         let mut head = Vec::with_capacity(64);
@@ -205,7 +205,7 @@ impl<'a> EntryRef<'a> {
         self.stamp_ms
     }
 
-    /// Returns the digest of the leader's machine.
+    /// Returns the digest of the leader's state machine.
     #[must_use]
     pub fn check(&self) -> Option<DigestCheck> {
         self.check
@@ -235,8 +235,8 @@ impl<'a> EntryRef<'a> {
         if self.hunts.len() > 1 {
             check_distinct(&self.hunts)?;
         }
-        // For each hunt, the last command that lists it, to find a command that lists a
-        // hunt twice.
+        // The last command that listed each hunt. This detects a command that lists a hunt
+        // twice.
         let mut named_by = vec![None; self.hunts.len()];
         for (number, item) in self.commands().enumerate() {
             let mut listed = item.hunts;
@@ -275,8 +275,8 @@ impl<'a> EntryRef<'a> {
 pub struct Needs<'a> {
     /// The feature level that must be in force before the entry.
     pub level: u32,
-    /// The highest level that the entry raises to, and the first release that reads that
-    /// level.
+    /// The highest feature level that a command of the entry switches to, and the first release
+    /// that reads that level.
     pub raises: Option<(u32, &'a str)>,
 }
 

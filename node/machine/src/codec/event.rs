@@ -8,8 +8,8 @@ use super::{DecodeError, Put, Reader};
 use crate::{Event, EventKind, EventType, Timestamp, normalise};
 
 const KIND_MASK: u8 = 0x0f;
-/// The value for kinds whose number does not fit into [`KIND_MASK`]: the number follows
-/// the head.
+/// The escape value for kinds whose number does not fit into [`KIND_MASK`]. The real number
+/// follows the head byte.
 const KIND_FOLLOWS: u8 = 15;
 const HAS_PLAYER: u8 = 0x10;
 const HAS_OCCURRED_AT: u8 = 0x20;
@@ -40,7 +40,7 @@ pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event) {
         out.put_varint(kind.into());
     }
 
-    // The parts of every kind.
+    // The fields common to all kinds.
     out.put_len(hunt);
     if !event.player.is_empty() {
         out.put_str(&event.player);
@@ -178,7 +178,7 @@ impl<'a> EventRef<'a> {
         reader: &mut Reader<'a>,
         hunts: &HuntTable<'a>,
     ) -> Result<Self, DecodeError> {
-        // The head: kind and flags, which have to match.
+        // The head: kind and flags. The flags must be valid for the kind.
         let head = reader.u8("event")?;
         let unknown = DecodeError::UnknownTag {
             what: "event",
@@ -194,7 +194,7 @@ impl<'a> EventRef<'a> {
             return Err(unknown);
         }
 
-        // The parts of every kind.
+        // The fields common to all kinds.
         let hunt_index = hunts.read_index(reader)?;
         let player = if head & HAS_PLAYER == 0 {
             ""

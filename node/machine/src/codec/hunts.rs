@@ -68,8 +68,8 @@ impl<'a> HuntTable<'a> {
     }
 }
 
-/// Checks that names are distinct. Revisions are counted by place in the table, so a name
-/// may have only one place.
+/// Checks that names are distinct. Revisions are counted per table index, so a hunt listed
+/// twice would get two counters.
 pub(crate) fn check_distinct(names: &[&str]) -> Result<(), DecodeError> {
     let distinct: BTreeSet<_> = names.iter().collect();
     if distinct.len() == names.len() {

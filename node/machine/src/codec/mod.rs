@@ -1,10 +1,10 @@
 //! The encodings of the log: hand-written, versioned, compact.
 //!
-//! Numbers are LEB128 varints, strings and byte strings carry their length first. Any
-//! input may be damaged, so decoding returns a [`DecodeError`], never panics, and
-//! allocates memory only in proportion to the input read.
+//! Numbers are LEB128 varints. Strings and byte strings are length-prefixed. Any input may be
+//! damaged, so decoding returns a [`DecodeError`], never panics, and allocates memory only in
+//! proportion to the input read.
 //!
-//! The bytes decide digests, so an encoding never changes: a new one gets a new
+//! Digests depend on the encoded bytes, so an encoding never changes: a new one gets a new
 //! version number, and both stay readable.
 
 pub(crate) mod batch;
@@ -79,8 +79,8 @@ pub(crate) trait Put {
     fn put_u8(&mut self, value: u8);
     fn put_raw(&mut self, bytes: &[u8]);
 
-    /// Appends the bytes that `make` returns. Their length is known, so that a buffer
-    /// that only counts need not call `make`.
+    /// Appends the bytes that `make` returns. The caller passes their length, so that an
+    /// implementation that only counts bytes can skip `make`.
     fn put_made(&mut self, _len: usize, make: impl FnOnce() -> Vec<u8>) {
         self.put_raw(&make());
     }
@@ -205,8 +205,8 @@ impl<'a> Reader<'a> {
         Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
-    /// Reads the number of items that follow. Each takes at least one byte, so a count
-    /// above the bytes left is damage, and is found before memory is reserved.
+    /// Reads the number of items that follow. Each item takes at least one byte, so a count
+    /// larger than the remaining input is refused as damage before any memory is reserved.
     pub(crate) fn count(&mut self, what: &'static str) -> Result<usize, DecodeError> {
         let count = self.varint(what)?;
         match usize::try_from(count) {

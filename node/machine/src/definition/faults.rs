@@ -1,5 +1,5 @@
-//! Faults in a hunt's definition. All faults are found, not only the first, and the same
-//! ones on every replica.
+//! Validation of a hunt's definition. It reports all faults, not only the first, and gives the
+//! same result on every replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,5 +1,5 @@
-//! Committed events for readers, made from an entry and the record of the decisions about
-//! it.
+//! Committed events for readers. They are rebuilt from a log entry and its record, which holds
+//! the decisions made in applying the entry.
 
 pub(crate) mod record;
 mod recorded;
@@ -213,7 +213,7 @@ impl<'a> CommittedEvents<'a> {
         }
     }
 
-    /// Opens a command that was applied, unless it can be skipped.
+    /// Starts reading the events of an applied command, unless the command can be skipped.
     fn open(
         &mut self,
         command: &EncodedCommandRef<'a>,
@@ -227,9 +227,10 @@ impl<'a> CommittedEvents<'a> {
         }
         let unwanted = !self.hunts.iter().any(|&hunt| self.wanted[hunt]);
         let before = self.offset.saturating_add(accepted) <= self.from_offset;
-        // Skipping a command of several hunts makes their revisions wrong, so it is
-        // skipped only if none of these hunts is wanted. The revision of a single hunt
-        // stays right: it advances by `accepted`.
+        // Skipping a command with one hunt is safe: that hunt's revision advances by
+        // `accepted`. With several hunts, the number of events per hunt is unknown, so skipping
+        // leaves their revisions wrong. Such a command is skipped only if none of its hunts is
+        // wanted.
         if unwanted || (before && self.hunts.len() == 1) {
             advance(&mut self.offset, accepted)?;
             if let [hunt] = self.hunts[..] {

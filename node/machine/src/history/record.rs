@@ -1,4 +1,4 @@
-//! Records: apply's decisions about entries, stored beside the log.
+//! Records, stored beside the log. Each holds the decisions made in applying one entry.
 //!
 //! ```text
 //! record      = version:u8 first-offset accepted time_ms clock:[clock-event]
@@ -6,7 +6,7 @@
 //! clock-event = hunt:str kind:u8 revision effects:bytes
 //! result      = 0 runs | tag ...         see `read_result`
 //! ```
-//! Base revisions are those of the entry's hunts before its commands. Readers find the
+//! Base revisions are the hunts' revisions before the entry's commands. Readers find the
 //! offsets and revisions of single events by counting, and equal results of consecutive
 //! commands are written once. So the record of thousands of position reports takes tens
 //! of bytes, whether they came in one batch or in thousands.
@@ -43,7 +43,7 @@ pub struct RecordHeader {
     /// The offset of the entry's first accepted event. If the entry has none, the offset
     /// that the next accepted event in the log gets.
     pub first_offset: u64,
-    /// The number of accepted events, including those of the clock.
+    /// The number of accepted events, including scheduled starts and ends of hunts.
     pub accepted: u64,
     /// The log's time after the entry, milliseconds since 1970.
     pub time_ms: u64,
@@ -100,7 +100,7 @@ pub(crate) struct RecordWriter {
     covered: Vec<u8>,
 }
 
-/// The most bytes that a buffer keeps for the next entry.
+/// The most capacity that a buffer keeps between entries, in bytes.
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
 
 /// The record of an entry, and the digest that replicas compare.
@@ -108,13 +108,15 @@ const BUFFER_BYTES_KEPT: usize = 4 << 20;
 pub(crate) struct Finished {
     pub(crate) record: Bytes,
     pub(crate) digest: Digest,
-    /// Whether the digest covers names of unlocked clues that the record has no room for.
+    /// Whether some names of unlocked clues did not fit into the record. The digest still
+    /// covers them.
     pub(crate) is_cut: bool,
 }
 
 impl RecordWriter {
     pub(crate) fn clear(&mut self) {
-        // These buffers become large only when the clock changes very many hunts.
+        // These buffers become large only when very many hunts are due to start or end in one
+        // entry.
         self.clock.shrink_to(BUFFER_BYTES_KEPT);
         self.covered.shrink_to(BUFFER_BYTES_KEPT);
         self.clock.clear();
@@ -177,8 +179,8 @@ impl RecordWriter {
                 out.put_varint(*epoch);
             }
             Refusal::SessionUnknown => out.put_u8(SESSION_UNKNOWN),
-            // The first refusal is recorded by `revision_mismatch`. This one answers a
-            // duplicate of the refused batch.
+            // Only a retry of a refused batch gets here. The original refusal is recorded by
+            // `revision_mismatch`.
             Refusal::RevisionMismatch { .. } => out.put_u8(DUPLICATE),
         }
         self.fold();
@@ -275,8 +277,8 @@ impl RecordWriter {
         record.put_raw(&covered[Digest::HEAD_BYTES..end]);
         record.put_raw(&digest.0);
         if is_cut {
-            // Remove `FurtherUnlocked`, which stands for the names: that effect came with
-            // feature level 3, and this entry was applied at an earlier level.
+            // Remove the `FurtherUnlocked` placeholders. A record may hold that effect only
+            // from feature level 3 on, and this entry was applied at an earlier level.
             record = leave_names_out(&record).expect(JUST_PUT);
         }
         Finished {
@@ -286,8 +288,8 @@ impl RecordWriter {
         }
     }
 
-    /// Puts the names that were left out back into the results, unless the results would
-    /// become too large for a record. Returns whether there was room.
+    /// Restores the omitted clue names in the results, unless that would make the results too
+    /// large for a record. Returns whether the names fit.
     fn put_names_back(&mut self, names: &UnlockedNames) -> bool {
         let mut length = Length(0);
         put_results_whole(&self.results, names, &mut length);
@@ -301,8 +303,8 @@ impl RecordWriter {
     }
 }
 
-/// Copies results that the machine has just encoded, and puts the names that were left
-/// out back into the copy.
+/// Copies results that the machine has just encoded, and restores the omitted clue names in the
+/// copy.
 fn put_results_whole<P: Put>(results: &[u8], names: &UnlockedNames, out: &mut P) {
     let put_effects = |effects: &[u8], out: &mut P| {
         names.put_whole(effects, out);
@@ -333,8 +335,8 @@ fn copy_results<'a, P: Put>(
     Ok(())
 }
 
-/// Shortens a record in which a release before 0.3.0 stored too many names of unlocked
-/// clues. Returns `None` when the record is small enough.
+/// Shortens a record that holds too many names of unlocked clues. Releases before 0.3.0 could
+/// write such records. Returns `None` when the record is small enough.
 ///
 /// # Errors
 /// When the record is damaged.
@@ -346,7 +348,7 @@ pub fn cut_record(record: &[u8]) -> Result<Option<Bytes>, DecodeError> {
     leave_names_out(record).map(|cut| Some(cut.into()))
 }
 
-/// Returns the record without the unlocked clues of events that unlocked many.
+/// Returns a copy of the record in which long lists of unlocked clues are removed.
 fn leave_names_out(record: &[u8]) -> Result<Vec<u8>, DecodeError> {
     let (body, digest) = split_digest(record)?;
     let results = RecordRef::decode(record)?.results.reader.rest();

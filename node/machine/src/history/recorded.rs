@@ -13,8 +13,8 @@ use crate::codec::runs::{Run, RunReader, RunWriter};
 use crate::outcome::StoredOutcome;
 use crate::{BatchOutcome, DecodeError, EncodedCommand};
 
-/// Returns the outcome of the batch that `command` repeats, from the entry at `log_index`
-/// and its record; `None` when the batch was not applied there.
+/// Returns the original outcome of the retried batch `command`, read from the entry at
+/// `log_index` and its record. Returns `None` when the batch was not applied in that entry.
 ///
 /// # Errors
 /// When the entry or the record is damaged, or they do not belong together.
@@ -77,8 +77,7 @@ fn is_same(batch: &BatchRef<'_>, asked: &BatchRef<'_>) -> bool {
         && batch.payload_hash() == asked.payload_hash()
 }
 
-/// Encodes the outcomes of the events of `body` again, as the session stored them at
-/// first.
+/// Re-encodes the outcomes of `body`'s events in the form that the session originally stored.
 fn repeat_outcomes(body: Body<'_>, mut runs: RunReader<'_>) -> Result<RunWriter, DecodeError> {
     let mut again = RunWriter::default();
     for event in body.events {

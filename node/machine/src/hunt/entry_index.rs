@@ -90,8 +90,8 @@ impl EntryIndex {
     /// Returns the number and the serialized bitmap of each block, for snapshots.
     pub(crate) fn encoded_blocks(&self) -> impl Iterator<Item = (u64, Vec<u8>)> {
         self.blocks().map(|(block, bitmap)| {
-            // A restored replica can hold the same set in different roaring containers, so
-            // snapshots have a canonical form.
+            // Snapshots need a canonical form, because a restored replica can hold the same set
+            // in different roaring containers.
             let mut bitmap = bitmap.clone();
             bitmap.remove_run_compression();
             bitmap.optimize();

@@ -28,7 +28,7 @@ use crate::workflow::{self, Clock, Step};
 use crate::{EventType, HuntState, Limits, RejectReason};
 use player::Standing;
 
-/// One hunt. A clone shares all parts that neither copy changes.
+/// One hunt. Clones share their data, copy-on-write.
 #[derive(Debug, Clone)]
 pub struct Hunt {
     pub(crate) id: Arc<str>,
@@ -74,7 +74,7 @@ impl Hunt {
         }
     }
 
-    /// Returns the time at which the clock will change the hunt, and the kind of event.
+    /// Returns the time and the event type of the hunt's next scheduled start or end.
     pub(crate) fn due(&self) -> Option<(u64, EventType)> {
         let (clock, kind) = workflow::awaited(self.state)?;
         let definition = &self.rules.definition;
@@ -91,8 +91,8 @@ impl Hunt {
         put_effect(effects, &Effect::HuntStateChanged { from, to });
     }
 
-    /// Decides an event of this hunt, and appends its effects. A rejected event changes
-    /// nothing.
+    /// Accepts or rejects an event of this hunt, and appends its effects. A rejected event
+    /// changes nothing.
     pub(crate) fn apply(
         &mut self,
         event: &EventRef<'_>,
@@ -208,7 +208,7 @@ impl Hunt {
             return Err(RejectReason::AttemptsExhausted);
         }
 
-        // The attempt counts, right or wrong.
+        // Count the attempt, whether or not it is correct.
         let player = Arc::make_mut(player);
         player.add_attempt(index);
         let (attempts, solves) = &mut self.clues[index];

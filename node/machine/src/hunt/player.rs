@@ -111,8 +111,8 @@ impl Player {
     }
 }
 
-/// A player's place in the order of the scoreboard, best first: points, then
-/// the earlier last solve (none at all comes last), then registration.
+/// A player's sort key on the scoreboard. More points rank first. Ties go to the earlier last
+/// solve (players without a solve come last), then to the earlier registration.
 #[derive(Debug, Clone)]
 pub(crate) struct Standing {
     points: Reverse<u64>,

@@ -9,7 +9,8 @@ use crate::{Clue, DefinitionFault, HuntDefinition};
 /// Indexes into a definition's clues.
 pub(crate) type ClueIndex = usize;
 
-/// A [`ClueIndex`] in lists that stay in memory. A hunt can have hundreds of thousands.
+/// A compact [`ClueIndex`] for lists that stay in memory. One hunt's lists can have hundreds of
+/// thousands of items.
 type StoredIndex = u16;
 
 const _: () = assert!(CLUES_MAX <= StoredIndex::MAX as usize);
@@ -23,8 +24,8 @@ const _: () = assert!(CLUES_MAX <= StoredIndex::MAX as usize);
 pub(crate) struct ClueSet {
     /// The clues, in the order in which the definition names them.
     clues: Box<[StoredIndex]>,
-    /// The clues as a bit set, from the first word that is not zero to the last. For a few
-    /// clues that are far apart there is none.
+    /// The clues as a bit set, without leading and trailing zero words. Empty if the set is too
+    /// sparse for a bit set to pay off.
     words: Box<[u64]>,
     first_word: usize,
 }
@@ -82,8 +83,8 @@ pub(crate) fn has_bit(clues: &[u64], clue: ClueIndex) -> bool {
         .is_some_and(|bits| bits >> (clue % 64) & 1 == 1)
 }
 
-/// The places of a list's items, sorted by item. With them, an item is found quickly in a
-/// list that keeps its own order.
+/// The indexes of a list, sorted by the items that they point to. This allows binary search
+/// without reordering the list.
 #[derive(Debug)]
 struct Order(Box<[u32]>);
 
@@ -107,11 +108,11 @@ impl Order {
 /// cannot send longer ones.
 const SHORT_SALT_BYTES_MAX: usize = 64;
 
-/// A clue's right answers, prepared so that neither their number nor the length of their
-/// salt delays an attempt.
+/// A clue's right answers, prepared so that checking an attempt is fast even with many answers
+/// or a long salt.
 #[derive(Debug)]
 struct RightAnswers {
-    /// The beginning of every hash, if the salt is long.
+    /// The hasher's state after the salt, precomputed if the salt is long.
     long_salt: Option<Box<Sha256>>,
     hashes: Order,
 }
@@ -127,11 +128,11 @@ impl RightAnswers {
     }
 }
 
-/// A definition without faults, and its clues as a graph.
+/// A validated definition, and the dependency graph of its clues.
 #[derive(Debug)]
 pub(crate) struct Rules {
-    /// The definition without the names of required clues, which would take many times as
-    /// much memory as in the log. [`Self::whole_definition`] has them.
+    /// The definition without the names of required clues. In memory, those names would take
+    /// many times their size in the log. [`Self::whole_definition`] restores them.
     pub(crate) definition: HuntDefinition,
     clues: Order,
     treasures: Order,

@@ -1,13 +1,13 @@
 //! The names of clues that events unlock, and their limits.
 //!
-//! One right answer can unlock thousands of clues, and an entry can hold thousands of
-//! such answers. So names beyond the entry's limit are left out, and the event gives only
-//! their number. Queries for a player still return all open clues.
+//! One right answer can unlock thousands of clues, and an entry can hold thousands of such
+//! answers. So names beyond the entry's limit are left out, and the event gives only their
+//! count. Queries for a player still return all open clues.
 //!
 //! At feature levels 1 and 2, digests and the results in sessions cover every name. To save
-//! memory while an entry is applied at these levels, a bit set stands for the names, and
-//! events that unlock the same clues share it. The names are written out where they are
-//! needed.
+//! memory while an entry is applied at these levels, an event's unlocked clues are held as a
+//! bit set. Events that unlock the same clues share one set. A set is expanded into names only
+//! where they are needed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,23 +27,23 @@ use crate::limits::{
 /// The reason why decoding cannot fail.
 pub(crate) const JUST_PUT: &str = "the machine has just encoded it";
 
-/// The room for names in one entry, and the names that have been left out of it.
+/// One entry's byte budget for names of unlocked clues, and the names omitted from its effects.
 #[derive(Debug, Default)]
 pub(crate) struct UnlockedNames {
     /// The feature level at which events are decided.
     pub(crate) level: u32,
     left_bytes: u64,
-    /// At levels 1 and 2: the bytes left for outcomes that have every name, shared by all
-    /// batches of the entry.
+    /// At levels 1 and 2: the remaining budget for responses that name every unlocked clue. All
+    /// batches of the entry share it.
     whole_left_bytes: usize,
     /// The clues that the current event unlocks.
     unlocked: Vec<ClueIndex>,
-    /// At levels 1 and 2: the lists of names that are left out, each under the count and
-    /// hash that stand for it.
+    /// At levels 1 and 2: the omitted lists of names, keyed by the count and hash in their
+    /// `FurtherUnlocked` placeholder.
     left_out: BTreeMap<(u32, u64), NameList>,
 }
 
-/// Names of clues of one hunt that are left out of an event's effects.
+/// The clue names omitted from an event's effects. All belong to one hunt.
 #[derive(Debug, Clone)]
 struct NameList {
     rules: Arc<Rules>,
@@ -99,21 +99,21 @@ fn put_name(effects: &mut Vec<u8>, clue: &str) {
 }
 
 impl UnlockedNames {
-    /// Resets the room, for the next entry.
+    /// Resets the budgets for the next entry.
     pub(crate) fn clear(&mut self, bytes_per_entry: u64) {
         self.left_bytes = bytes_per_entry;
         self.whole_left_bytes = RECORD_RESULTS_BYTES_MAX;
         self.left_out.clear();
     }
 
-    /// Returns whether there are names to be put back.
+    /// Returns whether there are omitted names to restore.
     pub(crate) fn are_left_out(&self) -> bool {
         !self.left_out.is_empty()
     }
 
-    /// Reserves `bytes` for a batch's outcomes with every name, and returns whether there
-    /// was room. The room is limited because the results of all batches of an entry are
-    /// in memory at once.
+    /// Reserves `bytes` for a batch's response that names every unlocked clue, and returns
+    /// whether it fits. The budget exists because the results of all batches of an entry are in
+    /// memory at once.
     pub(crate) fn are_told(&mut self, bytes: usize) -> bool {
         let left = self.whole_left_bytes.checked_sub(bytes);
         self.whole_left_bytes = left.unwrap_or(self.whole_left_bytes);
@@ -153,8 +153,8 @@ impl UnlockedNames {
         u32::try_from(self.unlocked.len()).expect("a hunt has at most 4,096 clues")
     }
 
-    /// Reserves `bytes` of the entry's room for an event, and returns whether that was
-    /// possible. One event may take at most [`UNLOCKED_BYTES_PER_EVENT_MAX`].
+    /// Reserves `bytes` of the entry's budget for an event, and returns whether they fit. One
+    /// event may take at most [`UNLOCKED_BYTES_PER_EVENT_MAX`].
     fn has_room(&mut self, bytes: usize) -> bool {
         let left = self.left_bytes.checked_sub(bytes as u64);
         match left.filter(|_| bytes <= UNLOCKED_BYTES_PER_EVENT_MAX) {
@@ -175,14 +175,14 @@ impl UnlockedNames {
             places: Places::of(&self.unlocked),
             encoded_len: names.len(),
         };
-        // Equal effects must stay equal, because they are run-length encoded.
+        // Equal lists must get equal placeholders, because effects are run-length encoded.
         let (count, mut hash) = (self.count(), xxh3_64(names));
         loop {
             let known = self.left_out.entry((count, hash));
             if known.or_insert_with(|| list.clone()).has_names_of(&list) {
                 break;
             }
-            // A client can construct another list with the same hash.
+            // A hash collision, which a client can provoke. Probe the next value.
             hash = hash.wrapping_add(1);
         }
         effects.truncate(start);
@@ -218,8 +218,8 @@ impl UnlockedNames {
         }
     }
 
-    /// Returns the outcomes of a batch with every name, unless they are longer than
-    /// `bytes_max`.
+    /// Returns a batch's outcomes with the omitted names restored, or `None` if they would
+    /// exceed `bytes_max`.
     pub(crate) fn put_back_outcomes(&self, encoded: &[u8], bytes_max: u64) -> Option<Vec<u8>> {
         let mut length = Length(0);
         self.put_outcomes_whole(encoded, &mut length);
@@ -245,8 +245,8 @@ fn message_bytes(clue: &str) -> usize {
     clue.len() + UNLOCKED_FRAMING_BYTES
 }
 
-/// Returns an event's effects without the clues that it unlocked, if their names take
-/// more than [`UNLOCKED_BYTES_PER_EVENT_MIN`].
+/// Returns an event's effects. The unlocked clues are stripped if their names take more than
+/// [`UNLOCKED_BYTES_PER_EVENT_MIN`].
 pub(crate) fn without_names(effects: &[u8]) -> Result<&[u8], DecodeError> {
     let mut rest = Effects::decode(effects, EventNames::default())?;
     let (mut end, mut bytes) = (effects.len(), 0);

@@ -1,13 +1,13 @@
 //! Sessions: the batches of each producer, and their results.
 //!
-//! A session classifies every sequence: up to the last one applied it is a duplicate, the
-//! next one is applied, and a higher one leaves a gap. So a retry is recognised however
-//! late it comes. A session that has been forgotten is unknown, and its batches are
-//! refused, never applied as if they were new (I3).
+//! A session remembers its last applied sequence. A batch at or below that sequence is a
+//! duplicate, the next sequence is applied, and a higher one is refused as a gap. So a retry is
+//! recognised however late it comes. Once a session is forgotten, its batches are refused,
+//! never applied as if they were new (I3).
 //!
-//! A session takes about 200 bytes besides its name (see the test `a_session_is_small`;
-//! the example `session_weight` measures it with the allocator's share). All results,
-//! except the last one of each session, share one budget.
+//! A session takes about 200 bytes besides its name (see the test `a_session_is_small`; the
+//! example `session_weight` measures it with allocator overhead). All results, except the last
+//! one of each session, share one memory budget.
 
 mod recency;
 mod results;
@@ -36,8 +36,8 @@ pub struct SessionInfo<'a> {
     pub epoch: u64,
     /// The last sequence applied, 0 when none.
     pub last_sequence: u64,
-    /// The log time since the session's last use, milliseconds. At most
-    /// [`Limits::idle_step_ms_max`] counts between two entries.
+    /// The log time since the session's last use, in milliseconds. Each interval between two
+    /// entries adds at most [`Limits::idle_step_ms_max`].
     pub idle_ms: u64,
 }
 
@@ -46,19 +46,20 @@ pub(crate) struct Session {
     pub(crate) name: Arc<str>,
     /// The 128-bit XXH3 hash of the nonce that opened the epoch.
     pub(crate) nonce: [u8; 16],
-    /// The log index of the opening.
+    /// The log index at which the session was last opened.
     pub(crate) epoch: u64,
     pub(crate) last_sequence: u64,
     /// The idle clock at the last use.
     pub(crate) used_ms: u64,
-    /// The value of `Sessions::uses` at the last use. It orders the sessions by their
-    /// last use.
+    /// The value of the counter `Sessions::uses` when this session was last used. Sorting by it
+    /// gives the LRU order.
     pub(crate) used: u64,
     /// The result of the last sequence; `StoredOutcome::Dropped` before the first.
     pub(crate) last: StoredResult,
-    /// The number that the session's latest result has in the queue; 0 before the first.
+    /// The number of the session's latest result in the [`ResultQueue`]; 0 if it has no result
+    /// yet.
     pub(crate) newest: u64,
-    /// Whether the epoch began with nothing applied.
+    /// Whether the session had no applied batch when this epoch began.
     pub(crate) fresh: bool,
 }
 
@@ -81,7 +82,7 @@ pub(crate) struct SessionIndex {
     recency: Recency,
 }
 
-/// The sessions, with the indexes and limits that changes need.
+/// The sessions, together with the indexes and limits needed to modify them.
 #[derive(Debug)]
 pub(crate) struct SessionTable<'m> {
     pub(crate) sessions: &'m mut Sessions,
@@ -114,8 +115,8 @@ pub(crate) enum Admission {
         slot: u32,
     },
     Duplicate(StoredResult),
-    /// A duplicate without its outcome, but with the log index of the entry that applied
-    /// it, if known.
+    /// A duplicate whose outcome was dropped. Holds the log index at which the batch was
+    /// applied, if known.
     DuplicateDropped(Option<u64>),
     Refused(Refusal),
 }
@@ -228,7 +229,7 @@ impl SessionTable<'_> {
         }
     }
 
-    /// Returns the session that has been idle longest, if that is at least `idle_ms`.
+    /// Returns the least recently used session, if it has been idle for at least `idle_ms`.
     fn oldest_idle_for(&self, idle_ms: u64) -> Option<u32> {
         let oldest = self.index.recency.oldest()?;
         let used_ms = self.sessions.session(oldest).used_ms;
@@ -254,9 +255,9 @@ impl SessionTable<'_> {
             Some(slot) => {
                 let session = self.sessions.session_mut(slot);
                 if session.nonce != nonce {
-                    // A higher `epoch` than the session's is accepted. It was issued
-                    // after the backup from which this cluster was restored. The answer
-                    // has the last sequence, which shows the owner what was lost.
+                    // An `epoch` above the session's is accepted: the cluster may have been
+                    // restored from a backup older than that epoch. The last sequence in the
+                    // answer shows the owner which batches were lost.
                     if epoch != 0 && epoch < session.epoch {
                         return Err(SessionRefusal::Fenced {
                             epoch,
@@ -268,9 +269,9 @@ impl SessionTable<'_> {
                     }
                     session.nonce = nonce;
                     session.epoch = log_index;
-                    // A known session without applied batches counts as fresh too: a
-                    // delayed retry of an old opening can have brought a forgotten
-                    // session back, and its producer must learn that it was forgotten.
+                    // An existing session without applied batches is fresh too. It may have
+                    // been forgotten, and then recreated by a delayed open request. Its
+                    // producer must still learn that the old state is gone.
                     session.fresh = session.last_sequence == 0;
                 }
                 slot
@@ -338,8 +339,8 @@ impl SessionTable<'_> {
         session
     }
 
-    /// Decides whether a batch applies. Only a batch with the session's current epoch
-    /// counts as a use.
+    /// Decides whether a batch may be applied. The session is marked as used only if the batch
+    /// has the current epoch.
     pub(crate) fn admit(&mut self, batch: &BatchRef<'_>, payload_hash: u64) -> Admission {
         let Some(slot) = self.find(batch.session) else {
             return Admission::Refused(Refusal::SessionUnknown);
@@ -354,8 +355,8 @@ impl SessionTable<'_> {
             });
         }
         if epoch > current {
-            // The epoch was issued by another cluster, or by this one after the backup
-            // from which it was restored.
+            // The epoch was issued by another cluster, or this cluster was restored from a
+            // backup older than the epoch.
             return Admission::Refused(Refusal::SessionUnknown);
         }
         let next = self.touch(slot).last_sequence + 1;
@@ -419,8 +420,9 @@ impl SessionTable<'_> {
             if dropped.result.kept.encoded_len() <= self.limits.last_result_bytes_max {
                 continue;
             }
-            // A small last result stays in the session after it has left the queue. The
-            // outcomes of a large one are dropped, and can be read from the log.
+            // A session has its own copy of its last result. Only a small copy may outlive the
+            // one in the queue. This result is large, so drop the outcomes from the session's
+            // copy too. They can still be read from the log.
             if let Some(Some(session)) = self.sessions.slots.get_mut(dropped.slot as usize)
                 && session.newest == number
             {
@@ -434,10 +436,10 @@ impl SessionTable<'_> {
 mod tests {
     use super::*;
 
-    /// I11: a session takes at most 200 bytes besides its name. An item of `by_name`
-    /// takes 24 bytes, in nodes that are about two thirds full. The name's reference
-    /// counts take 16, and the links in `Recency` 8. A place in `Names` takes 5, in hash
-    /// tables that are at least seven sixteenths full.
+    /// I11: a session takes at most 200 bytes besides its name. An item of `by_name` takes 24
+    /// bytes, in tree nodes that are about two thirds full. The name's reference counts take 16
+    /// bytes, and the links in `Recency` take 8. An item of `Names` takes 5 bytes, in hash
+    /// tables that are at least 7/16 full.
     #[test]
     fn a_session_is_small() {
         let index = 24 * 3 / 2;

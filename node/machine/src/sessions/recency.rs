@@ -33,8 +33,8 @@ impl Default for Recency {
 }
 
 impl Recency {
-    /// Builds the list from `order`, which has every slot from 0 on, the least recently
-    /// used one first.
+    /// Builds the list from `order`, a permutation of the slots `0..order.len()` with the least
+    /// recently used first.
     pub(crate) fn of(order: &[u32]) -> Self {
         let mut recency = Self {
             links: vec![

@@ -25,10 +25,10 @@ pub(crate) struct Queued {
     pub(crate) slot: u32,
 }
 
-/// All sessions' results in log order, within one budget of memory.
+/// All sessions' results in log order, under one memory budget.
 ///
-/// Results are numbered from 1 without gaps. Each has the number of its session's
-/// previous result, so a session stores only the number of its latest one.
+/// Results are numbered from 1 without gaps. Each result links by number to the previous result
+/// of its session, so a session stores only the head of that chain.
 #[derive(Debug, Clone)]
 pub(crate) struct ResultQueue {
     queue: Vector<Queued>,
@@ -37,9 +37,9 @@ pub(crate) struct ResultQueue {
     bytes: u64,
 }
 
-/// The bytes that each result takes from the budget besides its encoding. This is a
-/// constant of the log version, not a size in memory, because all replicas must drop the
-/// same results.
+/// The overhead charged to the budget for each result, in bytes, on top of its encoded size. It
+/// is fixed by the log version rather than measured in memory, because all replicas must drop
+/// the same results.
 pub(crate) const RESULT_BYTES: u64 = 72;
 
 impl Default for ResultQueue {

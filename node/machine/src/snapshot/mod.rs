@@ -5,11 +5,11 @@
 //! frame    = length:varint kind:u8 content
 //! ```
 //! Version 1 is written at feature level 1, and version 2 from level 2 on. They differ in
-//! how the head begins. In version 1 it begins with every limit in turn. In version 2 it
+//! how the head frame begins. In version 1 it begins with all the limits. In version 2 it
 //! begins with the level, the first release that reads that level, and a list of the
 //! limits that are not at their defaults.
 //!
-//! Frames come in the order of their tags, except that a hunt is followed by the rest of
+//! Frames come in the order of their kinds, except that a hunt is followed by the rest of
 //! its winners and by its players. The last frame carries a hash over everything before
 //! it: the full-state hash, equal on all replicas that have applied the same entries. A
 //! snapshot does not depend on whether its machine reached the state by replay or from
@@ -31,7 +31,7 @@ use crate::{Digest, LevelRange, Limits, limits};
 const MAGIC: &[u8; 15] = b"huntlog machine";
 /// The version at feature level 1.
 const VERSION_1: u8 = 1;
-/// The version from [`LEVELS`](crate::level::LEVELS) on.
+/// The version at feature level [`LEVELS`](crate::level::LEVELS) and above.
 const VERSION_2: u8 = 2;
 
 /// The kinds of frames.
@@ -40,19 +40,20 @@ const VERSION_2: u8 = 2;
 enum Frame {
     /// Limits, position, time, counts.
     Head = 1,
-    /// A hunt, in the order of creation.
+    /// One hunt. Hunts come in the order of their creation.
     Hunt = 2,
-    /// A player of the preceding hunt, ordered by id.
+    /// One player of the preceding hunt. Players are ordered by id.
     Player = 3,
-    /// A session, ordered by name.
+    /// One session. Sessions are ordered by name.
     Session = 4,
-    /// A result, oldest first.
+    /// The stored result of one batch. The oldest result comes first.
     Result = 5,
-    /// The digests after the latest entries.
+    /// The state's digest after each of the most recent entries.
     Digests = 6,
     /// The hash of all bytes before this frame.
     End = 7,
-    /// Further winners of a treasure of the preceding hunt, from feature level 3 on.
+    /// A treasure's winners that did not fit into the preceding hunt's frame. Written at
+    /// feature level 3 and above.
     Winners = 8,
 }
 
@@ -115,7 +116,8 @@ pub enum RestoreError {
         /// The hash at the snapshot's end.
         theirs: Digest,
     },
-    /// The snapshot was made under other limits, which would decide differently.
+    /// The snapshot was made under different limits, so the same entries could have different
+    /// outcomes here.
     #[error(
         "the snapshot was made under other limits than this release has: limit {number} is {theirs} there and {ours} here; they must not differ"
     )]
@@ -132,8 +134,8 @@ pub enum RestoreError {
 /// The number of limits in version 1, which never changes.
 const VERSION_1_LIMITS: usize = 11;
 
-/// Returns the limits that decide outcomes, ordered by the numbers that they have in
-/// snapshots, from 1. A limit that is not in force at `level` has its default value.
+/// Returns the limits that affect outcomes, in the order in which snapshots number them
+/// (from 1). A limit that is not in force at `level` has its default value.
 fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
     let Limits {
         max_sessions,
@@ -170,8 +172,8 @@ fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
     ]
 }
 
-/// The default values, which the list in version 2 leaves out. They never change. The
-/// default of a limit that is added later is the value at which it has no effect.
+/// The default values, which version 2 omits from its list of limits. They never change. A
+/// newly added limit must default to a value at which it has no effect.
 const DEFAULTS: [u64; limits::NUMBERED] = [
     1_000_000,
     604_800_000,
@@ -187,7 +189,7 @@ const DEFAULTS: [u64; limits::NUMBERED] = [
     u64::MAX,
 ];
 
-/// Appends every limit in turn, as version 1 has them.
+/// Appends all limits in order, in the format of version 1.
 fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
     for value in numbered(limits, FIRST_LEVEL)
         .into_iter()

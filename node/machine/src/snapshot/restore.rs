@@ -60,7 +60,7 @@ struct Parts {
     results: ResultQueue,
     idle_clock_ms: u64,
     uses: u64,
-    /// The kind of the latest frame: frames come in the order of their tags.
+    /// The kind of the latest frame: frames come in the order of their kinds.
     stage: Frame,
 }
 
@@ -211,7 +211,7 @@ impl Parts {
     }
 }
 
-/// Reads the level in force, which this release has to know.
+/// Reads the snapshot's feature level. Fails if this release does not support it.
 fn read_level(reader: &mut Reader<'_>) -> Result<u32, RestoreError> {
     let level = reader.varint_u32("level")?;
     let release = reader.str("release")?;
@@ -237,8 +237,8 @@ fn flag(reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
     }
 }
 
-/// Reads the number of the first result. Numbers start at 1. A number from 2^63 on is
-/// damage: even with a result every nanosecond, reaching it would take 292 years.
+/// Reads the number of the first result. Numbers start at 1. A number of 2^63 or more means
+/// corruption: even with a result every nanosecond, reaching it would take 292 years.
 fn first_result(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
     let what = "first result";
     match reader.varint(what)? {
@@ -365,9 +365,8 @@ struct FrameReader<R> {
     version: u8,
     input: BufReader<R>,
     hasher: Xxh3,
-    /// The length and content of the latest frame. A frame is hashed only when the next
-    /// one is read: the last frame has the hash of everything before it, and is not hashed
-    /// itself.
+    /// The length and content of the current frame. Hashing lags one frame behind, because the
+    /// snapshot's final frame holds the hash and must not be hashed itself.
     frame: Vec<u8>,
     content_at: usize,
 }
@@ -436,7 +435,8 @@ impl<R: Read> FrameReader<R> {
     }
 }
 
-/// Converts an error of reading: an early end is damage, not a failing disk.
+/// Converts a read error. An unexpected end of file means a damaged snapshot, not a failing
+/// disk.
 fn cut_short(error: io::Error) -> RestoreError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => DecodeError::Truncated { what: "snapshot" }.into(),

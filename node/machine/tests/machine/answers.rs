@@ -47,8 +47,8 @@ fn an_attempt_is_judged_by_the_rule_of_its_hunt() {
     }
 }
 
-/// Wrong and right answers to a clue with very many right ones, and to one whose salt is as
-/// long as an earlier release allowed.
+/// Answers are judged correctly when a clue has very many right answers, and when its salt is
+/// as long as an earlier release allowed.
 #[test]
 fn a_right_answer_is_found_among_many_and_behind_a_long_salt() {
     for (salt_bytes, right_answers) in [(4, 1_u64), (4, 44_000), (1 << 20, 1)] {
@@ -150,8 +150,8 @@ fn a_batch_is_known_on_both_sides_of_a_level() {
         "{other:?}"
     );
 
-    // The other way round: a new leader that has not applied the raise yet still encodes
-    // the retry for the old level.
+    // The reverse case: the retry is encoded for the old level, by a new leader that has not
+    // applied the level change yet.
     let first = settled(&mut replica, &folding(2, "i"), &requested(2, "i"));
     assert!(matches!(first, BatchResult::Applied(_)), "{first:?}");
     let again = replica.append(1, &requested(2, "i"));

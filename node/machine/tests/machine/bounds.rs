@@ -1,4 +1,4 @@
-//! I11: tables have limits, and their content is unharmed at the limit.
+//! I11: tables have size limits. A full table refuses new items and keeps the existing ones.
 
 use huntlog_machine::{BatchResult, EventOutcome, Limits, RejectReason};
 

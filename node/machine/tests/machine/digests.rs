@@ -1,4 +1,4 @@
-//! I7: replicas that diverge are detected, and the index is named.
+//! I7: a replica that diverges is detected, and the error names the log index.
 
 use huntlog_ids::{NodeId, PartitionId};
 
@@ -80,7 +80,7 @@ fn what_cannot_be_compared_is_counted() {
     replica.apply_entry(ahead).expect("not there yet");
     assert_eq!(replica.machine.counters().digests_uncomparable, 2);
 
-    // A restored replica has digests of the same entries.
+    // A replica restored from a snapshot remembers the same digests as the original.
     let mut snapshot = Vec::new();
     replica
         .machine

@@ -1,4 +1,5 @@
-//! I11: the results of an entry have limits, however many clues a small entry unlocks.
+//! I11: the size of an entry's results is bounded, even if a small entry unlocks very many
+//! clues.
 
 use crate::support::{Replica, attempt, batch, claim, clue, create, event, register, treasure};
 use huntlog_machine::limits::{
@@ -28,8 +29,8 @@ fn key(number: usize) -> String {
     format!("key {number}")
 }
 
-/// Defines a hunt of three parts: first the keys, then clues that require `root` and some
-/// keys, and `root` last.
+/// Defines a hunt whose clues are, in order: the key clues, which require nothing; clues that
+/// require `root` and the keys selected by `is_required`; and `root` itself.
 fn behind_keys(is_required: impl Fn(usize, usize) -> bool) -> HuntDefinition {
     let others = (KEYS..CLUES_MAX - 1).map(|number| {
         let keys = (0..KEYS).filter(|&key| is_required(number, key)).map(key);
@@ -45,8 +46,8 @@ fn behind_keys(is_required: impl Fn(usize, usize) -> bool) -> HuntDefinition {
     }
 }
 
-/// Returns a replica whose session `s` has set the hunt up, with `players` players, in
-/// two batches.
+/// Returns a replica with a hunt and `players` players. Session `s` uses its first two batches
+/// for this set-up.
 fn set_up(
     limits: Limits,
     level: u32,
@@ -73,7 +74,8 @@ fn solve(players: std::ops::Range<usize>) -> Vec<Event> {
         .collect()
 }
 
-/// Returns for each event how many unlocked clues it names, and how many it only counts.
+/// Returns two counts for each event: unlocked clues listed by name, and unlocked clues left
+/// unnamed.
 fn unlocked(outcome: &BatchOutcome) -> Vec<(usize, u32)> {
     let effects = outcome.iter().map(|outcome| match outcome {
         EventOutcome::Accepted { effects, .. } => effects,
@@ -125,8 +127,9 @@ fn thousands_of_players_who_unlock_thousands_of_clues_leave_a_small_record() {
     assert_eq!(last.open_clues().count(), others);
 }
 
-/// At level 2, digests and state equal those of release 0.2.0, which stored every name. The
-/// first batch fits the budget of all results, the second does not.
+/// At level 2, digests and state equal those of release 0.2.0, which stored the name of every
+/// unlocked clue. The first batch's result fits into the result budget; the second batch's does
+/// not.
 #[test]
 fn below_the_level_everything_is_decided_as_before_and_kept_in_less() {
     const DECIDED: [[&str; 2]; 2] = [
@@ -160,8 +163,8 @@ fn below_the_level_everything_is_decided_as_before_and_kept_in_less() {
         let logged = replica.log.last().expect("just applied");
         assert_eq!(logged.record.len() < 1 << 20, is_cut);
         assert!(logged.record.len() <= RECORD_RESULTS_BYTES_MAX + 1024);
-        // At level 2, a cut record has neither the names nor their number. The effect that
-        // gives the number came with level 3.
+        // At level 2, a truncated record neither names nor counts the unlocked clues. The
+        // effect that carries the count needs level 3.
         let told = if is_cut { (0, 0) } else { (others, 0) };
         let log_index = replica.log.len() as u64 - 1;
         let recorded = replica.recorded(log_index, &encode_batch(&sent));

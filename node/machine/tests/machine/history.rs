@@ -50,8 +50,8 @@ fn any_filter() -> impl Strategy<Value = Filter> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
-    /// Filters leave out events and change nothing else, although readers skip some
-    /// commands undecoded. Offsets and revisions have no gaps (I5).
+    /// A filtered read returns exactly the matching events of a full read, although it skips
+    /// some commands without decoding them. Offsets and revisions have no gaps (I5).
     #[test]
     fn filters_and_offsets_only_leave_out(
         entries in model::any_entries(),
@@ -162,8 +162,8 @@ fn entry_of(commands: usize, events: usize, hunts: usize) -> (Replica, usize) {
     (replica, len)
 }
 
-/// The record of an entry with thousands of position reports takes tens of bytes, however
-/// the reports are cut into batches, and however the hunts alternate in it.
+/// An entry with thousands of position reports has a record of only tens of bytes. This holds
+/// for any batch size, and when reports of several hunts are interleaved.
 #[test]
 fn records_are_compact() {
     for (commands, events, hunts, most) in [
@@ -198,7 +198,7 @@ fn headers_are_readable_alone() {
     assert_eq!(headers[2].time_ms, 1_700_000_000_500);
 }
 
-/// An entry read with another entry's record gives an error.
+/// Reading an entry with the record of another entry gives an error.
 #[test]
 fn a_foreign_record_is_noticed() {
     let mut replica = Replica::new();

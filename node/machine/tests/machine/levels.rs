@@ -1,8 +1,8 @@
-//! Feature levels: until a level is in force, a log is applied as the releases before that
-//! level applied it. A release refuses a level that it does not read.
+//! Feature levels: until a level is in force, the machine behaves exactly like the releases
+//! that predate it. A release refuses a level that it does not support.
 //!
-//! `tests/data/level-N.logs` was written by the first release that reads level N. A
-//! release that brings a level keeps the old files and writes its own by `cargo test -p
+//! `tests/data/level-N.logs` was written by the first release that supports level N. A release
+//! that introduces a level keeps the old files, and writes its own with `cargo test -p
 //! huntlog-machine -- --ignored write_the_fixture`.
 
 use huntlog_ids::{NodeId, PartitionId};
@@ -177,7 +177,8 @@ fn what_a_level_brings_is_not_applied_below_it() {
     let log_id = replica.next_log_id();
     for commands in [
         &[announced.clone()][..],
-        // The level that counts is the one before the entry.
+        // Raising the level in the same entry does not help: an entry is checked against the
+        // level that was in force before it.
         &[encode_raise_level(2), announced.clone()],
     ] {
         let entry = replica.entry(6, commands);
@@ -203,7 +204,7 @@ fn what_a_level_brings_is_not_applied_below_it() {
     );
 }
 
-/// Encodes the raising of the level as a later release writes it.
+/// Encodes a command that raises the level, as a future release would write it.
 fn raise_to(level: u8, release: &str) -> EncodedCommand {
     let mut bytes = vec![3, level, release.len() as u8];
     bytes.extend_from_slice(release.as_bytes());
@@ -231,7 +232,8 @@ fn a_release_that_is_too_old_names_the_one_that_is_not() {
         "nothing was applied"
     );
 
-    // A machine that reads only level 1 names the first release that reads level 2.
+    // If the machine supports only level 1, its error names the first release that supports
+    // level 2.
     replica.machine.accept_levels(LevelRange::UNTOLD);
     let entry = replica.entry(6, &[encode_raise_level(2)]);
     let error = replica.apply_entry(entry).expect_err("not known");
@@ -243,8 +245,8 @@ fn snapshots_of_later_releases_are_named_as_such() {
     let (mut replica, _) = replica();
     replica.apply(6, &[encode_raise_level(2)]);
     let sound = snapshot(&replica.machine);
-    // A snapshot begins with magic, version, length of the head, its kind, level,
-    // release.
+    // The byte offsets of the version and the level. A snapshot begins with the magic, the
+    // version, the head frame's length and kind, the level, and the release.
     let (version, level) = (15, 18);
     assert_eq!((sound[version], sound[level]), (2, 2));
     let restore = |position: usize, byte: u8| {
@@ -265,8 +267,8 @@ fn snapshots_of_later_releases_are_named_as_such() {
     assert!(matches!(restore(level + 2, b'9'), RestoreError::Decode(_)));
 }
 
-/// Version 1 begins with every limit, version 2 with those that are not at their
-/// defaults. Both are compared with the limits of the machine that is restored.
+/// Snapshot version 1 stores all limits, and version 2 only the non-default ones. In both
+/// versions, a restore checks them against the machine's limits.
 #[test]
 fn limits_in_snapshots_are_those_of_the_machine() {
     let limits = Limits {

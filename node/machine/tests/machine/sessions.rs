@@ -65,9 +65,9 @@ fn everything_under_way_can_be_retried() {
     assert_eq!(replica.machine.view().end_offset(), end, "I3");
 }
 
-/// I11: the results of all sessions share one budget; the oldest are dropped first. A
-/// small last result stays in memory as long as its session. The outcomes of a large one
-/// are dropped, and can be read from the log.
+/// I11: the results of all sessions share one budget; the oldest are dropped first. If a
+/// session's last result is small, it stays in memory as long as the session. If it is large,
+/// its outcomes are dropped, and can be read from the log.
 #[test]
 fn results_keep_to_their_budget() {
     let limits = Limits {
@@ -112,7 +112,8 @@ fn results_keep_to_their_budget() {
             .recorded(log_index + 1, &encode_batch(&large))
             .is_none()
     );
-    // The hash of the large batch is kept, and tells it from another payload.
+    // The large batch's hash is kept, so a different payload with the same sequence is still
+    // detected.
     let other_payload = batch("t", other, 1, vec![custom("h", b"other")]);
     assert!(matches!(
         replica.append(0, &other_payload),
@@ -168,8 +169,8 @@ fn a_fenced_owner_does_not_reopen_the_session() {
     check_snapshot(&replica);
 }
 
-/// I3, I11: at the limit, sessions idle beyond the bound are evicted, oldest first, and
-/// their earlier batches are refused for ever.
+/// I3, I11: a full table evicts sessions that have been idle for `evictable_idle_ms`, oldest
+/// first. The old batches of an evicted session are refused for ever.
 #[test]
 fn forgotten_sessions_are_refused_never_new() {
     let limits = Limits {
@@ -226,8 +227,8 @@ fn forgotten_sessions_are_refused_never_new() {
     check_snapshot(&replica);
 }
 
-/// Idle sessions are forgotten over several entries, and a restored replica has the same
-/// state after each.
+/// Idle sessions are forgotten a few per entry. After each entry, a replica restored from a
+/// snapshot has the same state.
 #[test]
 fn many_idle_sessions_are_forgotten_a_few_at_a_time() {
     let limits = Limits {
@@ -338,9 +339,8 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
-    /// I3, I7: the log alone decides which sessions are forgotten, and when, also for a
-    /// replica that began with a snapshot. A forgotten session is unknown until it is
-    /// opened again.
+    /// I3, I7: the log alone decides which sessions are forgotten and when, even on a replica
+    /// restored from a snapshot. A forgotten session is unknown until it is opened again.
     #[test]
     fn a_restored_table_forgets_the_same(
         steps in prop::collection::vec((0..8_usize, 0..4_u8, 0..12_000_u64), 1..40),

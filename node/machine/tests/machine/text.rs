@@ -49,7 +49,7 @@ pub(crate) fn outcomes(batch: &BatchOutcome) -> Vec<String> {
     lines
 }
 
-/// Formats the result of a command: a line, and one for each event.
+/// Formats a command's result: one line for the command, and one for each event.
 pub(crate) fn result(result: &CommandResult) -> Vec<String> {
     match result {
         CommandResult::SessionOpened {

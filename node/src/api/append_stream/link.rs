@@ -43,10 +43,11 @@ struct LeaderStream {
     /// The channel for batches; `None` once no more are sent on the link.
     requests: Option<mpsc::Sender<v1::AppendRequest>>,
     answers: StreamState,
-    /// Completes once another node leads and `leader` has had time for its last answers.
+    /// A future that completes once another node leads and `leader` has had time to send its
+    /// last answers.
     deposed: BoxFuture<'static, ()>,
-    /// The room reserved for each batch that the leader owes an answer to, and the time at
-    /// which the batch was sent.
+    /// The memory reservation and the send time of each batch that the leader has not answered
+    /// yet.
     owed: VecDeque<(OwnedSemaphorePermit, Instant)>,
 }
 
@@ -154,8 +155,8 @@ impl LeaderStreams {
         }
     }
 
-    /// Polls for the answer to the oldest unanswered batch of link `number`, which must be
-    /// for `session` and `sequence`.
+    /// Polls for the answer to the oldest unanswered batch on link `number`. The answer must
+    /// name `session` and `sequence`.
     pub(super) fn poll_answer(
         &mut self,
         number: u64,
@@ -187,7 +188,8 @@ impl LeaderStreams {
 }
 
 impl LeaderStream {
-    /// Counts the oldest batch that the leader owes an answer to, and frees its room.
+    /// Removes the oldest unanswered batch, releases its memory reservation, and records
+    /// `result` in the metrics.
     fn settle_oldest(&mut self, result: ForwardResult) {
         if let Some((_, sent)) = self.owed.pop_front() {
             self.metrics.count_forward(result, sent.elapsed());

@@ -31,9 +31,9 @@ use crate::telemetry::{AppendTrace, Method};
 use crate::wire::{level_needed, session_id};
 use link::LeaderStreams;
 
-/// The most requests taken in a row before answers are polled.
+/// The maximum number of requests read in a row before the stream polls for answers.
 const REQUESTS_IN_A_ROW_MAX: usize = 128;
-/// The most answers given in a row before requests are polled.
+/// The maximum number of answers returned in a row before the stream polls for requests.
 const ANSWERS_IN_A_ROW_MAX: usize = 64;
 
 /// The answers of one `AppendStream` call.
@@ -48,19 +48,19 @@ pub(crate) struct AppendStream<S = Streaming<v1::AppendRequest>> {
     requests_failed: Option<Status>,
     /// Whether another node forwarded this stream.
     forwarded: bool,
-    /// The connection, which has a limit for its unanswered appends.
+    /// The client's connection, which limits its appends in flight.
     connection: Option<ConnectionInfo>,
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
     links: LeaderStreams,
     answers_in_a_row: usize,
-    /// A timer that fires no later than the time at which the oldest batch is overdue.
+    /// A timer that fires at or before the oldest batch's deadline.
     overdue: Pin<Box<Sleep>>,
     service: WatchStream<Service>,
     draining: bool,
 }
 
-/// A batch that is taken and not answered yet.
+/// A batch that has been received but not answered yet.
 struct InFlight {
     partition: PartitionId,
     session: String,
@@ -70,7 +70,8 @@ struct InFlight {
     bytes: usize,
     due: Instant,
     pending: Pending,
-    /// Counts the batch against the connection's in-flight limit, unless it was refused.
+    /// A guard that counts the batch against the connection's in-flight limit; `None` for a
+    /// refused batch.
     _counted: Option<CountedAppend>,
 }
 
@@ -335,8 +336,8 @@ where
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        // An applied log entry answers many batches at once. Return several of these
-        // answers before the connection is polled for requests again.
+        // Applying one log entry makes the answers to many batches ready at once. Return
+        // several of these answers before polling the connection for requests again.
         if this.answers_in_a_row < ANSWERS_IN_A_ROW_MAX
             && let Poll::Ready(answer) = this.poll_answer(cx)
         {

@@ -80,7 +80,8 @@ async fn what_is_taken_is_answered_before_a_broken_request_ends_the_stream() {
     assert!(stream.next().await.is_none());
 }
 
-/// I11: an answer as large as the request could not be sent, and would end the stream.
+/// I11: echoing a huge session name in full would make the answer too large to send, and end
+/// the stream.
 #[tokio::test]
 async fn a_name_that_is_too_long_is_not_sent_back_whole() {
     let long = "ä".repeat(limits::BATCH_BYTES_MAX / 2);
@@ -251,7 +252,7 @@ async fn what_found_no_connection_was_not_sent() {
     assert_eq!(sending.answer(link, 2).await, Err(false));
 }
 
-/// I10: a node that refuses a whole stream has not read any of its batches.
+/// I10: a node that refuses a whole stream has read none of the batches on it.
 #[tokio::test]
 async fn what_another_node_than_the_leader_refuses_was_not_applied() {
     let other = Arc::new(Peers::new(
@@ -281,7 +282,8 @@ async fn a_new_leader_gets_a_stream_of_its_own_and_the_old_one_its_answers() {
     assert_eq!(sending.answer(to_new, 3).await, Ok(()));
 }
 
-/// I10: the answer of a silent leader may come later, but nobody receives it.
+/// I10: once a link to a silent leader is abandoned, its batches have an unknown outcome, and
+/// late answers are discarded.
 #[tokio::test]
 async fn a_stream_that_is_given_up_owes_nothing_any_more() {
     let (leader, _) = ScriptedLeader::start(NodeId(2), 1, true).await;

@@ -27,7 +27,7 @@ async fn a_jump_of_the_clocks_waits_for_an_operator() {
         set_ahead(&nodes, 800);
         match nodes.write(opening("s")).await {
             Err(WriteError::TimeJump(jump)) => break jump,
-            // The node has just updated its list of voters, which undoes `set_ahead`.
+            // The node has just updated its list of voters, which undid `set_ahead`. Try again.
             written => written.map(drop).expect("nothing else is wrong"),
         };
     };

@@ -16,7 +16,7 @@ use crate::host::{ByteStream, Dial};
 
 /// Delay of each direction between two nodes.
 const ONE_WAY: Duration = Duration::from_millis(40);
-/// Bytes that a connection takes before the far end reads them.
+/// Bytes that a connection buffers until the far end reads them.
 const PIPE_BYTES: usize = 1024 * 1024;
 
 /// A host whose connections to other nodes are slow.
@@ -44,7 +44,7 @@ impl Dial for FarHost {
     }
 }
 
-/// Copies `from` to `to`, `ONE_WAY` later.
+/// Copies bytes from `from` to `to` with a delay of `ONE_WAY`.
 async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
     let (sent, mut on_the_way) = mpsc::unbounded_channel();
     let read = async move {

@@ -13,7 +13,7 @@ use super::snapshots::purge;
 use super::*;
 use crate::cluster::{Change, MemberError, Raised};
 
-/// A host that stands for a release with other feature levels.
+/// A host that imitates another release by reporting that release's feature levels.
 struct Release(LevelRange);
 
 impl Host for Release {
@@ -207,7 +207,8 @@ async fn a_cluster_goes_to_a_level_when_all_members_read_it() {
     nodes.stop_all().await;
 }
 
-/// An old leader would drop the fields that it does not know, and accept the rest.
+/// A request that needs a newer level is not forwarded to a leader of an old release. That
+/// leader would drop the fields that it does not know, and accept the rest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_level_brings_is_not_forwarded_to_a_leader_that_may_not_read_it() {
     let nodes = start(&[NEW, NEW, OLD]).await;
@@ -236,8 +237,8 @@ async fn what_a_level_brings_is_not_forwarded_to_a_leader_that_may_not_read_it()
     nodes.stop_all().await;
 }
 
-/// Shows the failure that finalize prevents: a node that cannot read a level ends, loses
-/// nothing, and goes on under a release that can.
+/// Shows the failure that finalize prevents: a node that cannot read the new level stops. It
+/// loses no data, and resumes once it is upgraded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_does_not_read_the_level_ends_and_names_the_release_that_does() {
     let mut nodes = start(&[NEW, NEW, OLD]).await;
@@ -318,8 +319,8 @@ async fn a_snapshot_of_a_later_level_is_refused_or_raises_the_data_version() {
     nodes.stop_all().await;
 }
 
-/// Builds a hunt from its creation to an attempt, with ids and an answer that level 3
-/// treats differently from the levels before.
+/// Builds a batch that creates a hunt and ends with a player's attempt at a clue. The batch's
+/// ids and answer are treated differently at level 3 than at lower levels.
 fn hunt_with_an_attempt(epoch: u64, sequence: u64, hunt: &str) -> v1::Batch {
     use v1::event::Kind;
     let clue = v1::Clue {
@@ -360,8 +361,8 @@ fn hunt_with_an_attempt(epoch: u64, sequence: u64, hunt: &str) -> v1::Batch {
     }
 }
 
-/// I3: a leader recognises a repeated batch, whatever release encoded the first copy, and
-/// whatever the levels were then and are now.
+/// I3: a leader recognises a repeated batch, even if the first copy was encoded by another
+/// release or at another feature level.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_attempt_is_known_to_every_release_and_level() {
     let before = LevelRange { min: 1, max: 2 };

@@ -86,7 +86,7 @@ async fn each_of_two_partitions_goes_on_by_itself() {
     nodes.have_lead(0, NodeId(1)).await;
     nodes.have_lead(1, NodeId(2)).await;
 
-    // Each partition has a session of the same name. The two know nothing of each other.
+    // Both partitions have a session of the same name, but the sessions are independent.
     let stop = Arc::<AtomicBool>::default();
     let answers = PARTITIONS.map(|_| Arc::<Answers>::default());
     let mut producers = JoinSet::new();
@@ -113,7 +113,7 @@ async fn each_of_two_partitions_goes_on_by_itself() {
     goes_on(&answers[0], 100).await;
     goes_on(&answers[1], 100).await;
 
-    // Partition 0 stands still for a while.
+    // Pause the appends of partition 0. Partition 1 must keep going.
     let leader = nodes.replica_of(0, NodeId(1));
     let held = leader.lead().hold_appends().await;
     let held = held.expect("what is in flight is applied");
@@ -124,15 +124,15 @@ async fn each_of_two_partitions_goes_on_by_itself() {
     drop(held);
     goes_on(&answers[0], 100).await;
 
-    // Partition 1 loses its leader, and partition 0 a follower.
+    // Node 2 is the leader of partition 1 and a follower in partition 0.
     nodes.stop(NodeId(2)).await;
     let term = nodes.replica_of(0, NodeId(1)).group().state().vote;
     goes_on(&answers[0], 100).await;
     goes_on(&answers[1], 100).await;
     assert_eq!(nodes.replica_of(0, NodeId(1)).group().state().vote, term);
 
-    // Partition 0 takes a snapshot and purges its log, so that node 2 is behind in it until
-    // it receives the snapshot.
+    // Partition 0 takes a snapshot and purges its log, so node 2 needs the snapshot to catch up
+    // in that partition.
     for id in [1, 3] {
         purge(&nodes, NodeId(id)).await;
     }

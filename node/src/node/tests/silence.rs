@@ -3,7 +3,8 @@
 use super::*;
 use crate::telemetry::HealthState;
 
-/// I10: appends in flight may still be applied, later ones are not.
+/// I10: when the quorum is lost, appends in flight fail with an unknown outcome. Later appends
+/// are refused as not applied.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_quorum_keeps_nobody_waiting() {
     let mut nodes = Nodes::start(3).await;
@@ -45,7 +46,7 @@ async fn the_only_voter_waits_for_nobody() {
     let unready = tokio::time::timeout(silence, unready).await;
     assert!(unready.is_err(), "it counts as a quorum");
 
-    // While all places are taken, queued appends wait as well.
+    // While all in-flight permits are held, queued appends wait and are not refused.
     let held = partition
         .lead()
         .hold_appends()

@@ -114,8 +114,8 @@ fn client(id: NodeId, nodes: &Nodes) -> EventServiceClient<tonic::transport::Cha
     EventServiceClient::new(endpoint.expect("an address").connect_lazy())
 }
 
-/// Reads the offsets that `id` has from `from_offset` on. A node that does not know yet
-/// which member keeps the events says so, and is asked again.
+/// Reads from node `id`, starting at `from_offset`, and returns the events' offsets. Retries
+/// while the node does not know yet which member keeps the events.
 async fn read(nodes: &Nodes, id: NodeId, from_offset: u64) -> Result<Vec<u64>, tonic::Status> {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -142,8 +142,9 @@ async fn read_once(nodes: &Nodes, id: NodeId, from_offset: u64) -> Result<Vec<u6
     Ok(offsets)
 }
 
-/// Starts a cluster, and stops one follower until the others have purged the entries that
-/// it lacks. Starts it again, so that it receives a snapshot, and returns it too.
+/// Starts a cluster, and stops one follower until the others have purged the entries that it
+/// lacks. Then restarts the follower, so that it receives a snapshot. The returned id is the
+/// follower's.
 async fn with_a_snapshot_sent(payload_bytes: usize) -> (Nodes, Producer, NodeId) {
     let mut nodes = Nodes::start(3).await;
     let mut producer = Producer::open(&nodes).await;
@@ -339,7 +340,8 @@ fn damage_newest_snapshot(nodes: &Nodes, id: NodeId) {
     std::fs::write(&newest, bytes).expect("written");
 }
 
-/// The node still has the purged entries as history, and applies them to an older state.
+/// The node still has the purged entries as history, so it rebuilds the lost snapshot by
+/// applying them to an older state.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_its_newest_snapshot_a_node_starts_from_the_history_it_keeps() {
     let mut nodes = Nodes::start(1).await;
@@ -388,8 +390,8 @@ async fn without_snapshot_and_history_a_node_refuses_its_directory() {
     drop(log);
     nodes.stop(NodeId(1)).await;
     damage_newest_snapshot(&nodes, NodeId(1));
-    // The first start sets the damaged snapshot aside, and the second is refused all the
-    // same.
+    // The first start sets the damaged snapshot aside and fails. The second start must fail
+    // too.
     for _ in 0..2 {
         nodes.start_node(NodeId(1), 1).await;
         let error = nodes.failure(NodeId(1)).await;
@@ -447,7 +449,7 @@ async fn what_no_node_keeps_is_out_of_range_everywhere() {
     nodes.stop_all().await;
 }
 
-/// A file stands where the snapshots' directory was: nothing can be written there.
+/// The snapshot directory is replaced by a file, so no snapshot can be written.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_that_cannot_be_written_ends_nothing_and_is_taken_later() {
     let nodes = Nodes::start(1).await;
@@ -471,7 +473,7 @@ async fn a_snapshot_that_cannot_be_written_ends_nothing_and_is_taken_later() {
     let warned = health.wait_for(|state| state.warnings.contains_key(&Condition::SnapshotFailed));
     let warned = tokio::time::timeout(PATIENCE, warned).await;
     assert!(warned.expect("in time").expect("it runs").is_live());
-    // The node also retries by itself, and then pauses.
+    // The node also retries by itself, and then backs off.
     let again = tokio::time::timeout(PATIENCE, failure.changed()).await;
     again.expect("in time").expect("it runs");
     producer.reports(&nodes, 5, 100).await;

@@ -9,7 +9,8 @@ async fn a_follower_does_not_wait_for_its_leader_s_streams() {
     let follower = nodes.followers()[0];
     nodes.ready(follower).await;
     let node = nodes.running.remove(&follower).expect("it runs");
-    // Checks that the node did not have to give up on a peer, not how fast it was.
+    // A node that waits for a peer gives up only after `DRAIN_TIMEOUT`. Stopping sooner shows
+    // that it did not wait.
     tokio::time::timeout(limits::DRAIN_TIMEOUT, node.shutdown())
         .await
         .expect("it ends by itself");

@@ -10,7 +10,7 @@ use super::*;
 use crate::config::ListenConfig;
 use crate::host::{BindError, ByteStream, Computer, Listen};
 
-/// Bytes that an accepted connection buffers on the way.
+/// The size of each accepted connection's pipe buffer, in bytes.
 const PIPE_BYTES: usize = 64 * 1024;
 
 /// A host whose peer port accepts no connections, and closes the existing ones, while it is
@@ -95,8 +95,8 @@ impl Nodes {
     }
 }
 
-/// The other voters still hear the leader, so they grant no vote. The test does all of it
-/// twice, because the first checks can come before the votes are counted.
+/// The other voters still hear the leader, so they grant no vote. The test cuts the connection
+/// twice, because the first round's assertions can run before the votes are counted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_alone_loses_its_leader_s_connection_changes_no_leader() {
     let cuts: BTreeMap<NodeId, _> = (1..=3)

@@ -102,7 +102,7 @@ async fn held_appends_wait_and_go_on() {
         panic!("{opened:?}");
     };
     let partition = nodes.partition(NodeId(1));
-    // All places of an idle proposer are free.
+    // An idle proposer holds no in-flight permit, so this does not block.
     let held = partition
         .lead()
         .hold_appends()
@@ -120,7 +120,7 @@ async fn held_appends_wait_and_go_on() {
     nodes.stop_all().await;
 }
 
-/// Requests forwarded to a leader wait for its answer until another one leads.
+/// A follower waits for the answer to a forwarded request only until the leader is replaced.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_sees_that_its_leader_was_deposed() {
     let mut nodes = Nodes::start(3).await;

@@ -1,11 +1,10 @@
-//! Start from an older snapshot, after the newest was lost.
+//! Recovery from an older snapshot, after the newest was lost.
 //!
-//! When openraft starts, it applies the entries after the newest snapshot. If that snapshot
-//! is lost, entries may be missing between the snapshot before it and openraft's log,
-//! because the log was purged up to the lost one. This node may still have the purged
-//! entries as history. It applies them to the older state, and writes the result as a new
-//! snapshot that ends where openraft's log begins. If the history does not reach back far
-//! enough, the directory is refused.
+//! When openraft starts, it applies the entries after the newest snapshot. Its log may be
+//! purged up to that snapshot, so losing the snapshot can leave a gap between the previous
+//! snapshot and the log. This node may still have the purged entries as history. It applies
+//! them to the older state, and writes the result as a new snapshot that ends where openraft's
+//! log begins. If the history does not reach back far enough, the node refuses to start.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! Data on disk: taking snapshots, deleting the history that they cover, and deriving
-//! missing records from the log again at start.
+//! Upkeep of the data on disk: takes snapshots, deletes the history that they cover, and
+//! rebuilds missing records from the log at a start.
 
 mod bring_forward;
 mod rederive;

@@ -17,7 +17,7 @@ use huntlog_storage::{
 
 use crate::limits;
 
-/// Error of a replay of the log, which derives missing records or brings a state forward.
+/// Error of a log replay that rebuilds missing records or a lost snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RederiveError {
     /// The log could not be read.
@@ -76,8 +76,8 @@ impl RederiveError {
     }
 }
 
-/// Derives the missing records of entries that the newest snapshot covers, as far back as
-/// the log and the snapshots reach. Reads that need earlier records go to other nodes.
+/// Derives the missing records of entries that the newest snapshot covers. Goes back as far as
+/// the kept log and snapshots allow. Reads that need earlier records go to other nodes.
 pub(in crate::partition) async fn fill_missing_records(
     log: PartitionLog,
     snapshots: SnapshotStore,
@@ -176,9 +176,9 @@ pub(super) fn replay(
     Ok(())
 }
 
-/// Returns the state machine at some index before `gap`, such that no entries are missing
-/// between the two: from an undamaged snapshot, or empty if the log goes back to its first
-/// entry.
+/// Returns a state from which the log can be replayed up to `gap`. It is restored from an
+/// undamaged snapshot before `gap`, or is the empty state if the history begins at the first
+/// entry. Returns `None` if neither is possible.
 fn state_before(
     log: &PartitionLog,
     snapshots: &SnapshotStore,
@@ -204,8 +204,8 @@ fn state_before(
     Ok(None)
 }
 
-/// Verifies the newest snapshot and sets it aside if it is damaged, until the newest one is
-/// undamaged. Entries may still be missing between that one and the log.
+/// Sets damaged snapshots aside, newest first, until it finds an undamaged one. There may still
+/// be a gap between that snapshot and the log.
 pub(in crate::partition) async fn set_damaged_snapshots_aside(
     partition: PartitionId,
     snapshots: SnapshotStore,

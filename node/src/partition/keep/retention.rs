@@ -1,15 +1,14 @@
-//! Deletion of old history, if the operator asks for it. By default history is kept for
-//! ever.
+//! Deletion of old history, if the operator asks for it. By default history is kept for ever.
 //!
-//! History is deleted up to a snapshot, the base. The limits decide which entries can be
-//! deleted, and the base is the newest snapshot that covers only such entries. The newest
-//! snapshot of all is never the base. If it turns out damaged, nothing is lost: every later
-//! state can be derived from the base.
+//! History is deleted up to a snapshot, called the base. The limits decide which entries can be
+//! deleted, and the base is the newest snapshot that covers only such entries. At least one
+//! snapshot must be newer than the base. If that newer snapshot turns out damaged, nothing is
+//! lost: every later state can be derived from the base.
 //!
-//! The base and the newest snapshot are verified before anything is deleted. First
-//! openraft's log is purged through the base: a follower that needs earlier entries then
-//! receives a snapshot. Then readers lose access to the same entries. Last, storage deletes
-//! the segments that hold nothing else.
+//! The base and the newest snapshot are verified before anything is deleted. First openraft's
+//! log is purged through the base: a follower that needs earlier entries then receives a
+//! snapshot. Then readers lose access to the same entries. Last, storage deletes the segments
+//! that hold nothing else.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +27,7 @@ use huntlog_raft::{Group, entry_data};
 /// limit is exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
-    /// The age from which events can be deleted, by the log's time.
+    /// The age at which events may be deleted, measured in the log's time.
     pub max_age: Option<Duration>,
     /// The total size of all segments above which the oldest are deleted.
     pub max_bytes: Option<u64>,
@@ -68,8 +67,8 @@ impl Retention {
             match goes {
                 Some(true) => last_to_go = Some(last),
                 Some(false) => break,
-                // A segment that ends with an entry of Raft's own has no time. It is
-                // deleted with the next segment, once that one is too old.
+                // Raft's internal entries have no time stamp, so a segment that ends with one
+                // has no known age. It is deleted once a later segment is too old.
                 None => {}
             }
             bytes -= segment.bytes;
@@ -238,9 +237,9 @@ enum Base {
     Missing,
 }
 
-/// Chooses the base when everything through `last` can be deleted. `indexes` are those of
-/// the snapshots, in ascending order. `history_start` is the first index of the history,
-/// and `applied` the last applied one.
+/// Chooses the base, given that all entries through `last` may be deleted. `indexes` are the
+/// snapshots' log indexes, in ascending order. `history_start` is the first index of the
+/// history, and `applied` is the last applied index.
 fn next_base(indexes: &[u64], last: u64, history_start: u64, applied: Option<u64>) -> Base {
     let Some((newest, older)) = indexes.split_last() else {
         // A node that has just started may not know yet what is committed.
@@ -331,7 +330,7 @@ mod tests {
         assert_eq!(next_base(&[40, 90], 100, 0, applied), Base::At(40));
         assert_eq!(next_base(&[130], 100, 0, applied), Base::Later);
         assert_eq!(next_base(&[120, 130], 100, 0, applied), Base::Later);
-        // A base needs a newer snapshot beside it.
+        // A snapshot can be the base only if a newer snapshot exists.
         assert_eq!(next_base(&[90], 100, 0, applied), Base::Missing);
         // Nothing was applied after the snapshot, so another one would be the same.
         assert_eq!(next_base(&[90], 100, 0, Some(90)), Base::Later);
@@ -350,7 +349,7 @@ mod tests {
         };
         let found = retention.last_to_go(&segments(), 0, 60_000, |_| None);
         assert_eq!(found, None);
-        // A later segment bounds the age of those before it.
+        // A segment of unknown age is at least as old as any later segment.
         for (known, expected) in [(20, Some(20)), (50, Some(50))] {
             let found = retention.last_to_go(&segments(), 0, 60_000, |index| {
                 (index == known).then_some(index * 1_000)

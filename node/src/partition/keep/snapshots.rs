@@ -18,7 +18,7 @@ const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotEvery {
-    /// The payload bytes of new log.
+    /// The payload bytes applied since the last snapshot.
     pub bytes: u64,
     /// The time since the last snapshot.
     pub interval: Duration,
@@ -49,7 +49,7 @@ pub(in crate::partition) async fn take_snapshots(
         let bytes = replica.bytes_since_snapshot();
         let failed = replica.snapshot_failure().borrow().is_some();
         if !failed {
-            // An operator may have taken the snapshot that this task could not.
+            // Clear any earlier failure: an operator may have taken a snapshot since.
             attempts.note_success();
         }
         let due =
@@ -94,15 +94,15 @@ async fn snapshot_through(group: &Group, replica: &Replica, index: u64) -> Resul
             if failure.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
-            // The watch also changes when a snapshot is written after all.
+            // The watch also changes when a successful snapshot clears the error.
             if let Some(reason) = failure.borrow_and_update().clone() {
                 return reason;
             }
         }
     });
     loop {
-        // openraft ignores the request while it builds another snapshot. That one may end
-        // before `index`, so ask again.
+        // openraft ignores the request while it builds another snapshot. That snapshot may not
+        // cover `index`, so ask again.
         group.take_snapshot().await?;
         tokio::select! {
             biased;

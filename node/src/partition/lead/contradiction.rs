@@ -1,9 +1,8 @@
 //! Replicas whose digests differ from this node's (I7).
 //!
-//! A replica that differs from its leader stops by itself. If the leader is wrong, every
-//! other replica stops, and the leader would go on alone with a state that nobody shares.
-//! So replicas report their digests to the leader, and a node that a quorum contradicts
-//! stops as well.
+//! A replica that differs from its leader stops by itself. If the leader is wrong, every other
+//! replica stops, and the leader would go on alone with a state that nobody shares. So replicas
+//! report their digests to the leader, which also stops if a quorum disagrees with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +21,7 @@ pub struct Contradiction {
     pub theirs: Digest,
 }
 
-/// Error of a node whose digest differs from those of more than half of the voters.
+/// Error when more than half of the voters report a digest that differs from this node's.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(
     "a quorum contradicts this node: nodes {voters:?} of partition {partition} have other digests at log index {index} (here {ours}); this node's state is wrong, the log is not, and nothing that was acknowledged is lost: start every node again; if it stops at an entry that carries this node's digest, set raft.ignore_digests_through as it says", index = .at.log_index, ours = .at.ours
@@ -63,7 +62,8 @@ impl Contradictions {
         let agrees = ours == theirs.digest;
         self.seen.send_if_modified(|seen| {
             if agrees {
-                // The node was replaced, or has restarted on the right state.
+                // Forget any earlier mismatch: the node was replaced, or has restarted with the
+                // right state.
                 return seen.remove(&node).is_some();
             }
             let contradiction = Contradiction {

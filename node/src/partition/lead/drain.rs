@@ -11,8 +11,8 @@ use crate::partition::error::AdminError;
 use huntlog_raft::NodeId;
 
 impl Lead {
-    /// Drains this node: hands leadership to one of `successors`, if this node has it, and
-    /// does not stand for election any more while another node leads.
+    /// Drains this node. If it leads, it hands leadership to one of `successors`. From then on
+    /// it does not stand for election while another node leads.
     ///
     /// # Errors
     /// When no node takes leadership over. This node then stays in service.
@@ -38,10 +38,10 @@ impl Lead {
         self.group.set_elects(!drained);
     }
 
-    /// Leaves leadership to nodes in service while this node is drained. If this node
-    /// leads, it hands leadership to one of them, or keeps it while there is none. If it
-    /// hears no leader for [`limits::DRAINED_SILENCE_MAX`], it stands for election: a node
-    /// in service would have been elected by then. Returns when Raft stops.
+    /// Keeps this node from leading while it is drained, as far as possible. If this node
+    /// leads, it hands over as soon as a node in service is available. It stands for election
+    /// only after hearing from no leader for [`limits::DRAINED_SILENCE_MAX`]: a node in service
+    /// would have been elected by then. Returns when Raft stops.
     pub async fn avoid_leadership(&self) {
         let mut group = self.group.watch();
         let mut keeps = false;
@@ -65,7 +65,7 @@ impl Lead {
                 changed = group.changed() => if changed.is_err() {
                     return;
                 },
-                // Poll: silence does not change the watched state.
+                // Poll as well, because the watch does not fire when the leader falls silent.
                 () = tokio::time::sleep(limits::RETRY_DELAY_UNAVAILABLE) => {}
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Time for which an answer of Raft's core is cached.
+/// Time for which the last contact reported by Raft's core is cached.
 const CONTACT_REUSED: Duration = Duration::from_millis(20);
 /// Deadline for an answer of Raft's core, which may be busy.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -34,8 +34,9 @@ impl LeaderContact {
         }
     }
 
-    /// Returns the time since the last contact: cached, or as answered by `ask`. `None` if
-    /// there was no contact since the start. The time can be too long, never too short.
+    /// Returns the time since the last contact, from the cache or else from `ask`. `None` if
+    /// there was no contact since the start. The result may be an overestimate, but never an
+    /// underestimate.
     pub(super) async fn since(
         &self,
         ask: impl Future<Output = Option<Duration>>,
@@ -62,8 +63,8 @@ impl LeaderContact {
         self.silent.load(Ordering::Relaxed)
     }
 
-    /// Records whether the time `since` the last contact exceeds `silence_max`, and returns
-    /// the result if it has changed.
+    /// Records whether the leader is silent, which means that `since` exceeds `silence_max`.
+    /// Returns the new value, or `None` if it is unchanged.
     pub(super) fn update_silence(
         &self,
         since: Option<Duration>,

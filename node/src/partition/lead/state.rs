@@ -1,4 +1,4 @@
-//! This node's knowledge of its group's leadership, and its decisions about it.
+//! This node's view of who leads its group, and the state behind its leadership decisions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,14 +57,14 @@ impl Lead {
         self.proposer.hold_appends().await
     }
 
-    /// Returns the contact with the quorum that follows this node.
+    /// Returns the tracker of this leader's contact with its quorum.
     pub fn quorum(&self) -> &QuorumContact {
         &self.quorum
     }
 
-    /// Returns the time since this node last heard from a leader, or from a quorum while it
-    /// leads; `None` if it has not heard from one since it started. The time can be too
-    /// long, never too short.
+    /// Returns the time since this node last heard from a leader. If this node leads, contact
+    /// with a quorum counts instead. Returns `None` if there was no contact since the start.
+    /// The result may be an overestimate, but never an underestimate.
     pub async fn since_contact(&self) -> Option<Duration> {
         match self.quorum.age() {
             Some(age) => Some(age),
@@ -72,9 +72,9 @@ impl Lead {
         }
     }
 
-    /// Returns whether the leader, or the quorum while this node leads, has been silent for
-    /// too long. Raft's own state does not show this: it names the old leader until another
-    /// one is elected. Without a quorum, that never happens.
+    /// Returns whether the leader has been silent for too long. If this node leads, the
+    /// quorum's silence counts instead. Raft's own state does not show silence: it names the
+    /// old leader until another one is elected, which never happens without a quorum.
     pub fn is_silent(&self) -> bool {
         self.contact.is_silent()
     }

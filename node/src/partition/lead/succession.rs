@@ -1,11 +1,10 @@
-//! Quick succession: a follower whose connection to the leader breaks asks for votes as
-//! soon as the leader's lease is over, and does not wait for the election timer as well.
+//! Fast failover: a follower whose connection to the leader breaks asks for votes as soon as
+//! the leader's lease expires, without also waiting for the election timer.
 //!
-//! When a leader's process ends, its connections break at once, while its silence is only
-//! noticed when the election timer runs out. A broken connection is only a hint: while the
-//! lease lasts, here or at a quorum, no node grants a vote, so a leader that only lost a
-//! connection stays. When no connection breaks, as in a network partition, the election
-//! timer works as usual.
+//! When a leader's process ends, its connections break at once, well before the election timer
+//! runs out. A broken connection is only a hint. No node grants a vote while it considers the
+//! lease valid, so a leader that still reaches a quorum keeps leading. When no connection
+//! breaks, as in a network partition, the election timer works as usual.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -19,7 +18,7 @@ use huntlog_raft::{Ballot, NodeId, RaftTimings};
 /// Timings of a follower's requests for votes after a connection has broken.
 #[derive(Debug, Clone, Copy)]
 struct SuccessionTimings {
-    /// The lease of a leader at its followers.
+    /// The length of the leader's lease, as its followers count it.
     lease: Duration,
     /// The time between the requests of two candidates, so that they do not split the vote.
     /// One heartbeat interval is enough: if the network is fast enough for heartbeats, an
@@ -37,16 +36,15 @@ impl From<RaftTimings> for SuccessionTimings {
 }
 
 impl SuccessionTimings {
-    /// Returns the time from the last contact with the leader to a candidate's request for
-    /// votes, with `others` candidates before it. The quarter turn is for nodes that
-    /// received the last heartbeat a little later: their lease has to be over too.
+    /// Returns how long after its last contact with the leader a candidate asks for votes, if
+    /// `others` candidates go first. The extra quarter of `turn` lets the lease also expire on
+    /// nodes that received the last heartbeat a little later.
     fn due(self, others: usize) -> Duration {
         self.lease + self.turn / 4 + self.turns(others)
     }
 
-    /// Returns the time after which a candidate asks again, when there are `candidates` of
-    /// them. Each of the others has its turn in between. A lone candidate waits one more
-    /// turn for answers.
+    /// Returns the interval between one candidate's requests for votes: one turn for each of
+    /// the `candidates`. A lone candidate waits two turns, to leave time for answers.
     fn round(self, candidates: usize) -> Duration {
         self.turns(candidates.max(2))
     }
@@ -58,8 +56,8 @@ impl SuccessionTimings {
 }
 
 impl Lead {
-    /// Asks for votes whenever the connection to the leader breaks and the leader is not
-    /// heard on another one. Returns when Raft stops.
+    /// Asks for votes whenever the leader's connection breaks, unless the leader reconnects in
+    /// time. Returns when Raft stops.
     pub async fn succeed_leaders(&self) {
         let mut group = self.group.watch();
         let raft_ended = async { while group.changed().await.is_ok() {} };
@@ -76,7 +74,7 @@ impl Lead {
             let heard_on = leader.borrow_and_update().clone();
             if let Some(mut connection) = heard_on {
                 tokio::select! {
-                    // Nothing is sent on `end`: it changes when the connection breaks.
+                    // Nothing is sent on `end`. The channel closes when the connection breaks.
                     _ = connection.end.changed() => self.succeed(connection.vote).await,
                     changed = leader.changed() => {
                         changed.expect(OWN_SENDER);
@@ -84,14 +82,14 @@ impl Lead {
                     }
                 }
             }
-            // Wait for the first leader, the next, or the same one on another connection.
+            // Wait until a new leader connects, or the same leader reconnects.
             leader.changed().await.expect(OWN_SENDER);
         }
     }
 
-    /// Asks for votes to replace the leader of `lost`, round after round, until the vote
-    /// changes or the leader is heard again. Without a quorum the rounds go on for ever, as
-    /// elections by the timer would. Each round postpones the election timer.
+    /// Asks for votes repeatedly, until this node's vote changes or the old leader is heard
+    /// again. `lost` is the ballot that elected the old leader. Without a quorum the rounds go
+    /// on for ever, as ordinary elections would. Each round postpones the election timer.
     async fn succeed(&self, lost: Ballot) {
         let timings = SuccessionTimings::from(self.timings);
         let broke = Instant::now();
@@ -131,8 +129,8 @@ impl Lead {
         state.vote == *leader && state.voters().contains(&self.node_id)
     }
 
-    /// Returns the voters that ask for votes when the leader of `lost` is gone, in the
-    /// order of their turns.
+    /// Returns the candidates in the order in which they ask for votes. `lost` is the ballot
+    /// that elected the old leader.
     fn candidates(&self, lost: &Ballot) -> BTreeSet<NodeId> {
         let drained = self.drained.others();
         let mut candidates = self.group.state().voters();

@@ -8,14 +8,14 @@ use crate::partition::error::AdminError;
 use huntlog_raft::{MemberProgress, NodeId, ProposeError};
 
 impl Lead {
-    /// Hands leadership to the most suitable of `successors`, and returns once this node
-    /// sees it lead. A successor that lacks an entry does not take over. So appends in
-    /// flight are applied first, and later ones wait. Once another node leads, the waiting
-    /// ones are refused as not appended.
+    /// Hands leadership to the most suitable of `successors`, and returns once this node sees
+    /// the successor lead. A successor can take over only if it has every entry. So appends in
+    /// flight are applied first, and new appends are held back. Once another node leads, the
+    /// held appends are refused as not appended.
     ///
     /// # Errors
-    /// When this node does not lead, none of `successors` is another voter, another node
-    /// takes over instead, or none does within [`limits::LEADER_TRANSFER_TIMEOUT`].
+    /// When this node does not lead, or `successors` contains no other voter. Also when the
+    /// wrong node takes over, or no node does within [`limits::LEADER_TRANSFER_TIMEOUT`].
     pub async fn transfer(&self, successors: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
         let voters = self.group.state().voters();
         let successors = successors.intersection(&voters).copied().collect();
@@ -33,9 +33,9 @@ impl Lead {
         self.hand_to(target).await
     }
 
-    /// Completes a membership change whose first step (joint consensus) is committed, if
-    /// this node leads. If the change removes this node, hands leadership over instead, and
-    /// the next leader completes the change.
+    /// If this node leads, completes a membership change whose first step (joint consensus) is
+    /// committed. If the change removes this node, hands leadership over instead, and the next
+    /// leader completes the change.
     ///
     /// # Errors
     /// When the change cannot be completed, or leadership cannot be handed over.
@@ -57,8 +57,8 @@ impl Lead {
         }
     }
 
-    /// Returns whether enough other voters for a quorum have entries on disk that this
-    /// leader's disk lacks. They can then go on without this leader.
+    /// Returns whether a quorum of other voters has durably stored entries that this leader's
+    /// disk lacks. Those voters can then go on without this leader.
     pub fn others_are_ahead(&self) -> bool {
         let own = self.replica.log().durable_index();
         let voters = self.group.state().voters();
@@ -103,7 +103,7 @@ impl Lead {
         }
         self.group.transfer_leader(target).await?;
         let limit = limits::LEADER_TRANSFER_TIMEOUT;
-        // This node itself may be elected again.
+        // Also stop waiting if this node itself is re-elected in a later term.
         let changed = group.wait_for(|state| {
             let leader = state.leader?;
             (leader != self.node_id || state.vote.term > term).then_some(leader)

@@ -1,8 +1,8 @@
-//! The other members' histories: how far back each of them reaches.
+//! Tracks how far back each other member's history reaches.
 //!
-//! A node that joined by a snapshot, or whose retention has deleted more than another's,
-//! lacks events that the cluster still has. So nodes tell each other the earliest offset
-//! that they can read.
+//! A node can lack events that other nodes still have: it may have joined through a snapshot,
+//! or its retention may have deleted more. So nodes tell each other the earliest offset that
+//! they can read.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -23,7 +23,7 @@ pub(in crate::partition) struct Histories {
     known: BTreeMap<NodeId, LastAnswer>,
 }
 
-/// The member that has events which this node lacks.
+/// The result of looking for a member that has events which this node lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HistoryElsewhere {
     /// Another member has the events.
@@ -52,8 +52,8 @@ impl Histories {
         self.known.insert(id, known);
     }
 
-    /// Finds a member that has the events from `offset` on. Of several, it is the one that
-    /// answered last.
+    /// Finds a member that has the events from `offset` on. Prefers the member that answered
+    /// most recently.
     pub(in crate::partition) fn find_holder(
         &self,
         offset: u64,

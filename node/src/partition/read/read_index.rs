@@ -1,4 +1,4 @@
-//! Linearizable reads: one question to the leader serves all waiting callers.
+//! Linearizable reads: one read-index request to the leader serves all waiting callers.
 
 use std::sync::Arc;
 
@@ -170,7 +170,8 @@ impl Asker {
     }
 }
 
-/// Describes the cause for the caller. Raft's own messages name its internals.
+/// Explains to the client why no read index was confirmed. Raft's own error messages are
+/// replaced, because they refer to its internals.
 fn obstacle(leader: NodeId, status: &tonic::Status) -> String {
     let transport = std::error::Error::source(status).is_some();
     match status.code() {

@@ -76,7 +76,7 @@ pub(crate) struct EventReader {
     kept: Option<(ReadEntry, OwnedSemaphorePermit)>,
 }
 
-/// An entry and its record: what applying the entry decided.
+/// An entry and its record, which holds the results of applying the entry.
 pub(super) struct ReadEntry {
     index: u64,
     pub(super) data: Bytes,
@@ -123,11 +123,11 @@ impl EventReader {
         self.next_offset
     }
 
-    /// Delivers the matching events that are applied up to `end`, in order and each with
-    /// its log index, until the sink is full. Returns whether `end` was reached.
+    /// Passes the matching events up to `end` to `sink`, in order and each with its log index.
+    /// Stops early when the sink is full. Returns whether `end` was reached.
     ///
-    /// Reads at most [`limits::LOG_READ_BYTES_MAX`] of log, so that it returns and shows
-    /// progress even if the filter matches little.
+    /// Reads at most [`limits::LOG_READ_BYTES_MAX`] of log, so that the caller can report
+    /// progress even if few events match.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -139,7 +139,8 @@ impl EventReader {
         let mut budget = limits::LOG_READ_BYTES_MAX;
         let mut kept = self.kept.take();
         while self.skip_to_concerned(end.next_index) {
-            // Entries from the disk hold their room until they are delivered.
+            // Entries read from disk count against the memory budget until they are
+            // delivered.
             let (entries, last, room) = match self.replica.tail().get(self.next_index) {
                 TailLookup::NotYet => break,
                 TailLookup::Entry(entry) => {
@@ -178,8 +179,8 @@ impl EventReader {
         Ok(true)
     }
 
-    /// Moves on to the next entry that concerns a wanted hunt. Returns false when there is
-    /// none before `end_index`.
+    /// Skips entries that concern none of the filter's hunts, if the filter names any. Returns
+    /// false when no entry is left before `end_index`.
     fn skip_to_concerned(&mut self, end_index: u64) -> bool {
         if !self.filter.hunts.is_empty() && self.next_index < end_index {
             let machine = self.replica.machine();
@@ -256,11 +257,12 @@ fn read_entries(
     Range { start, end }: Range<u64>,
 ) -> Result<Vec<ReadEntry>, ReadEventsError> {
     let log = replica.log();
-    // Read no more than one message takes: most of the rest would be read again.
+    // Read only enough for one message. Most further entries would be discarded and read again.
     let entries = log.read_history(start..end, limits::READ_MESSAGE_BYTES_TARGET)?;
     let end = entries.last().map_or(start, |entry| entry.id.index + 1);
     let records = log.records(start..end, limits::RECORDS_READ_BYTES_MAX)?;
-    // Fewer records than entries are fine if the records have reached their size limit.
+    // There may be fewer records than entries only if the read hit its size limit. Otherwise a
+    // record is missing.
     let bytes: usize = records.iter().map(|(_, record)| record.len()).sum();
     if records.len() < entries.len() && bytes < limits::RECORDS_READ_BYTES_MAX {
         let index = start + records.len() as u64;
@@ -306,9 +308,9 @@ pub(in crate::partition) async fn earliest_offset(
     .await?
 }
 
-/// Returns the index of the first entry from which all applied entries can be read without
-/// a gap, and the offset of its first event. After a snapshot from another node, that is
-/// the next entry after the snapshot, which may not exist yet.
+/// Returns the log index and the offset at which the contiguous applied entries on disk begin.
+/// If a peer's snapshot was installed, this is the first entry after the snapshot. That entry
+/// may not exist yet.
 fn earliest_on_disk(replica: &Replica, mark: AppliedMark) -> Result<(u64, u64), ReadEventsError> {
     let log = replica.log();
     let start = log.history_start();
@@ -398,8 +400,8 @@ mod tests {
         }
     }
 
-    /// Writes a log in which `players` solve the first clue of a hunt, `per_entry` in each
-    /// entry. Returns the log, how far it is applied, and its last entry as applied.
+    /// Writes a log in which `players` players solve the first clue of a hunt, `per_entry` of
+    /// them in each entry. Returns the log, how far it is applied, and the last applied entry.
     fn solved(players: usize, per_entry: usize) -> (OnDisk, AppliedMark, Applied) {
         let mut disk = OnDisk::new();
         let mut applied = disk.apply(&[encode_open_session("s", b"a nonce")]);
@@ -469,7 +471,8 @@ mod tests {
         );
     }
 
-    /// I11: releases before 0.3.0 kept all names of unlocked clues in a record.
+    /// I11: releases before 0.3.0 stored the name of every unlocked clue, so their records can
+    /// be too large. Such a record is derived again when it is read.
     #[tokio::test]
     async fn a_record_that_is_too_large_is_replaced_by_what_is_derived_now() {
         const PLAYERS: u8 = 20;

@@ -44,9 +44,9 @@ enum RecordedOutcomeError {
     Elsewhere,
 }
 
-/// Returns the outcome of the batch that `command` repeats, from the entry at `log_index`
-/// that applied it. Fails when this node does not have the entry, because it was deleted or
-/// a snapshot was received instead.
+/// Reads the original outcome of a repeated batch. `command` is the repetition, and the entry
+/// at `log_index` applied the original. Fails when this node does not have that entry, because
+/// it was deleted or a snapshot was received instead.
 async fn recorded_outcome(
     replica: &Arc<Replica>,
     log_index: u64,
@@ -166,8 +166,8 @@ pub(super) mod tests {
         result
     }
 
-    /// The machine always keeps a session's last result, so the test asks as if it were
-    /// dropped.
+    /// The machine always keeps a session's last result, so the test only pretends that the
+    /// result was dropped.
     #[tokio::test]
     async fn an_outcome_that_memory_dropped_is_told_from_the_disk() {
         let mut disk = OnDisk::new();

@@ -105,8 +105,8 @@ impl Tail {
             .map_or(TailLookup::NotYet, |entry| TailLookup::Entry(entry.clone()))
     }
 
-    /// Returns the index of the entry that holds `offset`, or of the first after it; `None`
-    /// when it is older than the tail, or not applied yet.
+    /// Returns the index of the entry that holds `offset`; `None` when the offset is older than
+    /// the tail, or not applied yet.
     pub fn index_of_offset(&self, offset: u64) -> Option<u64> {
         let window = self.window.read();
         let first = window.entries.front()?;

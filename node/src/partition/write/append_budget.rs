@@ -6,8 +6,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::limits;
 
-/// Budget for the appends in flight of a node, those of all its partitions and those that
-/// it forwards: [`limits::IN_FLIGHT_BYTES_MAX`]. Clones share the same budget.
+/// A node's budget for appends in flight: [`limits::IN_FLIGHT_BYTES_MAX`]. It covers all
+/// partitions, and forwarded appends too. Clones share the same budget.
 #[derive(Debug, Clone)]
 pub struct AppendBudget {
     /// Units of [`limits::IN_FLIGHT_BYTES_PER_APPEND_MIN`].
@@ -26,7 +26,7 @@ impl AppendBudget {
     /// Reserves room for an append of `bytes`, until the permit is dropped. Returns `None`
     /// when there is too little.
     pub(crate) fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        // Each append costs something besides its bytes.
+        // Round up to the next unit, because an append's bookkeeping takes memory too.
         let units = u32::try_from(bytes / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN + 1).ok()?;
         self.units.clone().try_acquire_many_owned(units).ok()
     }

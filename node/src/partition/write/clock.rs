@@ -1,12 +1,12 @@
-//! The stamps that entries carry: the cluster's time.
+//! The time stamps of entries, which define the cluster's time.
 //!
-//! Applying an entry does not read a clock: a hunt starts and ends by the stamps of the
-//! log. A leader's own clock may be wrong, so a stamp stays within a second of the median
-//! of the voters' clocks. Without the clocks of a quorum, stamps advance by monotonic time
-//! from the last one.
+//! Applying an entry does not read a clock: a hunt starts and ends by the stamps in the log. A
+//! leader's own clock may be wrong, so a stamp stays within a second of the median of the
+//! voters' clocks. Without clock readings from a quorum, a new stamp is the last stamp plus the
+//! elapsed monotonic time.
 //!
-//! The log's time never goes back, so a step too far ahead could not be undone. A step
-//! above a limit needs an operator's consent.
+//! The log's time never goes back, so a step too far ahead could not be undone. A step above a
+//! limit needs an operator's consent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -27,13 +27,14 @@ pub(crate) fn wall_clock_ms() -> i64 {
         .map_or(0, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Error when the clocks are further ahead of the log's time than an entry can move it.
+/// Error when the clocks are so far ahead of the log's time that catching up needs an
+/// operator's consent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the nodes' clocks say {}, and the log's time is {}", time_in_words(*.clock_ms), time_in_words(*.log_ms))]
 pub struct TimeJump {
     /// The log's time, in milliseconds since 1970; 0 when it has none.
     pub log_ms: u64,
-    /// The time of the clocks, in milliseconds since 1970.
+    /// The nodes' wall-clock time, in milliseconds since 1970.
     pub clock_ms: u64,
 }
 
@@ -51,7 +52,7 @@ pub(crate) fn time_in_words(time_ms: u64) -> String {
 pub(in crate::partition) struct Stamp {
     /// The time in milliseconds since 1970.
     pub(in crate::partition) time_ms: u64,
-    /// The log's time before this stamp, if the step is long enough to be logged.
+    /// The log's time before this stamp. Set only if the jump is large enough for a warning.
     pub(in crate::partition) from_ms: Option<u64>,
 }
 
@@ -72,12 +73,12 @@ struct State {
     /// Differences from this node's clock are not stored, because they would become wrong
     /// when that clock jumps.
     clocks_ms: BTreeMap<NodeId, (i64, Instant)>,
-    /// The last stamp of each partition's log. An operator accepts a long step for one log
-    /// at a time.
+    /// The last stamp of each partition's log. The stamps are kept apart because an operator
+    /// approves a time jump for one partition at a time.
     last: BTreeMap<PartitionId, Given>,
 }
 
-/// A stamp in milliseconds, and when it was given.
+/// A stamp in milliseconds, and the instant at which it was recorded.
 type Given = (u64, Instant);
 
 /// A reading of the clocks, for metrics and readiness.
@@ -137,8 +138,9 @@ impl LogClock {
         }
     }
 
-    /// Waits until the time is known from more than this node's own clock, which may be
-    /// wrong. Waits for [`limits::HELLO_TIMEOUT`] at most.
+    /// Waits until the log has a stamp or a quorum's clocks are known. Before that, a stamp
+    /// would rest on this node's own clock alone, which may be wrong. Waits for
+    /// [`limits::HELLO_TIMEOUT`] at most.
     pub(in crate::partition) async fn known(&self, partition: PartitionId) {
         let known = async {
             loop {
@@ -154,7 +156,7 @@ impl LogClock {
                 learnt.await;
             }
         };
-        // If no other clock answers, the log begins with this node's own.
+        // On a timeout, the log's first stamp comes from this node's own clock.
         let _ = tokio::time::timeout(limits::HELLO_TIMEOUT, known).await;
     }
 
@@ -169,7 +171,7 @@ impl LogClock {
         state.checked(last, Instant::now(), wall_clock_ms())
     }
 
-    /// Returns the first partition whose log the clocks are too far ahead of.
+    /// Returns the first partition whose log time is too far behind the clocks.
     pub fn too_far_ahead(&self) -> Option<(PartitionId, TimeJump)> {
         let state = self.state.lock();
         let (now, wall_ms) = (Instant::now(), wall_clock_ms());
@@ -232,7 +234,8 @@ fn whole_ms(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Returns the log's time `now`, if it has any: its last stamp, and what has passed since.
+/// Returns the log's time at `now`: the last stamp plus the time elapsed since. `None` if there
+/// is no stamp yet.
 fn extrapolated(last: Option<Given>, now: Instant) -> Option<u64> {
     let (stamp, at) = last?;
     let elapsed = u64::try_from(now.duration_since(at).as_millis()).unwrap_or(u64::MAX);
@@ -295,8 +298,8 @@ impl State {
             return None;
         }
         clocks.sort_unstable();
-        // Of an even number of clocks, take the lower of the two in the middle, so that
-        // time does not run ahead.
+        // With an even number of clocks, take the lower median, so that time does not run
+        // ahead.
         Some(clocks[(clocks.len() - 1) / 2])
     }
 }
@@ -309,7 +312,8 @@ mod tests {
 
     const WALL_MS: i64 = 10 * HOUR_MS;
 
-    /// Creates a state with the others' clocks, each given by its lead over [`WALL_MS`].
+    /// Creates a state in which each peer's clock is the given number of milliseconds ahead of
+    /// [`WALL_MS`].
     fn state(own_id: NodeId, ahead: &[(NodeId, i64)]) -> (State, Instant) {
         let now = Instant::now();
         let clock = |(id, ahead): &(NodeId, i64)| (*id, (WALL_MS + ahead, now));
@@ -396,7 +400,7 @@ mod tests {
             refused.to_string(),
             "the nodes' clocks say 1971-02-06T10:00:00Z, and the log's time is 1970-01-01T10:00:00Z"
         );
-        // While the log has no time, any time up to the limit is accepted.
+        // Before the log's first stamp, any time up to `LOG_TIME_MAX_MS` is accepted.
         let (mut state, now) = state(NodeId(1), &[(NodeId(2), 0), (NodeId(3), 0)]);
         assert_eq!(state.checked(None, now, WALL_MS), Ok(WALL_MS as u64));
         let late_ms = limits::LOG_TIME_MAX_MS + 1;

@@ -33,7 +33,7 @@ pub struct Committed {
     pub result: CommandResult,
     /// The log entry that carries it.
     pub log_index: u64,
-    /// The log's time of that entry, in milliseconds since 1970.
+    /// The log's time once that entry is applied, in milliseconds since 1970.
     pub time_ms: u64,
     /// The trace of a client's batch, which ends once the caller is done with this result.
     trace: Option<Box<AppendTrace>>,
@@ -244,8 +244,8 @@ impl Proposer {
         let _ = drained.wait_for(|drained| *drained).await;
     }
 
-    /// Holds back new commands as long as the returned guard lives, once everything in
-    /// flight is applied. Returns `None` when that takes longer than
+    /// Waits until everything in flight is applied, and holds back new commands until the
+    /// returned guard is dropped. Returns `None` when the wait exceeds
     /// [`limits::HELD_APPENDS_WAIT_MAX`].
     pub(in crate::partition) async fn hold_appends(&self) -> Option<HeldAppends> {
         let applied = self.shared.in_flight.clone().acquire_many_owned(ALL_PLACES);
@@ -254,8 +254,8 @@ impl Proposer {
         Some(HeldAppends { _places: places })
     }
 
-    /// Refuses the commands that are still queued, as not appended. Called when nothing
-    /// proposes them any more.
+    /// Refuses the commands that are still queued, as not appended. Called once they can no
+    /// longer be proposed.
     pub(in crate::partition) fn refuse_queued(&self) {
         let waiting = std::mem::take(&mut self.shared.queue.lock().waiting);
         refuse(waiting, &WriteError::Stopping, &self.shared.metrics);
@@ -274,8 +274,8 @@ impl Proposer {
             if !self.something_waits().await {
                 break;
             }
-            // Take a place only now: `hold_appends` waits for all places, and an idle
-            // proposer must not keep one.
+            // Take an in-flight permit only once there is work: `hold_appends` needs all
+            // permits, so an idle proposer must not hold one.
             let place = self.next_place(&parts.quorum).await;
             let batch = self.next_batch();
             if parts.quorum.is_lost() {
@@ -288,9 +288,10 @@ impl Proposer {
         self.shared.drained.send_replace(true);
     }
 
-    /// Refuses proposed commands once no quorum follows this node and they have waited for
-    /// [`QuorumContact::silence_max`]. openraft itself answers only when it hears of
-    /// another leader. Until then the entry still counts as in flight.
+    /// Times out proposed commands while this node has no quorum. After
+    /// [`QuorumContact::silence_max`], their callers are told that the outcome is unknown.
+    /// openraft itself answers only when it hears of another leader. Until it does, the entries
+    /// still count as in flight.
     async fn give_up_unanswered(&self, quorum: &QuorumContact) {
         let mut is_silent = false;
         loop {
@@ -327,11 +328,11 @@ impl Proposer {
         }
     }
 
-    /// Waits for a place among the entries in flight.
+    /// Waits for a permit to put another entry in flight.
     ///
-    /// When a leader is cut off while all places are taken, none becomes free: openraft
-    /// answers those entries only once it hears of another leader. Meanwhile queued
-    /// commands are refused as not appended, so that callers can go elsewhere.
+    /// If a leader is cut off while all permits are taken, none is released: openraft answers
+    /// the entries in flight only once it hears of another leader. Meanwhile queued commands
+    /// are refused as not appended, so that callers can go elsewhere.
     async fn next_place(&self, quorum: &QuorumContact) -> OwnedSemaphorePermit {
         loop {
             let place = self.shared.in_flight.clone().acquire_owned();
@@ -360,8 +361,8 @@ impl Proposer {
         }
     }
 
-    /// Takes as many waiting commands as fit into one entry, or none when they were refused
-    /// meanwhile.
+    /// Takes as many queued commands as fit into one entry. The result is empty if the queued
+    /// commands have been refused in the meantime.
     fn next_batch(&self) -> Vec<Submission> {
         let mut queue = self.shared.queue.lock();
         let count = entry_fill(&queue.waiting);
@@ -444,7 +445,7 @@ impl Proposal for ProposedEntry {
 
     fn ended(self, answered: Result<Answered, Unanswered>) {
         let proposed = self.shared.proposed.lock().remove(&self.number);
-        // If the commands are no longer listed, their callers have already been refused.
+        // If the entry is no longer listed, its callers have already received an error.
         if let Some(Proposed { batch, .. }) = proposed {
             match answered {
                 Ok(answered) => answer(batch, answered, &self.replica, &self.shared.metrics),
@@ -500,7 +501,7 @@ fn answer(
     if to_look_up.is_empty() {
         return;
     }
-    // Results that need the disk must not delay the others.
+    // Read outcomes from disk in a separate task, so that other answers are not delayed.
     let (replica, metrics) = (replica.clone(), metrics.clone());
     tokio::spawn(async move {
         for (submission, mut dropped) in to_look_up {

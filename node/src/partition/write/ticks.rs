@@ -10,12 +10,12 @@ use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
 use huntlog_raft::{Group, Stopped, Unanswered};
 
-/// Longest wait of a tick before it looks at the clock again: the clock may be corrected
-/// meanwhile.
+/// Longest sleep while waiting for a hunt's start or end. The clock is then read again, because
+/// it may have been corrected.
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Proposes an empty entry, while this node leads, whenever a hunt's start or end is due
-/// and no other entry has made it happen.
+/// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end.
+/// No tick is needed if another entry has already advanced the log's time that far.
 pub(in crate::partition) async fn propose_ticks(group: Group, replica: Arc<Replica>) {
     let mut state = group.watch();
     let mut marks = replica.tail().watch();
@@ -69,7 +69,7 @@ async fn propose_tick(group: &Group, replica: &Replica, stamp_ms: u64) -> Result
     }
 }
 
-/// Moves the log's time forward to that of the clocks, however long the step, unless the
+/// Advances the log's time to the nodes' wall-clock time, however large the jump. Fails if the
 /// clocks are past `until_ms`. Returns the log's time, and whether this call has moved it.
 pub(in crate::partition) async fn accept_time(
     group: &Group,

@@ -1,9 +1,9 @@
-//! The file layer for segments, mark, identity and snapshots. It guarantees only what an
-//! operating system guarantees.
+//! The file layer for segments, the high-water mark, the identity and snapshots. It guarantees
+//! only what an operating system guarantees.
 //!
 //! Names are relative to the data directory, with `/` between directory and file. A file's
-//! bytes and size are durable only after [`File::sync`], and a directory's names only after
-//! [`Files::sync_dir`].
+//! bytes and size are durable only after [`File::sync`]. A directory's names are durable only
+//! after [`Files::sync_dir`].
 
 mod os;
 mod read_only;
@@ -40,9 +40,10 @@ pub(crate) trait Files: Send + Sync {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file. Readers that have it open can still read it.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Removes a file that may be large. Its name is gone when this returns; its space is
-    /// freed step by step, so that no [`File::sync`] has to wait for all of it. Readers
-    /// that have the file open can still read it, but its creator must no longer use it.
+    /// Removes a file that may be large. The name is gone when this returns. The space is freed
+    /// in small steps, so that no [`File::sync`] is stalled for long. Readers that have the
+    /// file open can still read it, but the handle from [`Self::create`] must no longer be
+    /// used.
     fn remove_gradually(&self, name: &str) -> io::Result<()> {
         self.remove(name)
     }
@@ -84,8 +85,8 @@ impl dyn Files + '_ {
 pub struct DiskSpace {
     /// Bytes that any process can still use, as `df` shows them.
     pub free_bytes: u64,
-    /// Further bytes that this process may be able to use because it is root. A file system can
-    /// reserve them for another user instead, so no warning relies on them.
+    /// Additional bytes that this process may be able to use because it is root. The file
+    /// system may have reserved them for another user, so disk space warnings ignore them.
     pub reserved_bytes: u64,
     /// Bytes in total.
     pub total_bytes: u64,
@@ -114,10 +115,10 @@ pub(crate) trait File: Send + Sync {
 /// Locks an open file, so that [`Files::remove_gradually`] does not truncate it while it is
 /// open.
 fn keep_whole(file: &fs::File) -> io::Result<()> {
-    // If another handle holds the lock, the file is being truncated. Other errors do no
-    // harm: on a file system without locks, no file is truncated.
+    // If the lock is already held, the remover is truncating the file. Other errors are
+    // harmless: on a file system without locks, the remover truncates nothing.
     let too_late = matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
-    // A file loses its name before it is truncated, so it counts as not found.
+    // Only removed files are truncated, so report the file as not found.
     if too_late || file.metadata()?.nlink() == 0 {
         return Err(io::ErrorKind::NotFound.into());
     }

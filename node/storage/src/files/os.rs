@@ -145,8 +145,7 @@ impl File for fs::File {
         let before = self.metadata()?.len();
         let reserved = rustix::fs::fallocate(self, rustix::fs::FallocateFlags::empty(), 0, size);
         reserved.map_err(|error| {
-            // Blocks allocated before the disk was full would starve everything else on it,
-            // so free them.
+            // Free any partial allocation, which would otherwise keep the disk full.
             match self.set_len(before) {
                 Ok(()) => error.into(),
                 Err(error) => error,

@@ -28,8 +28,8 @@ pub(super) struct Remover {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The queue of the remover's thread; both are created for the first removed file. When
-    /// the queue is dropped, the thread removes the remaining files and ends.
+    /// The queue of the remover's thread. Queue and thread are created at the first removal.
+    /// When the queue is dropped, the thread removes the remaining files and ends.
     queue: Option<SyncSender<Removed>>,
     /// The last number given to a file.
     last: u64,
@@ -75,7 +75,7 @@ impl Remover {
         let mut state = self.state.lock();
         match state.set_aside(&self.dir, path) {
             Ok(removed) => state.enqueue(removed),
-            // A full disk may have no room for the directory.
+            // Delete the file directly: a full disk may have no room to create `removed/`.
             Err(_) => fs::remove_file(path),
         }
     }
@@ -134,7 +134,7 @@ fn run(files: &Receiver<Removed>) {
             let file = removed.path.display();
             tracing::warn!(%file, %error, "a file cannot be removed bit by bit");
         }
-        // The file stays locked until it has no name, so that nobody can open it meanwhile.
+        // The file stays locked until it is unlinked, so that nobody can open it meanwhile.
         if let Err(error) = fs::remove_file(&removed.path)
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -152,7 +152,8 @@ fn cut_down(file: &fs::File, from: &Path) -> io::Result<()> {
     if found.nlink() > 1 || file.try_lock().is_err() {
         return Ok(());
     }
-    // A power cut must not bring the old name back once the bytes are gone.
+    // Make the rename durable first, or a power cut could bring back the truncated file under
+    // its old name.
     fs::File::open(from)?.sync_all()?;
     let mut size = found.size();
     while size > STEP_BYTES {
@@ -265,7 +266,7 @@ mod tests {
         let (sender, queue) = sync_channel(2);
         files.remover().state.lock().queue = Some(sender);
         files.resume_removing().unwrap();
-        // The number of the remaining file is not used again.
+        // A newly removed file does not reuse the leftover file's number.
         files.create(NAME).unwrap().write_at(b"another", 0).unwrap();
         files.remove_gradually(NAME).unwrap();
         assert_eq!(files.list(DIR).unwrap(), ["1", "2", "of somebody else"]);

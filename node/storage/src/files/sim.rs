@@ -38,7 +38,7 @@ struct Disk {
     durable_names: BTreeMap<String, Arc<Mutex<Content>>>,
     /// Changes of names since their directory was synced, oldest first.
     pending_names: Vec<(String, Option<Arc<Mutex<Content>>>)>,
-    /// Number of changing operations so far; the machine crashes at `crash_at`.
+    /// Number of mutating operations so far; the machine crashes at `crash_at`.
     operations: u64,
     crash_at: Option<u64>,
     crashed: bool,
@@ -46,8 +46,8 @@ struct Disk {
     syncs: u64,
     fail_sync_at: Option<u64>,
     syncs_failed: u64,
-    /// The number of changing operations after which the next one fails, and the errno of
-    /// that failure.
+    /// The scheduled failure: the operation count after which the next mutating operation
+    /// fails, and the errno.
     fail_at: Option<(u64, i32)>,
     ignore_syncs: bool,
     capacity: Option<u64>,
@@ -63,7 +63,8 @@ struct Content {
     durable: Vec<u8>,
     /// Writes and size changes since the last successful sync.
     pending: Vec<Change>,
-    /// Changes whose sync failed: readable, and never written by a later sync.
+    /// Changes whose sync failed. They stay readable, but no later sync writes them to the
+    /// disk.
     dropped: Vec<Change>,
 }
 
@@ -130,8 +131,7 @@ impl SimFiles {
         copy
     }
 
-    /// Crashes the machine during the `after`th changing operation from now, which is done
-    /// only in part.
+    /// Crashes the machine partway through the `after`th mutating operation from now.
     pub fn crash_after(&self, after: u64) {
         let mut disk = self.disk.lock();
         disk.crash_at = Some(disk.operations + after);
@@ -157,10 +157,10 @@ impl SimFiles {
         self.disk.lock().syncs_failed
     }
 
-    /// Lets `after` more changing operations succeed, and fails the next one with an errno.
-    /// Changing operations are a write (which may be done in part), a sync, the creation,
-    /// renaming, removal or resizing of a file, and the sync of a directory. With EMFILE,
-    /// opening a file fails too.
+    /// Lets `after` more mutating operations succeed, and fails the next one with `errno`.
+    /// Mutating operations are writing (which may be done in part), syncing, creating,
+    /// renaming, removing or resizing a file, and syncing a directory. With EMFILE, opening a
+    /// file fails too.
     pub fn fail_operation_after(&self, after: u64, errno: i32) {
         let mut disk = self.disk.lock();
         disk.fail_at = Some((disk.operations + after, errno));
@@ -177,7 +177,7 @@ impl SimFiles {
         self.disk.lock().ignore_syncs = ignore;
     }
 
-    /// Limits what all files together can hold, in bytes; `None` lifts the limit.
+    /// Limits the total size of all files, in bytes; `None` lifts the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.disk.lock().capacity = bytes;
     }
@@ -187,7 +187,7 @@ impl SimFiles {
         self.disk.lock().crashed
     }
 
-    /// Changing operations so far.
+    /// Number of mutating operations so far.
     pub fn operations(&self) -> u64 {
         self.disk.lock().operations
     }
@@ -267,8 +267,8 @@ impl std::fmt::Debug for SimFiles {
 }
 
 impl Disk {
-    /// Counts a changing operation; fails once the machine is down. `Ok(true)` means that
-    /// this operation is done only in part.
+    /// Counts a mutating operation; fails once the machine is down. `Ok(true)` means that the
+    /// machine crashes partway through this operation.
     fn operate(&mut self, life: u64) -> io::Result<bool> {
         self.alive(life)?;
         self.operations += 1;
@@ -339,7 +339,7 @@ impl Disk {
                 };
             }
         }
-        // One content may be found under two names after a torn rename.
+        // After a torn rename, a file may have two names. Process it only once.
         let mut done: Vec<Arc<Mutex<Content>>> = Vec::new();
         for content in names.values() {
             if done.iter().any(|other| Arc::ptr_eq(other, content)) {

@@ -154,8 +154,9 @@ impl Index {
         keys::segment::decode(&value).ok_or_else(|| IndexFault::malformed("a segment's count"))
     }
 
-    /// Locates consecutive entries from the start of `range`; stops at its end, at
-    /// `max_bytes` of payload (after at least one entry), or at the first missing one.
+    /// Locates consecutive entries from the start of `range`. Stops at the end of the range, at
+    /// the first missing entry, or at `max_bytes` of payload. The first entry may exceed
+    /// `max_bytes`.
     pub(crate) fn locate(
         &self,
         partition: PartitionId,
@@ -186,8 +187,8 @@ impl Index {
         fault.map_or(Ok(found), Err)
     }
 
-    /// Reads the existing records of a range, ascending, until `max_bytes` (after at least
-    /// one).
+    /// Reads the existing records of a range in ascending order, until `max_bytes` is reached.
+    /// The byte limit never excludes the first record.
     pub(crate) fn records(
         &self,
         partition: PartitionId,

@@ -22,8 +22,8 @@ pub(crate) struct SledStore {
     /// The database; `None` only while the store is dropped.
     db: Option<sled::Db>,
     dir: PathBuf,
-    /// The database's file and its directory, to sync them. They stay open, since a process
-    /// can run out of file descriptors.
+    /// Handles for syncing the database's file and its directory. They stay open, so that a
+    /// sync cannot fail for lack of file descriptors.
     synced: [fs::File; 2],
     /// Whether the disk has failed. The database is then not touched again, and never
     /// dropped.
@@ -72,13 +72,13 @@ impl SledStore {
 }
 
 impl Drop for SledStore {
-    /// Drops the database, which writes and syncs its remaining data, and panics if the
-    /// disk refuses.
+    /// Drops the database. sled then writes and syncs its remaining data. If that fails, sled
+    /// panics, and the panic is caught and logged here.
     ///
-    /// After a disk failure in a running storage, the database is leaked instead. The
-    /// process is about to end, which frees the memory and the lock. After a failure while
-    /// the directory is being opened, the database is still dropped: a leak would keep its
-    /// files open, and a rebuild needs their space.
+    /// After a disk failure in a running storage, the database is leaked instead. The process
+    /// is about to end, which frees the memory and the lock. After a failure while the
+    /// directory is being opened, the database is still dropped: a leak would keep its files
+    /// open, and a rebuild needs their space.
     fn drop(&mut self) {
         let Some(db) = self.db.take() else { return };
         if *self.forgotten.get_mut() {
@@ -171,8 +171,8 @@ impl KeyValue for SledStore {
                 None => batch.remove(key),
             }
         }
-        // The operation is not called a write: applying a batch reads pages too, and sled
-        // does not tell which of the two failed.
+        // Errors say "update" rather than "write": applying a batch also reads pages, and sled
+        // does not report whether a read or a write failed.
         self.guarded("update", |db| db.apply_batch(batch))
     }
 

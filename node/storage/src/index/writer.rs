@@ -11,7 +11,7 @@ use std::ops::Range;
 pub(crate) struct IndexWriter<'a> {
     index: &'a Index,
     pub(crate) changes: Changes,
-    /// The cursor and counts that hold once `changes` are written.
+    /// The cursor and the per-segment entry counts, as they will be once `changes` are written.
     reached: Option<(Position, BTreeMap<u64, u64>)>,
     claims: BTreeMap<PartitionId, Vec<u8>>,
     pub(crate) written: usize,
@@ -63,8 +63,8 @@ impl<'a> IndexWriter<'a> {
         Ok(())
     }
 
-    /// Removes a range of entries with their records. The cursor is not written in the same
-    /// step and stays behind, so an interrupted removal is repeated.
+    /// Removes a range of entries with their records. The cursor advances only in a later step,
+    /// so an interrupted removal is repeated at the next start.
     fn remove(&mut self, partition: PartitionId, range: Range<u64>) -> Result<(), IndexFault> {
         self.flush()?;
         self.index.remove_range(partition, range.clone())?;

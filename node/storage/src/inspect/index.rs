@@ -133,7 +133,8 @@ impl Comparison<'_> {
         }
         let cursor = cursor.unwrap_or_default();
         for segment in &self.found.closed {
-            // The segment at the cursor is indexed in part, later ones not at all.
+            // The segment at the cursor is only partly indexed, and later segments are not
+            // indexed at all.
             if segment.number < cursor.segment {
                 let indexed = self.index.segment_entries(segment.number)?;
                 let entries = segment.footer.entries();
@@ -157,7 +158,8 @@ impl Comparison<'_> {
         Ok(!touched.is_empty())
     }
 
-    /// Finds, by partition, the lowest log index with a change that the index has not seen.
+    /// Scans the frames that are not indexed yet, and returns the lowest log index that they
+    /// change in each partition.
     fn touched_after(&self, cursor: Position) -> Result<BTreeMap<PartitionId, u64>, OpenError> {
         let mut touched = BTreeMap::new();
         let mut touch = |frame: &Frame| {

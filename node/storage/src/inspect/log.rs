@@ -1,5 +1,4 @@
-//! The inspection of a directory's log: the result that opening would have, and the
-//! contents of the segments.
+//! The inspection of a directory's log: whether it would open, and what its segments contain.
 
 use super::report::{
     MarkInspection, PartitionInspection, SegmentEntries, SegmentInspection, Severity, TermRun,
@@ -41,8 +40,8 @@ impl Inspector<'_> {
             let what = "the file is no segment, and ignored";
             self.say_path(Severity::Note, &name, what, "move it away");
         }
-        // Survey the log as opening does. If that fails before the floor is known, the
-        // high-water mark is used as the floor.
+        // Scan the log as recovery does. If the scan fails before it finds where the synced
+        // data ends, use the position stored in the high-water mark.
         let surveyed = floor(&context, &numbers, marked).and_then(|floor| {
             self.inspection.synced_to = (floor.segment > 0).then(|| floor.into());
             survey(&context, &numbers, floor, in_use).map(|found| (floor, found))
@@ -67,8 +66,8 @@ impl Inspector<'_> {
                 "nothing: the next start cuts it off, and nobody was told that it is durable",
             );
         }
-        // Walk the segments. If the survey succeeded, its states are used and not those
-        // from the walk.
+        // Walk the segments. The partition states from the walk are used only if the survey
+        // failed.
         let states = self.segments(&context, &numbers, found.as_ref(), floor)?;
         let states = found.as_ref().map_or(states, |found| found.full.clone());
         // A damaged identity does not count as missing: it has its own finding.
@@ -89,8 +88,7 @@ impl Inspector<'_> {
         Ok(states)
     }
 
-    /// Inspects the high-water mark; returns the position up to which the log is synced
-    /// according to it.
+    /// Inspects the high-water mark, and returns the synced position that it records.
     fn mark(&mut self, version: &DataVersion) -> Position {
         let slots = match Mark::load(&*self.files, &version.salt) {
             Ok(slots) => slots,
@@ -162,7 +160,7 @@ impl Inspector<'_> {
                 entries: Vec::new(),
                 frames: None,
             };
-            // The segment holds nothing of the log.
+            // The segment is not part of the log.
             if !segment.in_log {
                 let what = "the segment holds nothing of the log: its start was never synced, or its content was written again";
                 let what_to_do = "nothing: the next start removes it";

@@ -1,9 +1,8 @@
-//! Read-only inspection of a data directory: its contents, and how a node would start with
-//! it.
+//! Read-only inspection of a data directory: its contents, and how a node would start with it.
 //!
-//! Nothing is written: every file is opened for reading. sled changes its files even when
-//! it only reads, so a copy of the index in the temporary directory is opened. A shared
-//! lock on the directory keeps nodes from starting on it meanwhile.
+//! Nothing is written: every file is opened for reading. sled changes its files even when it
+//! only reads, so the index is copied to the temporary directory and opened there. Meanwhile, a
+//! shared lock keeps nodes from starting on the data directory.
 
 mod index;
 mod log;
@@ -38,8 +37,8 @@ pub type InspectProgressHook = Arc<dyn Fn(u64, u64) + Send + Sync>;
 /// Options of an inspection.
 #[derive(Clone)]
 pub struct InspectOptions {
-    /// Whether to verify every checksum, and to compare the index with the segments.
-    /// Otherwise the inspection reads the same data as opening.
+    /// Whether to verify every checksum, and to compare the index with the segments. Otherwise
+    /// the inspection reads only what a node reads at startup.
     pub verify: bool,
     /// The newest data version that can be opened; a higher one is a finding.
     pub data_version_max: u32,
@@ -214,7 +213,7 @@ impl<'a> Inspector<'a> {
         self.add_finding(severity, file, None, what, what_to_do);
     }
 
-    /// Adds a finding for an error with which opening would fail.
+    /// Adds a finding for an error that would keep a node from opening the directory.
     fn refused(&mut self, error: OpenError) {
         match error {
             OpenError::Damaged {
@@ -317,8 +316,8 @@ impl<'a> Inspector<'a> {
         Ok(())
     }
 
-    /// Whether the frames of sealed segments are read too. A start that has to rebuild the
-    /// index also reads them.
+    /// Whether to read the frames of sealed segments: with `--verify`, or if the index needs a
+    /// rebuild, because the node would then read them at startup.
     fn reads_all_segments(&self) -> bool {
         let index = &self.inspection.index;
         self.options.verify || !index.present || index.rebuild_marked
@@ -332,7 +331,8 @@ impl<'a> Inspector<'a> {
         let mut bytes = 0;
         let segments = self.files.list(segment::DIR).unwrap_or_default();
         for name in &segments {
-            // Segments are read once for their frames, and once to follow the index.
+            // Each segment is read twice: to verify its frames, and to check the locations in
+            // the index.
             bytes += 2 * fs::metadata(self.dir.join(segment::DIR).join(name))?.len();
         }
         for name in snapshots {
@@ -399,8 +399,8 @@ impl<'a> Inspector<'a> {
             };
             let lost = snapshot::lost_file(names, *partition, missing.start);
             let file = self.files.path(&lost).display().to_string();
-            // There is no older snapshot to use, so drop the findings that promise a
-            // repair.
+            // No older snapshot can stand in for the damaged ones, so drop the findings that
+            // call their damage repairable.
             let findings = &mut self.inspection.findings;
             findings.retain(|finding| {
                 finding.severity != Severity::Repaired

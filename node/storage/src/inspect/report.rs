@@ -56,7 +56,7 @@ pub enum Severity {
     Note,
     /// Damage that a node repairs by itself, from undamaged data.
     Repaired,
-    /// Damage for which a node refuses to start, or to return the data concerned.
+    /// Damage that keeps a node from starting, or makes reads of the affected data fail.
     Refused,
 }
 
@@ -127,9 +127,10 @@ pub struct IdentityInspection {
 /// The high-water mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct MarkInspection {
-    /// The higher of the valid slots; `None` if neither is valid.
+    /// The highest position in a valid slot. The file has two slots; `None` if neither is
+    /// valid.
     pub synced_to: Option<FilePosition>,
-    /// Number of the batch that ends there.
+    /// Number of the batch that ends at `synced_to`.
     pub batch: Option<u64>,
     /// Number of valid slots, of two. One is enough. With none, the mark counts as missing.
     pub valid_slots: usize,
@@ -148,8 +149,8 @@ pub struct SegmentInspection {
     pub used_bytes: u64,
     /// Whether the segment ends in a footer.
     pub sealed: bool,
-    /// Whether the segment is part of the log. The next start removes any other segment:
-    /// its start was never synced, or its content was written again elsewhere.
+    /// Whether the segment is part of the log. If not, its first batch was never synced or its
+    /// content was rewritten elsewhere, and the next start removes it.
     pub in_log: bool,
     /// The segment's entries, by partition.
     pub entries: Vec<SegmentEntries>,

@@ -1,4 +1,4 @@
-//! The reading of whole segments, past any damage in them.
+//! A walk through a whole segment, which continues past any damage.
 
 use super::report::FrameCounts;
 use crate::error::OpenError;

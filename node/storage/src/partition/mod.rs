@@ -20,7 +20,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A segment to which nothing more is written, described for one partition.
+/// One partition's view of a segment that is no longer written to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClosedSegment {
     /// The segment's number. Later segments have higher numbers.
@@ -97,14 +97,14 @@ impl PartitionLog {
         }
     }
 
-    /// Calls `room` once no more than [`crate::limits::QUEUE_BYTES_MAX`] bytes wait to be
-    /// written, or the storage has failed or is closed. If that is already so, calls it at
-    /// once on this thread, otherwise later on the thread that makes the room.
+    /// Calls `room` when the write queue holds at most [`crate::limits::QUEUE_BYTES_MAX`]
+    /// bytes, or the storage has failed or is closed. If that is already the case, `room` runs
+    /// at once on this thread. Otherwise it runs later, on the thread that makes room.
     pub fn when_room(&self, room: Room) {
         self.pipeline().writer.queue.when_room(room);
     }
 
-    /// Whether [`Self::put_records`] would wait for the index, and with it for the disk.
+    /// Whether [`Self::put_records`] would block on the indexer, and thus on the disk.
     pub fn records_wait(&self) -> bool {
         self.pipeline().indexer.queue.is_full()
     }
@@ -226,14 +226,14 @@ impl PartitionLog {
     }
 
     /// The id of the entry at `index`, from memory; `None` if the entry is not kept. Also
-    /// `None` for a purged entry whose leadership was forgotten, see
+    /// `None` for a purged entry whose term and leader are no longer remembered; see
     /// [`crate::limits::RUNS_MAX`].
     pub fn id_at(&self, index: u64) -> Option<LogId> {
         self.partition.live.read().state.id_at(index)
     }
 
-    /// The last entry of each leadership among the live entries `first` to `last`,
-    /// ascending. Does not read the disk.
+    /// Splits the live entries `first` to `last` by term and leader, and returns the last id of
+    /// each part, ascending. Does not read the disk.
     pub fn leadership_ends(&self, first: u64, last: u64) -> Vec<LogId> {
         self.partition
             .live
@@ -289,7 +289,8 @@ impl PartitionLog {
         (closed, engine.position().offset)
     }
 
-    /// Waits until the log is durable through `index`, or ends before it. Blocks.
+    /// Blocks until the log is durable through `index`. Also returns if the log ends before
+    /// `index`.
     pub fn wait_durable(&self, index: u64) -> Result<(), FatalError> {
         self.pipeline().wait_until(|| {
             let live = self.partition.live.read();
@@ -298,8 +299,8 @@ impl PartitionLog {
     }
 }
 
-/// Whether to leave the change off the disk. This is a bug that only tests switch on, to
-/// prove that they find it.
+/// Whether to skip writing this change to disk. This is a planted bug, which tests switch on to
+/// prove that they detect it.
 fn is_left_out(kind: &FrameKind) -> bool {
     match kind {
         FrameKind::Vote(_) => is_planted(Bug::VoteNotPersisted),

@@ -32,9 +32,9 @@ impl PartitionLog {
         (entries.len() as u64 == range.end - range.start).then_some(entries)
     }
 
-    /// Reads live entries from the start of `range` until its end, the log's end, or
-    /// `max_bytes` of payload; at least one if there is any. Blocks on the disk for entries
-    /// that are not in memory.
+    /// Reads live entries from the start of `range`. Stops at the end of the range or of the
+    /// log, or at `max_bytes` of payload. The first entry is returned whatever its size. Blocks
+    /// on the disk for entries that are not in memory.
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<LogEntry>, ReadError> {
         self.read_within(range, max_bytes, |state, _| Some(state.live()))
     }
@@ -139,7 +139,7 @@ impl PartitionLog {
                     bytes += read.iter().map(|entry| entry.payload.len()).sum::<usize>();
                     entries.extend(read);
                 }
-                // A truncation or a release in between explains the error: look again.
+                // A concurrent truncation or release explains the error, so retry.
                 Err(_) if self.partition.live.read().generation != generation => {}
                 Err(EntryFault::Index(fault)) => {
                     return Err(self.pipeline().fail_index(fault).into());
@@ -172,8 +172,8 @@ impl PartitionLog {
         if !first && place.length as usize > max_bytes {
             return Ok(Vec::new());
         }
-        // The places end early if the index lacks an entry. The caller's next round then
-        // starts at that entry, and reports it as missing.
+        // If the index lacks an entry, `places` stops before it. The caller's next iteration
+        // then starts at that entry, and reports it as missing.
         places.truncate(usize::try_from(range.end - range.start).unwrap_or(usize::MAX));
         let entries = self
             .pipeline()

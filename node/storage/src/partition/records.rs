@@ -9,12 +9,12 @@ use bytes::Bytes;
 use std::ops::Range;
 
 impl PartitionLog {
-    /// Saves one derived record for each applied entry, with consecutive log indexes,
-    /// ascending; a record may be empty.
+    /// Saves one derived record for each applied entry. The log indexes must be consecutive and
+    /// ascending. A record may be empty.
     ///
     /// The records are readable at once and durable after [`Self::sync_records`]; they
-    /// overwrite existing ones. Blocks only while [`crate::limits::UNINDEXED_BYTES_MAX`]
-    /// bytes wait for the index.
+    /// overwrite existing ones. Blocks only while more than
+    /// [`crate::limits::UNINDEXED_BYTES_MAX`] bytes are queued for the index.
     ///
     /// # Errors
     /// Only when the storage has failed or was closed.
@@ -49,8 +49,9 @@ impl PartitionLog {
         Ok(found.into_iter().next().map(|(_, record)| record))
     }
 
-    /// Reads the records from the start of `range`, without a gap, until its end or
-    /// `max_bytes`; at least one if the first is kept.
+    /// Reads consecutive records from the start of `range`. Stops at the end of the range, at
+    /// the first record that is not kept, or once `max_bytes` is reached. The byte limit never
+    /// excludes the first record.
     pub fn records(
         &self,
         range: Range<u64>,
@@ -112,7 +113,7 @@ impl PartitionLog {
         Ok(found)
     }
 
-    /// Makes every record put so far durable. Blocks.
+    /// Makes all records from earlier calls of [`Self::put_records`] durable. Blocks.
     pub fn sync_records(&self) -> Result<(), FatalError> {
         self.pipeline().sync_index()
     }

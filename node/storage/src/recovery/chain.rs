@@ -1,4 +1,5 @@
-//! The floor, and the segments that make up the log.
+//! The search for the floor (the end of the data known to be synced) and for the segments that
+//! make up the log.
 
 use super::context::{Context, States};
 use crate::error::OpenError;
@@ -24,7 +25,8 @@ pub(crate) struct Head {
 /// The segments of the log, oldest first.
 pub(crate) struct Chain {
     pub heads: Vec<Head>,
-    /// The end of the segment before the oldest one, if there was such a segment.
+    /// The end of the oldest segment's predecessor, which is gone; `None` if there never was
+    /// one.
     missing: Option<Position>,
 }
 
@@ -193,8 +195,8 @@ impl Chain {
         .collect()
     }
 
-    /// The end of the segment before the oldest one, or the start of the oldest one if the
-    /// log began with it.
+    /// The end of the oldest segment's predecessor. If there never was one, the start of the
+    /// oldest segment.
     pub(super) fn before_oldest(&self) -> Position {
         let oldest = self.heads.first().map_or(0, |head| head.number);
         self.missing.unwrap_or(Position::new(oldest, 0))

@@ -1,4 +1,4 @@
-//! The context that all parts of opening share.
+//! The context shared by all steps of opening a directory.
 
 use crate::error::{FatalError, OpenError};
 use crate::files::Files;

@@ -141,8 +141,8 @@ pub(crate) fn recover(
     let mut recovered = begin(context, start, &found.above)?;
     recovered.cut = found.cut;
 
-    // The fresh segment is synced, so the old end of the log is no longer needed: tidy it
-    // up.
+    // The fresh segment is synced, so it is now safe to seal the old segments and remove the
+    // superseded ones.
     for number in found.unsealed {
         seal(context, number, recovered.engine.closed())?;
     }
@@ -161,8 +161,7 @@ pub(crate) fn recover(
     Ok(recovered)
 }
 
-/// Opens the high-water mark; also returns the position up to which the log is synced
-/// according to it.
+/// Opens the high-water mark; also returns the synced position that it records.
 fn open_mark(context: &Context<'_>, in_use: bool) -> Result<(Mark, Position), OpenError> {
     let files = &**context.files;
     let (mark, slots) =
@@ -185,9 +184,9 @@ fn open_mark(context: &Context<'_>, in_use: bool) -> Result<(Mark, Position), Op
     Ok((mark, marked.unwrap_or_default()))
 }
 
-/// Refuses a log that has a vote or an entry if the directory has no identity. A node saves
-/// its identity before its first vote or entry, so the identity was lost. With a new
-/// identity, the node could vote twice, or serve another cluster's data.
+/// Refuses a directory that has a vote or an entry but no identity. A node saves its identity
+/// before its first vote or entry, so the identity must have been lost. With a new identity,
+/// the node could vote twice, or serve another cluster's data.
 pub(crate) fn check_identity(
     context: &Context<'_>,
     states: &States,
@@ -274,8 +273,8 @@ pub(crate) fn survey(
     }))
 }
 
-/// Checks that every kept entry is in some segment. A segment older than those found can be
-/// missing only if none of its entries is kept.
+/// Checks that every kept entry is in some segment. Older segments may be gone, but only if
+/// none of their entries is still kept.
 fn check_history(
     context: &Context<'_>,
     chain: &Chain,

@@ -10,8 +10,9 @@ use crate::state::PartitionState;
 use huntlog_ids::PartitionId;
 use std::collections::BTreeMap;
 
-/// Calls `visit` for every frame of a segment up to `end`, with the end of the frame's
-/// batch, the frame's offset, and the frame. Any fault is damage.
+/// Calls `visit` for every frame of a segment up to `end`. The arguments are the end of the
+/// frame's batch, the frame's offset, and the frame. Any fault counts as damage, never as a
+/// torn tail.
 pub(crate) fn frames(
     context: &Context<'_>,
     number: u64,

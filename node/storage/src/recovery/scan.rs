@@ -19,7 +19,7 @@ pub(super) struct Scan {
     pub cut: Option<TailCut>,
 }
 
-/// The link to the batch before a segment's first one.
+/// The link from a segment's first batch to the preceding batch.
 fn link_before(head: &Head) -> LastHeader {
     LastHeader {
         number: head.first_number - 1,
@@ -54,8 +54,7 @@ pub(super) fn scan(
         );
         let head = &chain.heads[at];
         if head.first_end > floor {
-            // The checkpoint already contains the state that follows from everything read
-            // so far.
+            // This segment's checkpoint already covers everything read so far.
             scan.base.clone_from(&head.states);
             scan.above.clear();
             scan.kept_end = head.previous;

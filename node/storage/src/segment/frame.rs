@@ -5,7 +5,7 @@
 //! | 0..4 | CRC-32C over the rest of the header and the payload |
 //! | 4..8 | length of the payload |
 //! | 8 | kind |
-//! | 9 | flag, by kind |
+//! | 9 | flag; its meaning depends on the kind |
 //! | 10..12 | zero |
 //! | 12..16 | partition |
 //! | 16..24 | term |
@@ -29,15 +29,16 @@ pub(crate) enum FrameKind {
     /// A truncation: removes every entry after `after`, or every live entry if that is
     /// `None`.
     Truncate { after: Option<LogId> },
-    /// A purge: the live log starts after `upto`. If the log does not contain `upto`,
-    /// history ends before `committed_end`.
+    /// A purge: the live log starts after `upto`. If the log does not contain `upto`, a peer's
+    /// snapshot has replaced it, and live entries from `committed_end` on are dropped instead
+    /// of becoming history.
     Purge { upto: LogId, committed_end: u64 },
     /// A release of the history below `first_kept`.
     Release { first_kept: u64 },
     /// The partition's state at the start of the segment.
     Checkpoint { state: Bytes },
-    /// First frame of a segment: the number and the end of the segment before it; 0 if
-    /// there is none.
+    /// The first frame of a segment. It holds the previous segment's number and end offset, or
+    /// 0 if there is no previous segment.
     SegmentStart { previous: u64, previous_end: u64 },
     /// Counts of a sealed segment.
     Footer { counts: Bytes },

@@ -1,5 +1,5 @@
-//! Fuzz tests of the segments' decoders. Arbitrary bytes never lead to a panic, nor to an
-//! allocation larger than themselves. `PROPTEST_CASES` makes the run longer.
+//! Fuzz tests of the segments' decoders. No input causes a panic, or an allocation larger than
+//! the input. `PROPTEST_CASES` makes the run longer.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,14 +1,14 @@
 //! Segments: append-only files, the log's source of truth.
 //!
-//! A segment is a sequence of batches; a batch is a [`BatchHeader`] and the [`Frame`]s it
-//! announces, padded to [`ALIGNMENT`]. The first batch of a segment starts with a
-//! [`FrameKind::SegmentStart`], which names the previous segment and its end. One
-//! checkpoint for each partition follows. A sealed segment ends in a footer. The footer is
-//! written as a batch, but the next segment's first batch continues the batch before the
-//! footer.
+//! A segment is a sequence of batches; a batch is a [`BatchHeader`] followed by its [`Frame`]s,
+//! padded to [`ALIGNMENT`]. The first batch of a segment starts with a
+//! [`FrameKind::SegmentStart`], which names the previous segment and its end. One checkpoint
+//! for each partition follows. A sealed segment ends in a footer. The footer is written as a
+//! batch, but the chain of batch headers skips it: the next segment's first batch links to the
+//! batch before the footer.
 //!
-//! Every checksum is seeded with the store's salt and the segment's number, so that a copy
-//! of a frame or a batch inside a payload is never taken for a real one.
+//! Every checksum is seeded with the store's salt and the segment's number, so that a copy of a
+//! frame or a batch inside a payload is never taken for a real one.
 
 mod batch;
 mod footer;
@@ -53,8 +53,8 @@ pub(crate) fn file_name(segment: u64) -> String {
     format!("{DIR}/{segment:020}.segment")
 }
 
-/// Parses the segment's number from the name of a file in [`DIR`]. Returns `None` for a
-/// stray file, that is, for a name that the engine never gives.
+/// Parses the segment's number from the name of a file in [`DIR`]. Returns `None` for a stray
+/// file, whose name the engine would never generate.
 pub(crate) fn number_of(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".segment")?.parse().ok()?;
     let own = file_name(number);

@@ -1,4 +1,4 @@
-//! The reader of a segment from its start, and the search for batches after damage.
+//! Sequential reading of a segment, and the search for batches that follow damage.
 
 use super::batch::{Fault, MAGIC, Placed, frames_of};
 use super::{ALIGNMENT, BatchHeader, Frame, FrameKind, HEADER_BYTES, Position, Seed};
@@ -7,7 +7,8 @@ use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
 
-/// The number and checksum of a batch, which the next batch's header must follow on from.
+/// The number and checksum of a batch header. The next header links to it by carrying the next
+/// number and this checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LastHeader {
     pub number: u64,
@@ -25,8 +26,8 @@ pub(crate) struct WrittenBatch {
 #[derive(Debug)]
 pub(crate) enum Next {
     Batch(WrittenBatch),
-    /// No batch of the log starts here. `blank` says whether the segment seems to end here
-    /// as it should: only zeros follow, or its footer.
+    /// No batch of the log starts here. `blank` is set if this looks like the segment's regular
+    /// end: zeros or the footer follow.
     Stop {
         reason: &'static str,
         blank: bool,
@@ -59,7 +60,7 @@ impl SegmentReader {
         self.position
     }
 
-    /// The header that the next batch must continue; `None` before the first.
+    /// The header that the next batch must link to; `None` before the first batch.
     pub(crate) fn link(&self) -> Option<LastHeader> {
         self.link
     }
@@ -162,7 +163,8 @@ pub(crate) fn find_headers(
     let mut headers = Vec::new();
     let mut start = 0;
     while start < size {
-        // Windows overlap by one header, so that none is missed at their seam.
+        // Windows overlap by the size of a header, so that a header that straddles a boundary
+        // is found too.
         let window = read_up_to(file, start, WINDOW_BYTES + HEADER_BYTES)?;
         let mut at = 0;
         while at + HEADER_BYTES <= window.len() && at < WINDOW_BYTES {

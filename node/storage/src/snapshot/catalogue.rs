@@ -161,8 +161,9 @@ impl Catalogue {
             .rename(temporary, &name)
             .map_err(io("rename", temporary))?;
         if let Err(error) = with_descriptor(|| files.sync_dir(DIR)) {
-            // If the catalogue already has a snapshot of this name, keep the file: it has
-            // the same state, and may be in use.
+            // Undo the publication by removing the file. But keep the file if the catalogue
+            // already lists its name: it has then replaced a snapshot of the same state, which
+            // may be in use.
             if !self.contains(info) {
                 files.remove(&name).ok();
             }

@@ -87,7 +87,7 @@ pub(super) enum Part {
     End,
 }
 
-/// The offset in the file and the description of a fault.
+/// A fault's byte offset in the file, and its description.
 pub(super) type Fault = (u64, &'static str);
 
 /// A decoder that verifies the bytes of a file as they arrive.

@@ -10,12 +10,10 @@ use huntlog_ids::PartitionId;
 use std::ops::Range;
 
 /// Finds the purged entries that the newest readable snapshot does not contain; there are
-/// usually none. A start applies them to the snapshot, and then the entries of the live
-/// log.
+/// usually none. At startup they are replayed on top of the snapshot, followed by the live log.
 ///
-/// `newest` is the log index of that snapshot; `None` stands for an empty state. If some of
-/// the entries are not kept, the error is the range from the snapshot to the last missing
-/// entry.
+/// `newest` is the log index of that snapshot; `None` stands for an empty state. If some of the
+/// entries are not kept, the error is the range from the snapshot to the last missing entry.
 pub(crate) fn to_replay(
     state: &PartitionState,
     newest: Option<u64>,
@@ -42,9 +40,9 @@ pub(crate) fn describe(missing: &Range<u64>, partition: PartitionId) -> String {
     )
 }
 
-/// Finds the newest of the partition's snapshot files that reach entry `from`. Such a file
-/// is damaged, or was set aside as damaged. If there is none, returns the snapshots'
-/// directory.
+/// Finds the file to blame for missing entries: the partition's newest snapshot that covers
+/// entry `from`. That file must be damaged or set aside, or it would have been used. If there
+/// is none, returns the snapshots' directory.
 pub(crate) fn lost_file(names: &[String], partition: PartitionId, from: u64) -> String {
     let lost = names
         .iter()
@@ -54,12 +52,12 @@ pub(crate) fn lost_file(names: &[String], partition: PartitionId, from: u64) -> 
 }
 
 impl SnapshotStore {
-    /// Finds the purged entries that the newest snapshot does not contain; without a
-    /// snapshot, all purged entries. There are some only if a newer snapshot was lost. The
-    /// caller applies them to the snapshot, and then the entries of the live log.
+    /// Finds the purged entries that the newest snapshot does not contain, or all purged
+    /// entries if there is no snapshot. The range is empty unless a newer snapshot was lost.
+    /// The caller replays these entries on top of the snapshot, followed by the live log.
     ///
     /// # Errors
-    /// If some of them are not kept, so that this node cannot rebuild the state.
+    /// If some of the entries are not kept, so that this node cannot rebuild the state.
     pub fn to_replay(&self, log: &PartitionLog) -> Result<Range<u64>, OpenError> {
         let newest = self.newest(log.id()).map(|info| info.log_id.index);
         let missing = match log.with_state(|state| to_replay(state, newest)) {
@@ -113,7 +111,8 @@ mod tests {
         assert_eq!(to_replay(&state, Some(39)), Ok(40..60));
         assert_eq!(to_replay(&state, Some(38)), Err(39..40));
         assert_eq!(to_replay(&state, None), Err(0..40));
-        // A snapshot replaced the log, and the history before it ends too early.
+        // A peer's snapshot at index 200 replaces the log. The kept history ends before index
+        // 100, which leaves a gap.
         state.apply(&FrameKind::Purge {
             upto: id(200),
             committed_end: 100,

@@ -1,18 +1,18 @@
-//! The choice of snapshots to keep: the newest two, a series that thins out with age, and
-//! the bases of the history.
+//! The choice of snapshots to keep: the newest two, a series that thins out with age, and those
+//! needed to replay the kept history.
 
 use crate::limits::SNAPSHOT_SERIES_MAX;
 use std::ops::Range;
 
-/// Chooses the snapshots to remove, and returns their log indexes. `indexes` are those of
-/// all snapshots, ascending; `history` has the ranges of entries that are kept.
+/// Chooses the snapshots to remove, and returns their log indexes. `indexes` has the log
+/// indexes of all snapshots, ascending; `history` has the ranges of entries that are kept.
 ///
-/// Each range of history has a base, which is kept: the oldest snapshot whose next entry is
-/// in that range. The range can be replayed from there to its end.
+/// For each range of history, one snapshot is kept as its base: the oldest snapshot from which
+/// a replay would start inside that range.
 ///
 /// The other snapshots, except the newest two, are removed one by one until few enough are
-/// left. The next to go is always the one with the smallest [`spread`]. This leaves a
-/// series with about exponential spacing.
+/// left. The next to go is always the one with the smallest [`spread`]. This leaves a series
+/// with about exponential spacing.
 pub(super) fn surplus(indexes: &[u64], history: &[Range<u64>]) -> Vec<u64> {
     let Some((newest, older)) = indexes.split_last() else {
         return Vec::new();

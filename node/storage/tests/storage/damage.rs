@@ -109,8 +109,8 @@ fn no_flipped_byte_anywhere_in_the_segments_goes_unnoticed() {
         refused > 100 && at_use > 100,
         "refused {refused}, at use {at_use}, harmless {harmless}"
     );
-    // Some bytes are no longer needed: footers, padding, and the batch headers and votes
-    // that a checkpoint replaces.
+    // Damage is harmless in bytes that are no longer needed: footers, padding, and the batch
+    // headers and votes that a checkpoint replaces.
     assert!(
         harmless < (refused + at_use) / 2,
         "refused {refused}, at use {at_use}, harmless {harmless}"
@@ -192,7 +192,8 @@ fn damage_above_the_floor_is_a_torn_tail() {
         let found = read_all(&storage.partition(PartitionId(0)));
         assert!((20..30).contains(&found.len()));
         assert_eq!(found, entries(1, 0..found.len() as u64));
-        // The kept part of the batch was synced before it could be read.
+        // Recovery synced the surviving part of the batch before serving it, so a power cut
+        // cannot lose it.
         drop(storage);
         files.restart(Crash::Power);
         assert_eq!(
@@ -230,9 +231,9 @@ fn without_the_mark_only_the_very_last_batch_can_be_taken_for_torn() {
             Err(other) => panic!("{other}"),
         }
     }
-    // This risk remains: if a power cut also took the mark, damage to the last batch looks
-    // like a torn tail. That batch is then lost, and the loss is reported. Damage to
-    // padding loses nothing.
+    // A known risk: only the high-water mark file shows that the last batch was synced. If a
+    // power cut loses that mark, damage to the batch looks like a torn tail. Recovery then
+    // drops the batch (entry 19) and reports the cut. Damage to padding loses nothing.
     let but_one = BTreeSet::from([Some(id(6, 18)), Some(id(6, 19))]);
     assert_eq!(found, but_one, "{refused} refused");
     assert!(refused > 500, "{refused}");
@@ -285,9 +286,9 @@ fn a_segment_of_another_directory_does_not_verify() {
 
 #[test]
 fn a_payload_that_looks_like_a_batch_is_never_taken_for_one() {
-    // Each payload is a whole segment behind 0 to 7 bytes of padding, so that one of the
-    // segments is aligned. The search for batches after damage looks only at aligned
-    // offsets.
+    // Each payload is 0 to 7 bytes of padding followed by a copy of a whole segment, so that
+    // one copy is aligned. This matters because recovery searches for batch headers only at
+    // aligned offsets.
     let (donor, _) = sample();
     let inside = Bytes::from(donor.bytes(&segments(&donor)[0]).unwrap());
     let (files, index) = (SimFiles::new(1), SimIndex::new());
@@ -491,7 +492,8 @@ fn a_full_disk_is_fatal_and_the_reserve_lets_the_node_start_again() {
     assert_eq!(storage.disk_space().unwrap().free_bytes / 400, 0);
     drop((storage, log));
     for _ in 0..3 {
-        // The first start deletes the reserve file, which frees enough space for all three.
+        // The first start deletes the reserve file, which frees enough space for all three
+        // starts.
         let (storage, _) = Storage::open_simulated(&files, &index, options()).unwrap();
         assert!(
             storage
@@ -599,8 +601,8 @@ fn a_garbled_index_is_rebuilt_or_harmless_and_never_wrong() {
         assert_eq!(bytes.len() as u64, size);
         change(&mut bytes);
         std::fs::write(&db, bytes).unwrap();
-        // Either opening notices the damage, or a lookup does, and the next start rebuilds
-        // the index.
+        // The damage is noticed either by opening or by a lookup. In the second case, the next
+        // start rebuilds the index.
         let (storage, report) = Storage::open(&copy.1, small_segments()).unwrap();
         rebuilt += usize::from(matches!(report.index, IndexReport::Rebuilt { .. }));
         if !unreadable(&storage).is_empty() {

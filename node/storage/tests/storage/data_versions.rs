@@ -42,7 +42,8 @@ fn copy_into(from: &Path, to: &Path) {
 /// Writes a directory with every kind of frame and file, with the fixture's salt.
 fn write_directory() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
-    // A first start that was cut short leaves its salt behind, and the next one keeps it.
+    // Force the fixture's salt: write the version file that an interrupted first start would
+    // leave. Opening reuses the salt in that file.
     let begun = "huntlog data directory\nversion: 1\n\
                  salt: a79c03eba949f24c50a384b24fd14803\nin-use: false\n";
     let checksum = crc32c::crc32c(begun.as_bytes());
@@ -80,7 +81,8 @@ fn write_directory() -> tempfile::TempDir {
     dir
 }
 
-/// The first release reads these files, because it has written the same bytes.
+/// This release writes the same bytes as the first release, which proves that the first release
+/// can read them.
 #[test]
 fn version_1_is_written_as_the_first_release_wrote_it() {
     let dir = write_directory();

@@ -24,7 +24,7 @@ const TRUNCATED_FROM: u64 = 8;
 const TRUNCATED_END: u64 = 12;
 const ENTRY_BYTES: usize = 180;
 const SNAPSHOT_INDEXES: [u64; 2] = [20, 40];
-/// First log index that is kept in the sample whose log was released.
+/// First log index that the `RELEASED` sample keeps.
 const FIRST_KEPT: u64 = SNAPSHOT_INDEXES[0] + 1;
 const SNAPSHOT_BYTES: [u8; 900] = [7; 900];
 const MARK: &str = "mark";
@@ -191,7 +191,7 @@ fn following(name: &str, by: u64) -> Option<String> {
     ))
 }
 
-/// The entries that were written at log index `number`, the last one first.
+/// The entries that were ever written at log index `number`, newest first.
 fn written(number: u64) -> Vec<LogEntry> {
     let first = entries(6, number..number + 1).remove(0);
     let last = entry(8, number, ENTRY_BYTES);
@@ -210,10 +210,10 @@ struct Refusal {
     of_reach: bool,
 }
 
-/// Opens a directory and checks the result. Either the directory is refused with an error
-/// that names one of its files, and the refusal is returned. Or it opens, and each entry
-/// reads as it was acknowledged, or fails to read with an error that names the damaged
-/// file. With `older`, the log may also be in an earlier state, without its last entries.
+/// Opens a directory and checks the result. If the directory is refused, the error must name
+/// one of its files, and the refusal is returned. If it opens, reading an entry must give
+/// either the acknowledged entry or an error that names the damaged file. If `older` is set,
+/// the log may also be in an earlier state, without its last entries.
 fn check_opened(
     sample: &Sample,
     files: &SimFiles,
@@ -222,7 +222,7 @@ fn check_opened(
 ) -> Result<Option<Refusal>, TestCaseError> {
     let mut known = files.names();
     known.extend(sample.files.names());
-    // The error may name a file of an older log that has since been deleted.
+    // The error may name a file that was deleted when the sample's history was released.
     known.extend(WHOLE.files.names());
     known.push("snapshots".to_owned());
     let names_a_file = |message: &str| known.iter().any(|name| message.contains(name.as_str()));
@@ -338,7 +338,8 @@ proptest! {
             let names = files.names();
             deed.perform(&files, &names[which.index(names.len())]);
         }
-        // Without the mark, nothing shows that the end of the log was cut off.
+        // Without an intact high-water mark, recovery cannot tell that the end of the log was
+        // cut off.
         let older = files.bytes(MARK) != sample.files.bytes(MARK);
         let started = Instant::now();
         let inspections = [look(&files, false), look(&files, true)];
@@ -348,7 +349,8 @@ proptest! {
         let Some(refusal) = refusal else { return Ok(()) };
         for inspection in inspections {
             if refusal.of_reach && !inspection.verified {
-                // Only an inspection that reads the whole snapshots notices this.
+                // Only a verifying inspection reads the snapshots in full, so a brief one can
+                // miss that no state can be rebuilt.
                 continue;
             }
             let refused = inspection

@@ -634,8 +634,8 @@ fn every_damage_is_found_and_nothing_is_changed() {
     }
 }
 
-/// Inspecting and opening agree wherever a byte is flipped, neither panics, and inspecting
-/// changes nothing.
+/// Whichever byte is flipped, inspecting and opening agree and do not panic. Inspecting changes
+/// nothing.
 #[test]
 fn inspecting_agrees_with_opening_wherever_a_byte_is_flipped() {
     let dir = tempfile::tempdir().unwrap();

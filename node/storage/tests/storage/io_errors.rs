@@ -1,7 +1,7 @@
-//! Every operation on files fails once, in turn: each write, sync, creation, renaming,
-//! resizing, removal and sync of a directory, with EIO and with ENOSPC. In every case the
-//! storage acknowledges only durable operations, does nothing more after it has failed, and
-//! loses nothing that was acknowledged.
+//! Tests that fail each file operation in turn, with EIO and with ENOSPC: every write, sync,
+//! creation, rename, resize, removal and directory sync. In every case the storage acknowledges
+//! only durable operations, does nothing more after it has failed, and loses nothing that was
+//! acknowledged.
 
 use crate::model::{Model, Op};
 use crate::samples::{entry, id, small_segments, vote};
@@ -156,8 +156,8 @@ impl Life {
         );
     }
 
-    /// Restarts, and checks that the log follows from some prefix of the operations, with
-    /// every acknowledged operation in it.
+    /// Restarts, and checks that the log is the result of some prefix of the operations. The
+    /// prefix must include every acknowledged operation.
     fn check(&self, crash: Crash) {
         self.files.restart(crash);
         self.index.crash(0);
@@ -180,8 +180,8 @@ impl Life {
     }
 }
 
-/// Fails every operation in turn; returns the number of operations, and of failures by
-/// kind.
+/// Fails every file operation in turn. Returns the number of operations, and the failure counts
+/// by kind.
 fn every_operation_fails_with(errno: i32) -> (u64, BTreeMap<&'static str, usize>) {
     let mut failures = BTreeMap::new();
     for operation in 0.. {
@@ -221,8 +221,8 @@ fn whatever_finds_the_disk_full_nothing_acknowledged_is_lost() {
     );
 }
 
-/// Opens the files that an earlier storage left, so that recovery's own operations fail:
-/// rewriting, sealing, removing.
+/// Injects failures while an existing directory is reopened, so that they hit recovery's own
+/// operations: rewriting, sealing, removing.
 #[test]
 fn whatever_fails_while_opening_what_was_there_stays() {
     for (errno, refused_min, opened_min) in [(EIO, 15, 1), (ENOSPC, 4, 10)] {
@@ -230,8 +230,8 @@ fn whatever_fails_while_opening_what_was_there_stays() {
         for operation in 0.. {
             let mut life = Life::begin();
             life.live(0, 2);
-            // Recovery finds frames above the floor, a segment without a footer, and no
-            // mark.
+            // Give recovery work to do: frames that are not known to be synced, a segment
+            // without a footer, and a missing high-water mark.
             life.files.restart(Crash::Process);
             life.files.tamper_remove("mark");
             life.files.fail_operation_after(operation, errno);

@@ -188,7 +188,7 @@ fn the_ends_of_all_leaderships_of_the_live_log_are_remembered() {
     let storage = open(dir.path());
     let log = storage.partition(PartitionId(0));
     assert_eq!(log.leadership_ends(0, last.index), ends(0..LEADERSHIPS));
-    // Purged leaderships are forgotten gradually.
+    // The terms and leaders of purged entries are forgotten gradually, as new leaders append.
     wait(&storage, |done| log.purge(id(150, 301), done)).unwrap();
     append(
         &storage,
@@ -312,8 +312,8 @@ fn released_history_gives_its_segments_back() {
     assert_eq!(segments(), before, "a purge deletes nothing");
     wait(&storage, |done| log.release_history(200, done)).unwrap();
     while storage.fatal().is_none() && segments() * 2 > before {
-        // The writer deletes segments after it has completed the write; the next write
-        // waits for that.
+        // The writer deletes segments only after it has acknowledged the release. Waiting for
+        // one more write ensures that the deletion is done.
         wait(&storage, |done| log.save_vote(vote(1), done)).unwrap();
     }
     let check = |log: &huntlog_storage::PartitionLog| {

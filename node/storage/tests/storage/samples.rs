@@ -85,7 +85,7 @@ pub(crate) fn append(storage: &Storage, log: &PartitionLog, entries: Vec<LogEntr
     wait(storage, |done| log.append(entries, done)).unwrap();
 }
 
-/// Reads all readable entries, and checks that the history has no hole.
+/// Reads all readable entries, and checks that none is missing within a range of the history.
 pub(crate) fn read_all(log: &PartitionLog) -> Vec<LogEntry> {
     let mut all = Vec::new();
     for range in log.history() {

@@ -92,8 +92,8 @@ fn damage_is_told_with_file_position_and_remedy_and_the_rest_is_read_on() {
     // Damage in a released segment is no longer reported.
     wait(&storage, |done| log.purge(id(1, 60), done)).unwrap();
     wait(&storage, |done| log.release_history(61, done)).unwrap();
-    // The writer deletes segments after it has acknowledged the release; the next write
-    // waits for that.
+    // The writer deletes segments only after it has acknowledged the release. Waiting for
+    // further writes ensures that the deletion is done.
     for index in 101..140 {
         append(&storage, &log, vec![entry(1, index, 180)]);
     }

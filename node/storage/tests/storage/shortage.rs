@@ -1,5 +1,5 @@
-//! Operations that a storage can do without: when the disk refuses them, the storage goes
-//! on, and nothing is left behind.
+//! Failures of non-essential disk operations: the storage keeps running, and nothing is left
+//! behind.
 
 use crate::samples::{append, entries, entry, id, identify, read_all, small_segments, vote, wait};
 use bytes::Bytes;
@@ -102,8 +102,9 @@ fn a_snapshot_leaves_the_log_room_to_go_on() {
     );
 }
 
-/// The snapshot is refused before any byte of it is sent, or after the last one if the
-/// space has run out by then. Neither is fatal, since nothing relies on the snapshot yet.
+/// A snapshot that does not fit is refused before the transfer. If too little space is left
+/// after the transfer, it is refused then. Neither refusal is fatal, since nothing relies on
+/// the snapshot yet.
 #[test]
 fn a_snapshot_of_a_peer_that_has_no_room_is_refused_and_ends_nothing() {
     let (here, index) = (SimFiles::new(1), SimIndex::new());
@@ -199,7 +200,8 @@ fn segments_that_cannot_be_removed_stay_until_the_next_release_or_start() {
     }
     wait(&storage, |done| log.purge(id(1, 249), done)).unwrap();
     let before = segments(&files);
-    // The first removal comes after the write of the batch, its fdatasync, and the mark.
+    // Fail the first removal. Three operations precede it: writing the batch, syncing the
+    // batch, and writing the high-water mark.
     files.fail_operation_after(3, EIO);
     wait(&storage, |done| log.release_history(200, done)).unwrap();
     assert!(!files.failure_is_pending());
@@ -343,7 +345,7 @@ fn appends_never_wait_and_are_told_when_there_is_room() {
         index += 1;
     };
     assert!(index * payload.len() as u64 >= huntlog_storage::limits::QUEUE_BYTES_MAX as u64);
-    // A vote does not wait for room, and is accepted all the same.
+    // A vote is accepted even though the queue is full.
     log.save_vote(vote(2), Box::new(drop));
     storage.step();
     assert!(room.load(Ordering::SeqCst));

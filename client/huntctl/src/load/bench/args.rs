@@ -13,8 +13,8 @@ use super::payload::STAMP_BYTES;
 use crate::failure::Failure;
 use crate::time::parse_duration;
 
-/// The maximum size of all appends under way together, in bytes. The load generator holds
-/// them in memory.
+/// The maximum total size of the appends in flight, in bytes. The load generator holds them in
+/// memory.
 const OUTSTANDING_BYTES_MAX: u64 = 1 << 30;
 /// The maximum number of players to register before the load begins, over all hunts.
 const PLAYERS_MAX: u64 = 10_000_000;
@@ -45,11 +45,10 @@ pub(crate) enum ClusterCommand {
     E2e(DeliveryArguments),
     /// Append, read history and follow the log, all at once.
     Mix(MixArguments),
-    /// Kill the leader of a spawned cluster again and again, and time until the
-    /// next append is acknowledged.
+    /// Kill the leader of a spawned cluster repeatedly, and measure the time until the next
+    /// append is acknowledged.
     Failover(FailoverArguments),
-    /// Fill a spawned cluster, then kill a node and time until it is ready
-    /// again.
+    /// Fill a spawned cluster, then kill a node and measure the time until it is ready again.
     Restart(RestartArguments),
 }
 
@@ -61,7 +60,7 @@ pub(crate) struct CommonArguments {
     /// as HUNTLOG_RAFT__HEARTBEAT_MS.
     #[arg(long, value_parser = parse_nodes, value_name = "NODES")]
     pub spawn: Option<u16>,
-    /// The first port of the spawned nodes, which take three each; by default free ports
+    /// The first port for the spawned nodes; each node takes three ports. By default free ports
     /// are chosen.
     #[arg(long, requires = "spawn", value_name = "PORT")]
     pub spawn_port: Option<u16>,
@@ -79,7 +78,7 @@ pub(crate) struct CommonArguments {
         value_name = "ADDRESSES"
     )]
     pub metrics: Vec<String>,
-    /// The number of measurements; the median of each figure counts.
+    /// The number of measurements; the result is the median of each figure.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub runs: u16,
     /// Conditions on the figures, by name, such as 'p99<50ms,rate>100000'. If one does
@@ -100,8 +99,8 @@ pub(crate) struct LoadArguments {
     /// The number of sessions to append under.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub sessions: u32,
-    /// The number of requests under way at once in each session: each answer starts the
-    /// next request (a closed loop) [default: 16].
+    /// The number of requests in flight in each session: each answer starts the next request (a
+    /// closed loop) [default: 16].
     #[arg(long, conflicts_with = "rate", value_parser = clap::value_parser!(u16).range(1..=32))]
     pub in_flight: Option<u16>,
     /// The number of connections that carry the sessions.
@@ -156,12 +155,11 @@ pub(crate) struct DeliveryArguments {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct HistoryArguments {
-    /// The number of events to read. A spawned cluster is filled with them first; another
-    /// cluster has to have them.
+    /// The number of events to read. A spawned cluster is filled first; an existing cluster
+    /// must already have this many.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub events: u64,
-    /// The size of the payload of each event that a spawned cluster is filled with, in
-    /// bytes.
+    /// The payload size of the events that fill a spawned cluster, in bytes.
     #[arg(long, requires = "spawn", default_value_t = 256, value_parser = event_bytes())]
     pub event_bytes: u32,
 }
@@ -211,7 +209,7 @@ pub(crate) struct FailoverArguments {
     /// The size of an event's payload, in bytes.
     #[arg(long, default_value_t = 256, value_parser = event_bytes())]
     pub event_bytes: u32,
-    /// The number of requests under way at once.
+    /// The number of requests in flight.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=32))]
     pub in_flight: u16,
 }
@@ -236,7 +234,7 @@ pub(crate) struct DiskArguments {
     /// The duration of the measurement.
     #[arg(long, default_value = "10s", value_parser = parse_duration)]
     pub duration: Duration,
-    /// The number of measurements; the median of each figure counts.
+    /// The number of measurements; the result is the median of each figure.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub runs: u16,
     /// Conditions on the figures, by name, such as 'p99<10ms,max<100ms'. If one does not
@@ -343,7 +341,7 @@ impl ClusterCommand {
 }
 
 impl LoadArguments {
-    /// Returns the number of requests under way in each session of a closed loop.
+    /// Returns the number of requests in flight in each session of a closed loop.
     pub(crate) fn in_flight(&self) -> u16 {
         self.in_flight.unwrap_or(16)
     }
@@ -373,9 +371,9 @@ impl LoadArguments {
         Ok(())
     }
 
-    /// Returns the size of the client library's buffer. In a closed loop it is twice the
-    /// bytes under way, and at least 64 MiB. In an open loop it is 64 MiB, which is enough
-    /// for the backlog of a stall of a second or so.
+    /// Returns the size of the client library's buffer. In a closed loop it is twice the bytes
+    /// in flight, and at least 64 MiB. In an open loop it is 64 MiB, enough to absorb a stall
+    /// of about a second.
     pub(crate) fn buffer_bytes(&self) -> usize {
         let wanted = match self.rate {
             Some(_) => 0,
@@ -384,7 +382,7 @@ impl LoadArguments {
         wanted.max(OPEN_LOOP_BUFFER_BYTES)
     }
 
-    /// Returns the bytes under way at once in a closed loop.
+    /// Returns the number of bytes in flight in a closed loop.
     fn outstanding_bytes(&self) -> u64 {
         u64::from(self.sessions)
             * u64::from(self.in_flight())
@@ -404,7 +402,7 @@ fn check_batch(batch: u16, event_bytes: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the maximum number of events with such a payload in one request.
+/// Returns how many events with a payload of `event_bytes` fit into one request.
 pub(crate) fn most_in_a_batch(event_bytes: u32) -> u16 {
     // An event's ids and framing come on top of its payload.
     let event_bytes = event_bytes as usize + limits::EVENT_OVERHEAD_BYTES;

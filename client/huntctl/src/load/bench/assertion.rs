@@ -2,7 +2,7 @@
 
 use super::figures::{Figures, Kind, Unit};
 
-/// The reason why conditions cannot be understood.
+/// An error in parsing the conditions.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum AssertionError {
     #[error("'{0}' is no condition; write NAME<VALUE, or with <=, >, >=, =, such as p99<50ms")]
@@ -26,8 +26,8 @@ enum Comparison {
     Equal,
 }
 
-/// The signs of comparisons. Longer ones come first, so that `<=` is not read as `<` and a
-/// value that begins with `=`.
+/// The comparison operators. Longer ones come first, so that `<=` is not parsed as `<` followed
+/// by `=`.
 const SIGNS: [(&str, Comparison); 5] = [
     ("<=", Comparison::AtMost),
     (">=", Comparison::AtLeast),

@@ -60,8 +60,8 @@ impl Acknowledged {
         self.end_offset = self.end_offset.max(end_offset);
     }
 
-    /// Compares the batches with the log that `client` reads. A client of one node alone
-    /// reads that node's own copy.
+    /// Compares the batches with the log that `client` reads. The read is stale, so a client
+    /// that is pinned to one node checks that node's own copy.
     pub(super) async fn compare(&mut self, client: &Client) -> Result<Findings, Failure> {
         let stale = proto::Stale {
             min_offset: self.end_offset,
@@ -119,7 +119,7 @@ impl<'a> Comparison<'a> {
         let place = &mut self.places[session];
         if (event.sequence, event.log_index) == (place.sequence, place.log_index) {
             place.events += 1;
-            // More events than the batch had.
+            // Events beyond the batch's size are duplicates.
             self.findings.duplicated += u64::from(place.events > self.acknowledged.batch);
             return;
         }
@@ -162,8 +162,8 @@ impl<'a> Comparison<'a> {
 mod tests {
     use super::*;
 
-    /// Compares the log, as (session, sequence, log index), with acknowledged batches of
-    /// two events, as (session, sequence).
+    /// Compares a log with acknowledged batches of two events each. An event in `log` is
+    /// (session, sequence, log index); a batch is (session, sequence).
     fn findings(acknowledged: &[(usize, u64)], log: &[(&str, u64, u64)]) -> Findings {
         let names = ["a", "b"].map(str::to_owned);
         let mut all = Acknowledged::new(names, 2, 0);

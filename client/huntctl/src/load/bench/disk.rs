@@ -17,8 +17,7 @@ use super::recorder::{new_histogram, record};
 use super::report::{Report, RunReport};
 use crate::failure::Failure;
 
-/// The size of each file, which is allocated as a whole. Segments of a node's log have the
-/// same size, and are allocated in the same way.
+/// The size to which each file is preallocated, the same as for the segments of a node's log.
 const FILE_BYTES: u64 = 64 << 20;
 
 /// The shortest duration of a sync that counts as a stall.

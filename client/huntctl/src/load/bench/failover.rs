@@ -28,11 +28,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// some events. Its length is random, so that kills come at any point between heartbeats.
 const BETWEEN_MS: std::ops::Range<u64> = 200..700;
 
-/// The writer's window: a day, so that it covers the whole benchmark.
+/// The writer's measurement window: a day, so that it covers the whole benchmark.
 const WINDOW: Duration = Duration::from_hours(24);
 
-/// A watch for the first acknowledgement of a request sent after a kill. An earlier
-/// request may have been answered before the kill.
+/// A watch for the first acknowledgement of a request sent after a kill. Earlier requests do
+/// not count, because the old leader may have answered them.
 #[derive(Default)]
 struct Watch(Mutex<Option<(Instant, oneshot::Sender<Instant>)>>);
 
@@ -139,8 +139,8 @@ pub(super) async fn run(target: &mut Target, bench: &FailoverArguments) -> Resul
     })
 }
 
-/// Kills the leader, and starts it again once the others go on without it. Returns the
-/// time from the kill to the next acknowledgement.
+/// Kills the leader, and restarts it once the other nodes acknowledge appends again. Returns
+/// the time from the kill to the next acknowledgement.
 async fn fail_over(target: &mut Target, watch: &Watch) -> Result<Duration, Failure> {
     let options = ClientOptions::clone(&target.options);
     let cluster = target.spawned.as_mut().expect("failover needs --spawn");

@@ -114,7 +114,7 @@ pub(super) const NODES: &[Kind] = kinds! {
     "append_p99" Millis "";
 };
 
-/// Figures of killed leaders.
+/// Figures of failovers.
 pub(super) const FAILOVERS: &[Kind] = kinds! {
     "kills" Count "leaders killed";
     "recovery_median" Millis "from the kill to the next acknowledged append";
@@ -177,8 +177,8 @@ pub(super) fn median(sorted: &[f64]) -> f64 {
     }
 }
 
-/// Adds the mean and the quantiles of times in microseconds under these names: mean, p50,
-/// p90, p99, p99.9, max. Adds nothing when nothing was recorded.
+/// Adds the mean, p50, p90, p99, p99.9 and maximum of a histogram of microseconds. The figures'
+/// names are given in that order. An empty histogram adds nothing.
 pub(super) fn add_latencies(
     figures: &mut Figures,
     names: [&'static str; 6],

@@ -17,12 +17,13 @@ use super::target::Target;
 use crate::failure::Failure;
 use crate::progress;
 
-/// The batches that fill a cluster: large ones, with many under way.
+/// The number of events per batch when filling a cluster. Batches are large, and many are in
+/// flight.
 const FILL_BATCH: u16 = 512;
 const FILL_SESSIONS: usize = 2;
 const FILL_IN_FLIGHT: usize = 8;
 
-/// Reads a cluster's history, after filling a spawned one.
+/// Measures reads of a cluster's history. A spawned cluster is filled first.
 pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Report, Failure> {
     let from = if target.spawned.is_some() {
         append_history(target, &bench.history).await?;
@@ -81,7 +82,8 @@ async fn must_hold(client: &Client, range: Range) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Kills filled nodes and waits until each is ready again.
+/// Fills the cluster, then kills and restarts one node per run, and measures the time until it
+/// is ready again.
 pub(super) async fn restart(
     target: &mut Target,
     bench: &RestartArguments,
@@ -119,7 +121,8 @@ pub(super) async fn restart(
     })
 }
 
-/// Appends at least the events asked for, as fast as possible. Returns their number.
+/// Appends at least the requested number of events, as fast as possible. Returns the actual
+/// number.
 async fn append_history(target: &Target, history: &HistoryArguments) -> Result<u64, Failure> {
     let (hunts, _) = target.create_hunts(1, 0).await?;
     let client = target.client()?;

@@ -23,8 +23,8 @@ const OPENINGS: usize = 256;
 /// the pause keeps a caller from spinning when its session can no longer append.
 pub(super) const AFTER_FAILURE: Duration = Duration::from_millis(50);
 
-/// The time for which an open loop can still submit overdue requests after the end of the
-/// window. There are such requests if the cluster stalls near the end.
+/// The grace period after the measurement window, in which an open loop still submits overdue
+/// requests. Such requests remain if the cluster stalls near the window's end.
 const OVERTIME: Duration = Duration::from_secs(10);
 
 /// The sessions of a load.
@@ -187,8 +187,8 @@ fn submit_on_time(
     waiting
 }
 
-/// Waits for the answers of a session in the order of its requests, which is also the
-/// order of the answers. A task for each request would cost more than the request.
+/// Waits for a session's answers, which arrive in request order. Spawning a task per request
+/// would cost more than the request itself.
 async fn await_in_turn(
     mut submitted: mpsc::UnboundedReceiver<Submitted>,
     session: usize,

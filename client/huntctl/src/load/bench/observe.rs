@@ -74,8 +74,8 @@ impl Observer {
         Ok(Self { addresses })
     }
 
-    /// Fetches the metrics of all nodes. If one does not answer, none are returned: sums
-    /// over fewer nodes would mislead.
+    /// Fetches the metrics of all nodes. If any node does not answer, the metrics of all nodes
+    /// are left out, because partial sums would mislead.
     pub(super) async fn observe(&self) -> Observation {
         let answers = join_all(self.addresses.iter().map(|a| Exposition::fetch(a))).await;
         let nodes: Result<Vec<_>, String> = answers.into_iter().collect();
@@ -111,7 +111,7 @@ impl Observation {
 pub(super) struct Usages<'a> {
     pub before: &'a Observation,
     pub after: &'a Observation,
-    /// The number of events of the load between the observations.
+    /// The number of events that the load appended between the observations.
     pub events: u64,
 }
 

@@ -5,16 +5,18 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use huntlog_client::{event, proto};
 
-/// The size of the stamp at the beginning of a payload: the run and the time.
+/// The size of the stamp that begins a payload. The stamp holds the run's id and the time at
+/// which the batch was due.
 pub(super) const STAMP_BYTES: usize = 16;
 
 /// The custom type of the events.
 pub(super) const TYPE: &str = "load";
 
-/// The number of names that the events are spread over where no players are registered.
+/// The number of player names to use when no players are registered.
 const UNKNOWN_PLAYERS: u32 = 1_000;
 
-/// Returns the names of each hunt's players: those registered, or some that are not.
+/// Returns the names of each hunt's players. If `registered` is 0, returns [`UNKNOWN_PLAYERS`]
+/// unregistered names.
 pub(super) fn players(registered: u32) -> impl Iterator<Item = String> + Clone {
     let count = match registered {
         0 => UNKNOWN_PLAYERS,

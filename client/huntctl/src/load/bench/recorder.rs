@@ -253,7 +253,7 @@ impl Recorder {
     }
 }
 
-/// Creates a histogram of times in microseconds, to three digits.
+/// Creates a histogram of times in microseconds, with three significant digits.
 pub(super) fn new_histogram() -> Histogram<u64> {
     Histogram::new(3).expect("three digits are within its range")
 }

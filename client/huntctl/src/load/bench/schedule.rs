@@ -59,7 +59,7 @@ mod tests {
         let schedule = Schedule::new(start, 99_999, 128);
         assert_eq!(schedule.due(0), start);
         let hour = Duration::from_hours(1);
-        // 99,999 x 3,600 events are 2,812,471.875 requests of 128.
+        // An hour at 99,999 events/s is 2,812,471.875 requests of 128 events.
         assert!(schedule.due(2_812_471) < start + hour);
         assert!(schedule.due(2_812_472) >= start + hour);
     }

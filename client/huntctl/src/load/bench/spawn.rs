@@ -27,7 +27,8 @@ const POLL: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(super) struct Spawned {
     nodes: Vec<Node>,
-    // Dropped after the nodes: their files are removed when the processes are gone.
+    // The nodes' directory. This field is dropped after the nodes, so that the processes are
+    // gone before their files are removed.
     _directory: TempDir,
 }
 

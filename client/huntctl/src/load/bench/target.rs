@@ -64,8 +64,8 @@ impl Target {
         Ok(Client::connect(&self.endpoints, self.options.clone())?)
     }
 
-    /// Creates hunts for the events, each with `players` players. Returns the hunts' ids
-    /// and the offset of the event that created the first.
+    /// Creates the benchmark's hunts, each with `players` players. Returns the hunts' ids and
+    /// the offset at which the first hunt was created.
     pub(super) async fn create_hunts(
         &self,
         count: u32,
@@ -115,7 +115,7 @@ impl Target {
     }
 }
 
-/// Appends events, none of which may be refused. Returns their offsets.
+/// Appends events and returns their offsets. Fails if any event is refused.
 async fn append_all(producer: &Producer, events: Vec<proto::Event>) -> Result<Vec<u64>, Failure> {
     let count = events.len();
     let appended = producer.append_batch(events).await?.await?;

@@ -202,7 +202,7 @@ impl World {
     fn right_guess(&mut self, team: usize) -> Option<(proto::Event, Expected)> {
         let clue = self.choose_clue(team, true)?;
         self.teams[team].solved.insert(clue);
-        // As people type: case, spaces and punctuation do not matter.
+        // Vary the answer as people would: case, spaces and punctuation do not matter.
         let answer = match self.rng.random_range(0..3) {
             0 => answer_of(&self.clues[clue]).to_owned(),
             1 => answer_of(&self.clues[clue]).to_lowercase(),

@@ -27,7 +27,7 @@ use generator::{Expected, World};
 /// The maximum number of registrations in one batch.
 const REGISTRATIONS: usize = 512;
 
-/// The maximum number of surprises to list one by one.
+/// The maximum number of unexpected outcomes to list individually.
 const TOLD: usize = 20;
 
 pub(crate) async fn run(
@@ -147,7 +147,8 @@ fn setup(world: &World) -> Vec<Batch<Vec<Expected>>> {
         .collect()
 }
 
-/// Generates the moves of all teams, in batches for the session of each team.
+/// Generates the moves of all teams and splits them into batches. All moves of one team go to
+/// the same session.
 fn split(
     world: &mut World,
     arguments: &PlayArguments,

@@ -1,9 +1,9 @@
-//! Comparison of the cluster's outcomes with the recorded verdicts.
+//! Comparison of the cluster's outcomes with the recorded verdicts, Y (right) or N (wrong).
 //!
-//! A guess that solves its clue agrees with Y, a wrong one with N. A guess at a clue that
-//! its team has already solved is rejected without being judged again (CLUE_SOLVED). It
-//! agrees if its recorded verdict fits its text: Y for one of the puzzle's answers, N for
-//! anything else. Every other rejection disagrees.
+//! A guess that solves its clue must have verdict Y, and a wrong guess must have N. If the team
+//! has already solved the clue, the cluster rejects the guess without judging it (CLUE_SOLVED).
+//! The verdict must then match the guess's text: Y for one of the puzzle's answers, N for
+//! anything else. Every other rejection counts as a disagreement.
 
 use std::collections::HashSet;
 
@@ -109,8 +109,8 @@ impl<'a> Judge<'a> {
         &self.told
     }
 
-    /// Takes the outcomes of one batch. A rejected setup ends the replay; guesses are
-    /// counted.
+    /// Checks the outcomes of one batch. A rejected setup event ends the replay; a guess is
+    /// only counted as an agreement or a disagreement.
     pub(super) fn take(
         &mut self,
         part: &Part,

@@ -1,19 +1,18 @@
-//! Replay of a recorded hunt: every guess in the file's order, every outcome compared
-//! with the verdict.
+//! Replay of a recorded hunt: submits every guess in file order, and compares each outcome with
+//! the recorded verdict.
 //!
-//! **Order.** The log's order is the file's, whatever `--sessions` is, because the order
-//! of solves across teams decides ranks. The batches are split into one contiguous share
-//! for each session. Within a session they are pipelined, and a session's share begins
-//! once the previous session's share is acknowledged.
+//! **Order.** Guesses reach the log in file order regardless of `--sessions`, because the order
+//! of solves across teams decides ranks. The batches are split into one contiguous share for
+//! each session. Within a session they are pipelined, and a session's share begins once the
+//! previous session's share is acknowledged.
 //!
-//! **Exactly once, over crashes of this program too.** The sessions' names follow from the
-//! file, the hunt and the flags, and a batch's sequence from its place in its session. When
-//! the same command runs again, it opens the same sessions, which fences an earlier process
-//! that is still running. It learns from each session which batches are applied, reads
-//! their outcomes from the log, and submits the rest. A replay with other flags, or into a
-//! hunt that something else created, stops before it opens a session. The first batch,
-//! which creates the hunt, expects that the hunt has no event: another client may have
-//! created the hunt in the meantime.
+//! **Exactly once, even if huntctl crashes.** Session names are derived from the file, the hunt
+//! and the flags. A batch's sequence is its position in its session. When the same command runs
+//! again, it opens the same sessions, which fences an earlier process that is still running. It
+//! learns from each session which batches are applied, reads their outcomes from the log, and
+//! submits the rest. A replay with other flags, or into a hunt that something else created,
+//! stops before it opens a session. Another client could still create the hunt after that
+//! check, so the first batch is conditional on the hunt having no events.
 
 mod judge;
 mod plan;
@@ -81,7 +80,7 @@ async fn submit_share(
         })?;
         judge.take(part, outcomes.iter().map(Observed::of))
     };
-    // Nothing else is sent unless the hunt can be created.
+    // The first batch creates the hunt. Send it alone, so that nothing follows if it fails.
     if let Some(first) = batches.next_if(|batch| session == 0 && batch.sequence == 1) {
         let created = run.drive(producer, [first], &mut done).await;
         created.map_err(|failure| match failure {
@@ -108,8 +107,8 @@ async fn check_hunt(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
     match read_hunt(client, plan.hunt(), 1).next().await {
         Ok(Some(creation)) if creation.session == plan.session(0) => Ok(()),
         Ok(_) => Err(already_there(plan.hunt(), "another session created it")),
-        // If the cluster no longer has the hunt's first event, the replay cannot be
-        // continued either.
+        // The cluster may have deleted the hunt's first event. A replay cannot be resumed
+        // without it, whoever created the hunt.
         Err(CallError::Refused(refusal)) => Err(already_there(plan.hunt(), &refusal.to_string())),
         Err(error) => Err(error.into()),
     }

@@ -105,7 +105,8 @@ impl<'a> Plan<'a> {
             };
             let guesses = &self.recording.guesses[range.clone()];
             let sent: usize = batch.events.iter().map(proto::Event::encoded_len).sum();
-            // The log names the hunt once, and has the guesses also in normal form.
+            // The log stores the hunt's id once per batch, and each guess both as typed and
+            // normalised.
             let normalised = guesses.iter().map(|guess| normalised_bytes(&guess.text));
             let logged = sent - guesses.len() * self.hunt.len() + normalised.sum::<usize>();
             for (place, bytes, max) in [
@@ -132,7 +133,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Returns a session's batches without the first `skip`.
+    /// Returns a session's batches, leaving out the first `skip` batches.
     pub(super) fn share(&self, session: usize, skip: usize) -> impl Iterator<Item = Batch<Part>> {
         let places = skip..self.shares[session].len();
         places.map(move |place| self.batch(session, place))
@@ -165,8 +166,8 @@ impl<'a> Plan<'a> {
         let clues = clues.map(|(puzzle, id)| {
             let mut answers: Vec<String> = puzzle.answers.iter().cloned().collect();
             if answers.is_empty() {
-                // A puzzle that no team solved needs an answer, too. No guess in the file is
-                // the file's own hash.
+                // A puzzle that no team solved still needs an answer. Use the file's hash,
+                // which no guess in the file can match.
                 answers.push(hex::encode(self.recording.digest));
             }
             proto::Clue {
@@ -231,8 +232,8 @@ fn hashed_bytes(mut definition: proto::HuntDefinition) -> usize {
     definition.encoded_len()
 }
 
-/// Returns the size of a guess's normal form, which the log has if it differs from the
-/// guess: NFKC in upper case, letters and digits only.
+/// Returns the size of a guess's normal form (NFKC, upper case, letters and digits only). The
+/// log stores that form only if it differs from the guess.
 fn normalised_bytes(guess: &str) -> usize {
     let upper = guess.nfkc().flat_map(char::to_uppercase).nfkc();
     let normalised: String = upper.filter(|c| c.is_alphanumeric()).collect();
@@ -254,7 +255,7 @@ fn is_id(name: &str) -> bool {
         && is_nfc(name)
 }
 
-/// Returns the names themselves where they can be ids, and numbered ids otherwise.
+/// Returns an id for each name: the name itself if it is a valid id, otherwise a numbered id.
 fn ids<'n>(what: &str, names: impl Iterator<Item = &'n String> + Clone) -> Vec<String> {
     let mut taken: HashSet<String> = names.clone().cloned().collect();
     names
@@ -318,7 +319,8 @@ mod tests {
         }
     }
 
-    /// A definition with answer hashes would get the first answer rule.
+    /// The placeholder answer must be plain text: a definition with answer hashes would default
+    /// to the first answer rule.
     #[test]
     fn puzzles_that_nobody_solved_leave_the_answer_rule_to_the_cluster() {
         let recording = recording("2018-03-16T19:18:19Z,t,p,g,N\n");
@@ -329,8 +331,8 @@ mod tests {
         assert!(definition.clues[0].answer_hashes.is_empty());
     }
 
-    /// The hashes of answers do not count towards the limit of an event. The definition has
-    /// its own limit.
+    /// Answer hashes count towards the size limit of a definition, but not towards the smaller
+    /// size limit of an event.
     #[test]
     fn a_hunt_is_as_large_as_the_node_counts_it() {
         let check = |answers: usize| {

@@ -41,9 +41,8 @@ pub(super) fn definition() -> HuntDefinition {
     }
 }
 
-/// An action of a client. All actions are generated before the first one is applied, so
-/// their epochs, sequences and revisions are relative: they count from the values that are
-/// current when the action's turn comes.
+/// An action of a client. All actions are generated up front, so their epochs, sequences and
+/// revisions are relative to the values current when the action runs.
 #[derive(Debug, Clone)]
 pub(crate) enum Act {
     Open {
@@ -120,7 +119,7 @@ fn any_event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Generates events that make sense one after the other.
+/// Generates a single event, or a short sequence of related events.
 fn any_events() -> impl Strategy<Value = Vec<Event>> {
     let place = || (select(&HUNTS[..]), select(&PLAYERS[..]));
     prop_oneof![

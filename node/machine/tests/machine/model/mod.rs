@@ -44,7 +44,8 @@ pub(crate) fn run(entries: Vec<(u64, Vec<Act>)>) -> Replica {
         time_ms += step_ms;
         let entry = replica.log.len() as u64;
         let clock = model.clock(time_ms, entry);
-        // The batches of an entry were accepted at the level in force before the entry.
+        // Batches must be valid at the level in force before their entry, even if the entry
+        // raises the level.
         let level = model.level;
         let mut commands: Vec<EncodedCommand> = Vec::new();
         let mut expected = Vec::new();

@@ -1,4 +1,4 @@
-//! The model: it keeps everything for ever, in lists, and decides the long way.
+//! The model: it keeps everything for ever, in lists, and computes outcomes by brute force.
 
 use super::acts::definition;
 use super::limits;

@@ -1,5 +1,5 @@
-//! partition -> the ranges of log indexes for which records are kept. If such a record is
-//! not found, the index is damaged.
+//! The key that maps a partition to its claims: the ranges of log indexes whose derived records
+//! the index claims to have. If a claimed record is not found, the index is damaged.
 
 use super::{TAG_CLAIMS, be_u64};
 use crate::ranges::RangeSet;

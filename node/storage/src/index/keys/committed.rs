@@ -1,4 +1,5 @@
-//! partition -> the last entry known to be committed, and durable here.
+//! The key that maps a partition to its last entry that is known to be committed and is durable
+//! on this node.
 
 use super::{TAG_COMMITTED, be_u64};
 use huntlog_ids::{LogId, NodeId, PartitionId};

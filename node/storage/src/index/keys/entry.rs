@@ -1,4 +1,4 @@
-//! (partition, index) -> the location of the entry's frame.
+//! The key that maps a partition and a log index to the location of the entry's frame.
 
 use super::{TAG_ENTRY, be_u32, be_u64};
 use crate::segment::Position;

@@ -32,7 +32,7 @@ mod tests {
     use crate::ranges::RangeSet;
     use crate::segment::Position;
 
-    /// An earlier release reads this index after a downgrade.
+    /// The encoding must not change: an earlier release reads this index after a downgrade.
     #[test]
     fn keys_and_values_are_those_of_the_first_release() {
         let (partition, position) = (PartitionId(9), Position::new(1, 2));

@@ -1,5 +1,5 @@
-//! (partition, index, chunk) -> part of a derived record; the first chunk starts with the
-//! record's whole length.
+//! The keys of derived records. A record is stored in chunks, each keyed by partition, log
+//! index and chunk number. The first chunk starts with the record's total length.
 
 use super::{TAG_RECORD, be_u32, be_u64};
 use crate::limits::RECORD_CHUNK_BYTES;
@@ -14,7 +14,7 @@ pub(crate) fn key(partition: PartitionId, index: u64, chunk: u16) -> [u8; 15] {
     key
 }
 
-/// The log index and the number of the chunk in a key.
+/// Parses the log index and the chunk number from a key.
 pub(crate) fn place_of(key: &[u8]) -> Option<(u64, u16)> {
     if key.len() != 15 {
         return None;

@@ -1,5 +1,5 @@
-//! segment -> the number of its indexed entries, which opening compares with the segment's
-//! footer.
+//! The key that maps a segment to the number of its indexed entries. At startup, this count is
+//! compared with the segment's footer.
 
 use super::{TAG_SEGMENT, be_u64};
 

@@ -72,8 +72,8 @@ fn nothing_acknowledged_is_lost_part_4() {
     part(4);
 }
 
-/// The suite must be able to fail: on a disk that ignores syncs it notices the loss, soon
-/// and for most seeds.
+/// Proves that the suite can fail. On a disk that ignores syncs, the suite quickly detects data
+/// loss for most seeds.
 #[test]
 fn a_disk_that_lies_is_found_out() {
     let mut caught = 0;

@@ -37,7 +37,8 @@ impl Random {
 pub(crate) struct Faults {
     /// Whether syncs do nothing.
     pub ignore_syncs: bool,
-    /// The only kind of crash to simulate; no sync fails then. `None` allows every fault.
+    /// If set, this kind of crash is the only fault, and syncs never fail. `None` allows every
+    /// fault.
     pub only: Option<Crash>,
 }
 
@@ -201,8 +202,8 @@ impl World {
         }
     }
 
-    /// Checks that the storage's state follows from some prefix of the operations, with
-    /// every acknowledged operation in it.
+    /// Checks that the storage's state is the result of some prefix of the operations. The
+    /// prefix must include every acknowledged operation.
     fn check(&mut self, storage: &Storage) -> Result<(), String> {
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
         let mut models = self.base.clone();
@@ -262,7 +263,8 @@ impl World {
     fn check_derived(&mut self, storage: &Storage, id: u32) -> Result<(), String> {
         let log = storage.partition(PartitionId(id));
         let side = &mut self.sides[id as usize];
-        // `side.committed` keeps committed entries, even if this node lost them.
+        // The storage's committed id must be in `side.committed`, which has every entry that
+        // was ever committed, even if this node lost it.
         if let Some(committed) = log.committed()
             && side.committed.get(&committed.index) != Some(&committed)
         {
@@ -346,8 +348,8 @@ impl World {
         self.sides[id as usize].model.apply(&op);
         let before = self.journal.len();
         match op {
-            // An unacknowledged append may survive in part, from its first entry on, so
-            // each entry is an operation of its own.
+            // Any prefix of an unacknowledged append may survive, so each entry counts as a
+            // separate operation.
             Op::Append(entries) => self.journal.extend(
                 entries
                     .into_iter()
@@ -467,7 +469,8 @@ impl World {
                 committed_end: known_end,
             },
         );
-        // A purge relies on the committed id that was saved before.
+        // Save the committed id first: the purge uses it to decide which entries stay as
+        // history.
         log.save_committed(
             known_end
                 .checked_sub(1)
@@ -567,7 +570,8 @@ impl World {
     }
 }
 
-/// The end of the committed entries, as it is saved in the storage before a purge.
+/// Returns the `committed_end` for a purge: `local_end` if this node's entry at `local_end - 1`
+/// is committed, otherwise 0.
 fn log_committed_end(side: &Side, local_end: u64) -> u64 {
     match local_end
         .checked_sub(1)

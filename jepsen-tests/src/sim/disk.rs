@@ -34,9 +34,20 @@ struct State {
     slow: BTreeMap<u64, Range<Duration>>,
     /// Counts of openings and repairs so far.
     counts: Counts,
+    /// The size of the largest segment that was ever closed on this disk.
+    segment_bytes_max: u64,
 }
 
 impl State {
+    /// Records the sizes of the closed segments, which all partitions share.
+    fn note_segments(&mut self, storage: &Storage) {
+        if let Some(partition) = storage.partitions().first() {
+            let (closed, _) = storage.partition(*partition).segments();
+            let sizes = closed.iter().map(|segment| segment.bytes);
+            self.segment_bytes_max = sizes.fold(self.segment_bytes_max, u64::max);
+        }
+    }
+
     /// Returns the duration of a write and its sync. If several faults slow the disk down,
     /// the slowest one counts.
     fn sync(&self) -> Range<Duration> {
@@ -62,6 +73,7 @@ impl Disk {
                 random,
                 slow: BTreeMap::new(),
                 counts: Counts::default(),
+                segment_bytes_max: 0,
             })),
         }
     }
@@ -136,6 +148,7 @@ impl Disk {
                 .map(|segment| segment.bytes)
                 .sum::<u64>()
                 + open_bytes,
+            segment_bytes_max: self.state.lock().segment_bytes_max,
         };
         let held = match log.id_at(index) {
             _ if log
@@ -208,6 +221,7 @@ async fn drive(storage: Storage, state: Arc<Mutex<State>>, work: Arc<Notify>) {
                 };
                 tokio::time::sleep(takes).await;
             }
+            state.lock().note_segments(&storage);
             if !storage.step() {
                 break;
             }

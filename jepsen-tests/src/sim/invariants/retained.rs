@@ -8,11 +8,11 @@ pub(in crate::sim) struct Kept {
     pub(in crate::sim) from: u64,
     /// The size of its segments, in bytes.
     pub(in crate::sim) bytes: u64,
+    /// The size of the largest segment that the node ever had, deleted ones included.
+    pub(in crate::sim) segment_bytes_max: u64,
 }
 
-/// The number of bytes by which one write can exceed a segment's nominal size. Segments are
-/// deleted whole, so a node may retain up to one segment less than configured. The check
-/// allows for a segment of the largest size.
+/// The number of bytes by which an ordinary write can exceed a segment's nominal size.
 const SEGMENT_OVER_BYTES: u64 = 128 << 10;
 
 /// Checks that a node retains at least `retention` bytes of log; `None` means the whole log.
@@ -33,7 +33,11 @@ pub(in crate::sim) fn retained(
             kept.from
         ));
     };
-    if kept.bytes + segment_bytes + SEGMENT_OVER_BYTES < stay {
+    // Segments are deleted whole, so a node may retain up to one segment less than configured.
+    let one_segment = kept
+        .segment_bytes_max
+        .max(segment_bytes + SEGMENT_OVER_BYTES);
+    if kept.bytes + one_segment < stay {
         return Err(format!(
             "node {node} keeps {} bytes from log index {} on, where {stay} are to stay",
             kept.bytes, kept.from
@@ -58,10 +62,18 @@ mod tests {
 
     #[test]
     fn the_newest_bytes_stay() {
-        let kept = |from, bytes| retained(1, Kept { from, bytes }, 1_000, Some(500_000));
-        assert_eq!(kept(1, 7), Ok(()));
-        assert_eq!(kept(70, 400_000), Ok(()));
-        assert!(kept(70, 300_000).is_err());
+        let kept = |from, bytes, segment_bytes_max| {
+            let kept = Kept {
+                from,
+                bytes,
+                segment_bytes_max,
+            };
+            retained(1, kept, 1_000, Some(500_000))
+        };
+        assert_eq!(kept(1, 7, 1_000), Ok(()));
+        assert_eq!(kept(70, 400_000, 1_000), Ok(()));
+        assert!(kept(70, 300_000, 199_999).is_err());
+        assert_eq!(kept(70, 300_000, 200_000), Ok(()));
     }
 
     #[test]
@@ -72,6 +84,7 @@ mod tests {
                 Kept {
                     from,
                     bytes: 1 << 30,
+                    segment_bytes_max: 1_000,
                 },
                 1_000,
                 None,

@@ -166,6 +166,19 @@ impl LoopDisk {
             // Poll, because nothing signals when the file system stops being busy.
             std::thread::sleep(Duration::from_millis(5));
         }
+        // Another mount namespace can have a copy of the mount: each `ip -n` makes one. `mount`
+        // would then return the file system that is shut down. Removing the directory detaches
+        // all copies (mount_namespaces(7)).
+        fs::remove_dir(&self.mount_point)
+            .and_then(|()| fs::create_dir(&self.mount_point))
+            .map_err(DiskError::io(format!(
+                "renewing {}",
+                self.mount_point.display()
+            )))?;
+        // A namespace that is ending lets go a moment later.
+        while !devices_of(&self.dir.path().join(IMAGE)).is_empty() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(5));
+        }
         self.mount()
     }
 
@@ -255,15 +268,19 @@ fn own_directory() -> Result<TempDir, DiskError> {
     TempDir::with_prefix(PREFIX).map_err(DiskError::io("making a temporary directory"))
 }
 
+/// Returns the loop devices that are backed by `image`, one on each line.
+fn devices_of(image: &Path) -> String {
+    let listed = run(Command::new("losetup")
+        .args(["--noheadings", "--output", "NAME", "--associated"])
+        .arg(image));
+    listed.map_or(String::new(), |output| {
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    })
+}
+
 /// Unmounts every loop device that is backed by `image`.
 fn unmount_image(image: &Path) {
-    let Ok(output) = run(Command::new("losetup")
-        .args(["--noheadings", "--output", "NAME", "--associated"])
-        .arg(image))
-    else {
-        return;
-    };
-    for device in String::from_utf8_lossy(&output.stdout).split_whitespace() {
+    for device in devices_of(image).split_whitespace() {
         let _ = run(Command::new("umount").args(["--all-targets", "--lazy", device]));
         let _ = run(Command::new("losetup").args(["--detach", device]));
     }
@@ -271,7 +288,8 @@ fn unmount_image(image: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
+    use std::io::{Read as _, Write as _};
+    use std::process::Stdio;
 
     use super::*;
 
@@ -308,7 +326,21 @@ mod tests {
             "nothing works on a disk without power"
         );
         drop(all);
+        // A neighbour's mount namespace holds the dead file system.
+        let mut neighbour = Command::new("unshare")
+            .args(["--mount", "sh", "-c", "echo; cat"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("started");
+        neighbour
+            .stdout
+            .as_mut()
+            .expect("piped")
+            .read_exact(&mut [0])
+            .expect("it runs");
         disk.remount().expect("mounted again");
+        neighbour.wait().expect("it ends with its input");
         assert_eq!(fs::read(&synced).expect("there"), b"first second");
         assert_ne!(
             fs::read(&unsynced).unwrap_or_default(),

@@ -90,6 +90,14 @@ const EMPTIED: &[Said] = &[
 const CHANGE_REFUSED: &[Said] = &[
     said("the first step error: has to forward request to", ANYTHING),
     said("the second step error: has to forward request to", ANYTHING),
+    said(
+        "the first step error: log entry discarded on leader change",
+        ANYTHING,
+    ),
+    said(
+        "the second step error: log entry discarded on leader change",
+        ANYTHING,
+    ),
 ];
 const REMOVED: &[Said] = &[
     said("the node stops", &["removed"]),

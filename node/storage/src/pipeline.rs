@@ -83,9 +83,9 @@ impl Pipeline {
         if self.fatal().is_some() {
             return false;
         }
-        let stepped = self.writer.step(&self.partitions, |batch, stats| {
+        let measured = |stats: &_| self.metrics.batch_synced(stats);
+        let stepped = self.writer.step(&self.partitions, measured, |batch| {
             self.progress.notify();
-            self.metrics.batch_synced(stats);
             self.indexer.queue.push_batch(batch);
         });
         stepped.unwrap_or_else(|error| {

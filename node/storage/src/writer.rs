@@ -208,7 +208,8 @@ impl Writer {
     pub(crate) fn step(
         &self,
         partitions: &Partitions,
-        synced: impl FnOnce(UnindexedBatch, &BatchStats),
+        measured: impl FnOnce(&BatchStats),
+        synced: impl FnOnce(UnindexedBatch),
     ) -> Result<bool, FatalError> {
         let (operations, queued) = self.queue.take();
         let Some(last) = operations.last() else {
@@ -239,6 +240,9 @@ impl Writer {
             }
         };
 
+        // The sync is reported first, so that an append which has waited for it finds it counted.
+        measured(&BatchStats { queued, ..stats });
+
         // The log in memory is updated before any callback runs.
         let mut bytes = 0;
         let mut released = false;
@@ -259,7 +263,7 @@ impl Writer {
             stamp,
             bytes,
         };
-        synced(batch, &BatchStats { queued, ..stats });
+        synced(batch);
 
         if released {
             self.remove_released();

@@ -43,7 +43,7 @@ async fn one_line_says_where_the_time_of_a_slow_append_went() {
             let node = [ward.cluster.node(id).spec().client_address()];
             let (_, lines) = run_huntctl(&node, &["debug", "slow", "-o", "json"]).await;
             let line: Value =
-                serde_json::from_str(lines.lines().last().expect("one")).expect("JSON");
+                serde_json::from_str(lines.lines().last().expect("one")).expect(&lines);
             assert!(
                 line["session"] == "writer" && line["sequence"] == sequence,
                 "{line}"

@@ -104,6 +104,6 @@ const _: () = assert!(EVENT_BYTES <= BATCH_BYTES);
 const _: () = assert!(BATCH_BYTES < IN_FLIGHT_BYTES_PER_CONNECTION);
 const _: () = assert!(BATCH_BYTES < MESSAGE_BYTES);
 
-/// The maximum time limit of a batch. The cluster remembers a session for at least an hour, so
-/// it cannot forget a session while one of its batches is in progress.
+/// The longest timeout that a batch can have. It is well below the hour for which the cluster
+/// remembers a session, so a session outlives every batch in progress.
 pub const TIMEOUT: Duration = Duration::from_mins(30);

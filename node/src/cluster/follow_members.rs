@@ -50,8 +50,9 @@ pub enum FollowMembersError {
 /// its next start, this node contacts the members on that list.
 ///
 /// # Errors
-/// Once this node's removal is committed, or the data directory can no longer store the
-/// members. A write that fails with an ordinary I/O error is retried instead.
+/// - This node has been removed from the cluster.
+/// - The list of members cannot be stored, for a reason other than an I/O error. I/O errors are
+///   retried.
 pub async fn follow_members(
     identity: Arc<NodeIdentity>,
     peers: Arc<Peers>,

@@ -1,4 +1,4 @@
-//! A partition of the world, with its clients and the checks that concern it alone.
+//! One Raft group of a simulated cluster, with its own clients and checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

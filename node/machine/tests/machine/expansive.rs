@@ -127,9 +127,9 @@ fn thousands_of_players_who_unlock_thousands_of_clues_leave_a_small_record() {
     assert_eq!(last.open_clues().count(), others);
 }
 
-/// At level 2, digests and state equal those of release 0.2.0, which stored the name of every
-/// unlocked clue. The first batch's result fits into the result budget; the second batch's does
-/// not.
+/// At level 2, this release has the same digests and state as release 0.2.0, although it no
+/// longer stores the name of every unlocked clue. Two batches are tried: one whose result fits
+/// the budget for results, and one whose result is too large.
 #[test]
 fn below_the_level_everything_is_decided_as_before_and_kept_in_less() {
     const DECIDED: [[&str; 2]; 2] = [

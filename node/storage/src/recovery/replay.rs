@@ -75,9 +75,11 @@ impl From<OpenError> for ReplayError {
     }
 }
 
-/// Replays everything after the index's cursor, then `first_batch`; returns the number of
-/// replayed frames. `closed` has the number, the end and the entry count of each closed
-/// segment. The index must have the same counts afterwards.
+/// Adds the frames that the index lacks: those after its cursor, then those of `first_batch`.
+/// Returns their number.
+///
+/// `closed` lists the closed segments as (segment number, end position, entry count). The
+/// finished index is checked against these counts.
 pub(crate) fn bring_up_to_date(
     context: &Context<'_>,
     index: &Index,

@@ -244,6 +244,32 @@ impl Client {
         .await
     }
 
+    /// Returns the last `count` lines of the answering node's audit log, oldest first.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn audit_lines(&self, count: u32) -> Result<v1::ListAuditLinesResponse, CallError> {
+        let message = v1::ListAuditLinesRequest { page_size: count };
+        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
+            attempt.debug().list_audit_lines(request).await
+        })
+        .await
+    }
+
+    /// Makes the answering node read its certificates and its access file again. The answer
+    /// lists the faults of these files.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn reload_node(&self) -> Result<v1::ReloadNodeResponse, CallError> {
+        self.ask(
+            Repeat::Idempotent,
+            v1::ReloadNodeRequest {},
+            |attempt, request| async move { attempt.admin().reload_node(request).await },
+        )
+        .await
+    }
+
     /// Returns a description of the answering node's host.
     pub async fn describe_host(&self) -> Result<v1::DescribeHostResponse, CallError> {
         self.ask(

@@ -8,8 +8,11 @@ use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint, Error};
+
+use crate::credentials::Tls;
 
 /// The bidirectional byte stream of a connection.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -29,6 +32,27 @@ impl Dialer {
     /// `http://host:port`.
     pub fn new(dial: impl Fn(Uri) -> Dialing + Send + Sync + 'static) -> Self {
         Self(Arc::new(dial))
+    }
+
+    /// Returns a dialer that adds TLS to the connections of `inner`, or to TCP.
+    pub(crate) fn secured(inner: Option<Self>, tls: Tls) -> Self {
+        Self::new(move |uri| {
+            let (inner, tls) = (inner.clone(), tls.clone());
+            Box::pin(async move {
+                let address = uri.authority().expect("addresses are checked").clone();
+                let stream: Box<dyn ByteStream> = match inner {
+                    Some(inner) => (inner.0)(uri).await?,
+                    None => {
+                        let stream = TcpStream::connect(address.as_str()).await?;
+                        stream.set_nodelay(true)?;
+                        Box::new(stream)
+                    }
+                };
+                let connector = tls.current_connector().await?;
+                let (stream, _) = connector.connect(address.host(), stream).await?;
+                Ok(Box::new(stream) as Box<dyn ByteStream>)
+            })
+        })
     }
 
     fn connector(

@@ -14,6 +14,9 @@ use tonic::Code;
 pub enum Reason {
     /// A reason defined in `error.proto`, which documents each one.
     Known(ErrorReason),
+    /// The node and this client do not accept each other's use of TLS. The client gives this
+    /// reason itself, and tries the other nodes.
+    TlsRefused,
     /// A reason that this release does not know, or none at all (empty).
     Other(String),
 }
@@ -31,6 +34,7 @@ impl Reason {
     pub fn as_str(&self) -> &str {
         match self {
             Self::Known(reason) => reason.name(),
+            Self::TlsRefused => "TLS_REFUSED",
             Self::Other(name) => name,
         }
     }
@@ -292,6 +296,20 @@ pub enum ConfigError {
     #[error("endpoint {endpoint:?} is not of the form host:port")]
     InvalidEndpoint {
         /// The endpoint as it was given.
+        endpoint: String,
+    },
+    /// A certificate, a key or a CA cannot be used.
+    #[error(transparent)]
+    Tls(#[from] huntlog_tls::FileError),
+    /// A text is not a token.
+    #[error("a token is one word, as `huntctl token new` prints it")]
+    InvalidToken,
+    /// A token would travel without TLS to another machine.
+    #[error(
+        "the token was not sent, since others could read it on its way to {endpoint}; use TLS (--tls-ca)"
+    )]
+    TokenInTheClear {
+        /// The address of that machine.
         endpoint: String,
     },
     /// An option is out of range.

@@ -27,6 +27,7 @@
 //!   limit, appending waits. When the cluster refuses batches for lack of room, a client
 //!   shrinks its congestion window and then grows it again (AIMD, `append/congestion.rs`).
 //!   All other bounds are in [`limits`].
+//! - **Quotas.** Once a quota has refused a batch, the client sends at the quota's rate.
 //! - **Finding the leader**, and continuing reads and subscriptions at another node when a
 //!   node fails.
 
@@ -34,6 +35,7 @@ mod append;
 mod backoff;
 mod client;
 mod cluster;
+mod credentials;
 mod dialer;
 mod error;
 pub mod event;
@@ -44,6 +46,7 @@ mod status;
 
 pub use append::{Appended, EventAppended, Producer, Ticket, sequencer};
 pub use client::Client;
+pub use credentials::{Tls, Token};
 pub use dialer::{ByteStream, Dialer, Dialing};
 pub use error::{
     AppendError, CallError, Cause, ConfigError, Disposition, InvalidBatch, Reason, Refusal,

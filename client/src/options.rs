@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::credentials::{Tls, Token, is_loopback};
 use crate::dialer::Dialer;
 use crate::error::ConfigError;
 use crate::limits;
@@ -31,8 +32,12 @@ pub struct ClientOptions {
     /// The seed of jitter and nonces, which makes a simulation reproducible. If unset, it
     /// comes from the operating system. Two clients of one cluster must not share a seed.
     pub seed: Option<u64>,
-    /// The dialer that makes the connections; if unset, they are plain TCP.
+    /// The dialer that makes the connections; if unset, they are TCP.
     pub dialer: Option<Dialer>,
+    /// The files for TLS; if unset, connections are plain.
+    pub tls: Option<Tls>,
+    /// The token that proves the client's identity, in place of a certificate.
+    pub token: Option<Token>,
 }
 
 impl Default for ClientOptions {
@@ -47,11 +52,23 @@ impl Default for ClientOptions {
             follow_leader: true,
             seed: None,
             dialer: None,
+            tls: None,
+            token: None,
         }
     }
 }
 
 impl ClientOptions {
+    /// Refuses an address to which the token would travel in the clear.
+    pub(crate) fn check_address(&self, address: &str) -> Result<(), ConfigError> {
+        match self.token.is_some() && self.tls.is_none() && !is_loopback(address) {
+            true => Err(ConfigError::TokenInTheClear {
+                endpoint: address.to_owned(),
+            }),
+            false => Ok(()),
+        }
+    }
+
     /// Refuses options that cannot work.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let invalid = |option, actual, needed| ConfigError::InvalidOption {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use huntlog_proto::v1::{self, ErrorReason};
+use huntlog_tls::TlsRefused;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
@@ -17,6 +18,8 @@ pub(crate) enum Handling {
     Unavailable,
     /// The cluster is overloaded: retry the same request later.
     Overloaded,
+    /// The client has used up its quota: go on when there is room, and more slowly.
+    Quota,
     /// The request's sequence does not follow the last one that the node has applied.
     Gap,
     /// A higher epoch has fenced the request.
@@ -52,12 +55,15 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         | Known::WrongCluster
         | Known::NodeFailed => Handling::Unavailable,
         Known::Overloaded | Known::SessionsFull => Handling::Overloaded,
+        Known::Quota => Handling::Quota,
         Known::SequenceGap => Handling::Gap,
         Known::Fenced => Handling::Fenced,
         Known::SessionUnknown => Handling::SessionForgotten,
         Known::RevisionMismatch => Handling::Decided,
         Known::PayloadMismatch => Handling::Taken,
         Known::Invalid
+        | Known::Unauthenticated
+        | Known::Forbidden
         | Known::OutOfRange
         | Known::NotFound
         | Known::UnknownPartition
@@ -90,7 +96,7 @@ fn handling_by_code(refusal: &Refusal) -> Handling {
 pub(crate) fn is_transient(refusal: &Refusal) -> bool {
     matches!(
         handling(refusal),
-        Handling::Unavailable | Handling::Overloaded
+        Handling::Unavailable | Handling::Overloaded | Handling::Quota
     )
 }
 
@@ -98,6 +104,9 @@ pub(crate) fn is_transient(refusal: &Refusal) -> bool {
 /// as transport errors do, the disposition is UNKNOWN.
 #[must_use]
 pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
+    if let Some(refusal) = tls_refusal(status) {
+        return refusal;
+    }
     let details = status.get_error_details();
     let (reason, metadata) = details.error_info().map_or_else(
         || (Reason::Other(String::new()), BTreeMap::new()),
@@ -153,6 +162,22 @@ pub(crate) fn refusal_of_failure(failure: v1::Failure) -> Refusal {
             .map(|fault| (fault.field, fault.description))
             .collect(),
     }
+}
+
+/// Returns the refusal if `error` is a handshake that the node or this client has refused, or a
+/// node's refusal of a plain connection.
+pub(crate) fn tls_refusal(error: &(dyn std::error::Error + 'static)) -> Option<Refusal> {
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    let goodbye = causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());
+    let message = match goodbye {
+        Some(h2::Reason::INADEQUATE_SECURITY) => "this node requires TLS: give --tls-ca".to_owned(),
+        _ => TlsRefused::within(error)?.to_string(),
+    };
+    Some(Refusal {
+        reason: Reason::TlsRefused,
+        disposition: Disposition::NotApplied,
+        ..transport_refusal(message)
+    })
 }
 
 /// Creates a refusal for a failure that no node reported.

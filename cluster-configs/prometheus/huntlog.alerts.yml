@@ -199,7 +199,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node answers, but not with all its metrics"
-          description: "Most conditions cannot be seen on that node. Upgrade the node if it runs an earlier release. Otherwise it is overloaded or stalled."
+          description: "Most conditions cannot be seen on that node. If it refuses the doctor, give a certificate or a token with the role `operator`. If its release has no diagnostics, upgrade it. Otherwise it is overloaded or stalled."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#partial_answer
       - alert: HuntlogOtherCluster
@@ -382,6 +382,116 @@ groups:
           description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Hunts are never deleted: plan another cluster for further ones."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#near_limit
+      - alert: HuntlogInsecure
+        expr: 'huntlog_health{code="insecure"} == 1'
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: "A node takes plain connections from other machines"
+          description: "Anyone who reaches its ports can read and change everything. Keep the network private, or turn TLS on by two rolling restarts."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#insecure
+      - alert: HuntlogTlsPermissive
+        expr: 'huntlog_health{code="tls_permissive"} == 1'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node takes plain connections beside TLS"
+          description: "Callers can avoid all checks by leaving TLS out. Once all nodes and clients use TLS, restart the nodes one by one with `tls.mode` set to `required`."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#tls_permissive
+      - alert: HuntlogCertificateExpires
+        expr: 'huntlog_health{code="certificate_expires"} == 1'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's certificate or CA expires within 14 days"
+          description: "From then on neither clients nor peers connect to the node. Issue a new one with `huntctl cert issue`, and put it in the place of the old one. No restart is needed."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#certificate_expires
+      - alert: HuntlogCertificateExpiresSoon
+        expr: 'huntlog_health{code="certificate_expires_soon"} == 1'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node's certificate or CA expires within two days, or has expired"
+          description: "Certificates that were issued together expire together, and the cluster stops. Issue a new one with `huntctl cert issue`, and put it in the place of the old one. No restart is needed."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#certificate_expires_soon
+      - alert: HuntlogCertificateReloadFailed
+        expr: 'huntlog_health{code="certificate_reload_failed"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's certificate, key or CA on disk cannot be used"
+          description: "The node goes on with those it read before, but would not start again. Correct the file that the message names."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#certificate_reload_failed
+      - alert: HuntlogAccessReloadFailed
+        expr: 'huntlog_health{code="access_reload_failed"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's access file on disk cannot be used"
+          description: "The node enforces the rules it read before, and would not start again. Correct the line that the message names. `huntctl access check` finds such faults beforehand."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#access_reload_failed
+      - alert: HuntlogAccessDiffers
+        expr: 'huntlog_health{code="access_differs"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes have different access files"
+          description: "Each enforces its own, so a caller's rights depend on the node that it reaches. Copy the right file to every node."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#access_differs
+      - alert: HuntlogAuditUnavailable
+        expr: 'huntlog_health{code="audit_unavailable"} == 1'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node cannot write its audit log"
+          description: "It refuses administrative calls, and refused callers are not recorded. Appends go on. Free space, or correct the directory of `audit.path`. The node tries again by itself."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#audit_unavailable
+      - alert: HuntlogHandshakesRefused
+        expr: 'rate(huntlog_tls_handshakes_total{result!="ok"}[2m]) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node keeps refusing TLS handshakes"
+          description: "A client or a peer is locked out, or a stranger is trying to enter. Find the address and the reason in the audit log, and run `huntctl cert check` with the files of that caller."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#handshakes_refused
+      - alert: HuntlogRequestsDenied
+        expr: 'rate(huntlog_requests_denied_total[2m]) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node keeps refusing callers without an identity or a right"
+          description: "A client cannot do its work, or is trying what it should not. Find the caller in the audit log. `huntctl access check` shows the rule that decides."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#requests_denied
+      - alert: HuntlogQuotaRefused
+        expr: 'rate(huntlog_quota_refusals_total[2m]) > 0'
+        for: 5m
+        labels:
+          severity: info
+        annotations:
+          summary: "An identity runs into its quota"
+          description: "Its appends or subscriptions wait. Other identities are not affected. Find the identity in the audit log. Lower its load, or raise its `quota` in the access file."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#quota_refused
       - alert: HuntlogDiskFilling
         expr: 'predict_linear(huntlog_disk_free_bytes[6h], 86400) < 0 and predict_linear(huntlog_disk_free_bytes[30m], 86400) < 0 and huntlog_disk_free_bytes offset 30m'
         for: 1h

@@ -19,9 +19,13 @@ _OPTIONS = [
 class Node:
     """One node, and the stubs to talk to it."""
 
-    def __init__(self, id: int, address: str):
+    def __init__(self, id: int, address: str, credentials=None):
         self.id = id
-        self.channel = grpc.insecure_channel(address, options=_OPTIONS)
+        self.address = address
+        if credentials:
+            self.channel = grpc.secure_channel(address, credentials, options=_OPTIONS)
+        else:
+            self.channel = grpc.insecure_channel(address, options=_OPTIONS)
         self.events = service_grpc.EventServiceStub(self.channel)
         self.hunts = hunt_grpc.HuntServiceStub(self.channel)
         self.admin = admin_grpc.AdminServiceStub(self.channel)

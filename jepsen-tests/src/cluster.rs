@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::{GetStatusRequest, GetStatusResponse};
+use huntlog_tls::TlsRefused;
+use huntlog_tls::issue::valid_for;
 use tempfile::TempDir;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
@@ -15,6 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::config::{NodeSpec, spec, specs, toml};
 use crate::disk::{DiskError, LoopDisk};
 use crate::node::{NodeProcess, ProcessError};
+use crate::secrets::{Secrets, tls_channel, write_access};
 
 /// The interval between checks of a node's status. The node is another process, so
 /// there is no event to await.
@@ -73,6 +76,7 @@ pub struct Cluster {
     /// nodes are killed and before the directory is removed.
     disks: BTreeMap<u64, LoopDisk>,
     dir: PathBuf,
+    secrets: Option<Secrets>,
     /// Removes the directory when dropped.
     _temporary: Option<TempDir>,
 }
@@ -106,8 +110,36 @@ impl Cluster {
             nodes: specs.into_iter().map(NodeProcess::new).collect(),
             disks: BTreeMap::new(),
             dir: dir.to_owned(),
+            secrets: None,
             _temporary: None,
         })
+    }
+
+    /// Makes all nodes, later ones too, require TLS from their next start on. Each has
+    /// `node.pem`, `node.key`, `ca.pem` and `access.toml` in its own directory. The access files
+    /// of the present nodes have `root` and these `identities`.
+    pub fn secure(&mut self, identities: &str) -> Secrets {
+        let secrets = Secrets::generate(&self.dir.join("secrets"));
+        for node in &mut self.nodes {
+            secure_node(node, &secrets, identities);
+        }
+        self.secrets.insert(secrets).clone()
+    }
+
+    /// The CA of a cluster that has been secured.
+    pub fn secrets(&self) -> Option<&Secrets> {
+        self.secrets.as_ref()
+    }
+
+    /// Connects to a node, as `root` if it speaks TLS; `None` when nobody listens there.
+    pub async fn channel(&self, address: &str) -> Option<Channel> {
+        if let Some(secrets) = &self.secrets {
+            match tls_channel(address, secrets.connector(Some("root"))).await {
+                Err(error) if TlsRefused::within(&error) == Some(&TlsRefused::NoTls) => {}
+                connected => return connected.ok(),
+            }
+        }
+        channel(address).await
     }
 
     /// Gives the node `id` a disk of its own for its data. This has to happen before
@@ -184,7 +216,11 @@ impl Cluster {
     /// When the files cannot be written.
     pub fn prepare_spec(&mut self, spec: NodeSpec, extra: &str) -> Result<&NodeSpec, ClusterError> {
         write_files(&spec, &[], extra)?;
-        self.nodes.push(NodeProcess::new(spec));
+        let mut node = NodeProcess::new(spec);
+        if let Some(secrets) = &self.secrets {
+            secure_node(&mut node, secrets, "");
+        }
+        self.nodes.push(node);
         Ok(self.nodes.last().expect("one was pushed").spec())
     }
 
@@ -273,7 +309,7 @@ impl Cluster {
         if !node.runs() {
             return None;
         }
-        let channel = channel(&node.spec().client_address()).await?;
+        let channel = self.channel(&node.spec().client_address()).await?;
         let call = AdminServiceClient::new(channel);
         let status = tokio::time::timeout(Duration::from_secs(1), async move {
             let mut call = call;
@@ -417,6 +453,21 @@ impl Cluster {
             text.push_str(&last_lines(node));
         }
         text
+    }
+}
+
+fn secure_node(node: &mut NodeProcess, secrets: &Secrets, identities: &str) {
+    let spec = node.spec().clone();
+    secrets.certify_node(&spec, valid_for(90));
+    write_access(&spec, identities);
+    fs::copy(secrets.file("ca.pem"), spec.dir.join("ca.pem")).expect("copied");
+    for (variable, file) in [
+        ("HUNTLOG_TLS__CERT", "node.pem"),
+        ("HUNTLOG_TLS__KEY", "node.key"),
+        ("HUNTLOG_TLS__CA", "ca.pem"),
+        ("HUNTLOG_SECURITY__ACCESS_FILE", "access.toml"),
+    ] {
+        node.set_env(variable, &spec.dir.join(file).to_string_lossy());
     }
 }
 

@@ -92,6 +92,9 @@ pub(crate) fn toml(spec: &NodeSpec, all: &[NodeSpec], extra: &str) -> String {
             member.client_address(),
         );
     }
+    if spec.namespace.is_some() {
+        text.push_str("\n[security]\ninsecure = true\n");
+    }
     text.push('\n');
     text.push_str(extra);
     text

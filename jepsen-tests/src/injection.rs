@@ -1,6 +1,7 @@
 //! Faults in the system calls of a running node, injected by strace: calls that fail,
 //! are delayed, or only pretend to succeed.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::BufRead as _;
 use std::process::Stdio;
@@ -54,7 +55,7 @@ impl Injection {
         let (calls, _) = fault.split_once(':').unwrap_or((fault, ""));
         let mut command = Command::new("strace");
         command
-            .arg("-f")
+            .args(["-f", "-y"])
             .arg("-o")
             .arg(log.path())
             .args(["-p", &pid.to_string()])
@@ -92,12 +93,27 @@ impl Injection {
         })
     }
 
-    /// The number of system calls that strace has changed or delayed so far.
+    /// The number of system calls that strace has changed or delayed so far. Those on the audit
+    /// log do not count, because a node has to survive their failure.
     pub fn count(&self) -> usize {
         // An unreadable report counts as empty.
         let text = fs::read_to_string(self.calls.path()).unwrap_or_default();
-        text.lines().filter(|line| is_injected(line)).count()
+        count_injected(&text)
     }
+}
+
+fn count_injected(report: &str) -> usize {
+    // A call that overlaps with another thread's takes two lines. Only the first names the file.
+    let mut unfinished = BTreeMap::new();
+    let counted = report.lines().filter(|line| {
+        let thread = line.split(' ').next();
+        let beginning = unfinished.remove(&thread).unwrap_or(*line);
+        if line.ends_with("<unfinished ...>") {
+            unfinished.insert(thread, *line);
+        }
+        is_injected(line) && !beginning.contains("/audit.log>")
+    });
+    counted.count()
 }
 
 /// Whether strace reports that it changed this call.
@@ -147,6 +163,19 @@ fn attach_once(pid: u32) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn faults_of_the_audit_log_do_not_count() {
+        let report = "\
+7  fdatasync(9</data/audit.log> <unfinished ...>
+8  fdatasync(5</data/mark> <unfinished ...>
+7  <... fdatasync resumed>) = -1 EIO (Input/output error) (INJECTED)
+8  <... fdatasync resumed>) = -1 EIO (Input/output error) (INJECTED)
+7  fdatasync(5</data/mark>) = 0 (DELAYED)
+7  fdatasync(9</data/audit.log>) = 0 (DELAYED)
+8  fdatasync(5</data/mark>) = 0";
+        assert_eq!(count_injected(report), 2);
+    }
 
     #[test]
     fn who_cannot_attach_says_why() {

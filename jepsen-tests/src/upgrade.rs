@@ -257,6 +257,7 @@ impl Upgrade {
     fn huntctl(&self, endpoints: &[String]) -> Command {
         let mut command = Command::new(&self.huntctl);
         command
+            .env_remove("HUNTLOG_CONTEXT")
             .arg("--endpoints")
             .arg(endpoints.join(","))
             .stdin(Stdio::null());

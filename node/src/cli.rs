@@ -14,12 +14,14 @@ use clap::{Arg, ArgMatches, Args, Command as Clap, FromArgMatches, Parser, Subco
 use clap_complete::Shell;
 
 use crate::config::{Config, Fault, Faults, KEYS, Loaded, Severity, Sources, disagreements, flag};
+use crate::gate::Policy;
 
 const EXIT_STATUS_HELP: &str = "\
 Exit status:
   0  stopped as asked, or nothing wrong with the files checked
   1  failed while running: start it again
-  2  the command line or the configuration is wrong: put it right first
+  2  the command line, the configuration, a certificate or the access file is
+     wrong: put it right first
   3  cannot run here: a port is taken, the data directory is not writable or in
      use by another process, the disk is full or became so while it ran, too few
      files may be open, or the clock is before 1970: make room, or mend what is
@@ -35,7 +37,9 @@ const SIGNALS_HELP: &str = "\
 Signals:
   SIGTERM, SIGINT            stop in good order: hand leadership over, answer what is
                              in flight; a second one ends the process at once
-  SIGHUP, SIGUSR1, SIGUSR2   logged and ignored; a changed configuration needs a restart
+  SIGHUP                     reload the certificates and the access file; other
+                             settings need a restart
+  SIGUSR1, SIGUSR2           logged and ignored
   SIGPIPE, SIGXFSZ           ignored; the write that caused it fails
   SIGQUIT, SIGXCPU           end at once, with a core dump where the system makes one";
 
@@ -170,7 +174,7 @@ impl CheckArgs {
                 Err(Faults(faults)) => tell(report, &faults)?,
             }
         }
-        let faults = disagreements(&sound);
+        let faults = [disagreements(&sound), policy_faults(&sound)].concat();
         tell(report, &faults)?;
         let wrong = |file: &PathBuf| {
             let mut errors = faults.iter().filter(|f| f.severity == Severity::Error);
@@ -184,6 +188,61 @@ impl CheckArgs {
         }
         Ok(status)
     }
+}
+
+/// Reads the certificates and access files that configurations name, and compares those of
+/// one cluster.
+fn policy_faults(files: &[(PathBuf, Config)]) -> Vec<Fault> {
+    let policies = Vec::from_iter(files.iter().map(|(_, config)| Policy::read(config)));
+    let mut faults = Vec::new();
+    for ((file, config), policy) in files.iter().zip(&policies) {
+        let mut report = |severity, text| {
+            let origin = file.display().to_string();
+            faults.push(Fault {
+                origin,
+                severity,
+                text,
+            });
+        };
+        let audit = &config.audit.path;
+        if !audit.starts_with(&config.node.data_dir) && !audit.with_file_name(".").is_dir() {
+            let audit = audit.display();
+            report(
+                Severity::Warning,
+                format!(
+                    "the directory of audit.path, {audit}, is missing; create it, or administration is refused"
+                ),
+            );
+        }
+        let Ok(policy) = policy
+            .as_ref()
+            .map_err(|error| report(Severity::Error, error.to_string()))
+        else {
+            continue;
+        };
+        let mut cluster = files
+            .iter()
+            .zip(&policies)
+            .filter(|((_, other), _)| other.cluster.name == config.cluster.name)
+            .filter_map(|((file, _), policy)| Some((file, policy.as_ref().ok()?)));
+        if let Err(error) = cluster
+            .clone()
+            .try_for_each(|(_, other)| policy.check_trusted_by(other))
+        {
+            report(Severity::Error, error.to_string());
+        }
+        if let Some((first, _)) = cluster
+            .next()
+            .filter(|(_, first)| first.access != policy.access)
+        {
+            let first = first.display();
+            report(
+                Severity::Warning,
+                format!("the access file differs from that of {first}; use the same on all nodes"),
+            );
+        }
+    }
+    faults
 }
 
 impl Args for SettingArgs {

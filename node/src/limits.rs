@@ -244,6 +244,38 @@ const _: () = assert!(SUBSCRIBE_PROGRESS_INTERVAL.as_millis() < CONNECTION_SILEN
 const _: () = assert!(CLIENT_STREAM_WINDOW_BYTES <= CLIENT_CONNECTION_WINDOW_BYTES);
 const _: () = assert!(REQUEST_DEADLINE_DEFAULT.as_millis() <= REQUEST_DEADLINE_MAX.as_millis());
 
+// --- Certificates, quotas and the audit log ----------------------------------
+
+/// Interval at which the certificates and the access file are read again.
+pub const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// Time for which a changed access file has to stay the same before it is put in force.
+pub const RELOAD_CONFIRMATION: Duration = Duration::from_millis(200);
+/// Interval at which open connections are checked against the files in force.
+pub const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of identities that a warning about different access files names.
+pub const DIFFERING_NAMES_MAX: usize = 16;
+/// Time for which an unused quota accumulates. A burst can exceed it by one batch.
+pub const QUOTA_BURST: Duration = Duration::from_secs(2);
+/// Shortest time for which an identity is refused once it has exceeded its quota.
+pub const QUOTA_PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Delay before a subscription that a quota has refused is tried again.
+pub const RETRY_DELAY_SUBSCRIPTIONS: Duration = Duration::from_secs(1);
+/// Size at which the audit log is rotated.
+pub const AUDIT_FILE_BYTES_MAX: u64 = 64 << 20;
+/// Number of files of the audit log, the current one included.
+pub const AUDIT_FILES_MAX: usize = 8;
+/// Maximum size of a value in a line of the audit log.
+pub const AUDIT_VALUE_BYTES_MAX: usize = 2 * KIB;
+/// Maximum number of lines that wait to be written to the audit log.
+pub const AUDIT_QUEUE_LINES_MAX: usize = 1_024;
+/// Maximum number of an identity's refusals that are audited each second. The rest are counted.
+pub const AUDIT_REFUSALS_PER_SECOND_MAX: usize = 10;
+/// Maximum number of an identity's refusals that are audited each minute. At this rate, a
+/// caller needs weeks to push other lines out of the files.
+pub const AUDIT_REFUSALS_PER_MINUTE_MAX: usize = 60;
+/// Time for which an administrative call waits for its line to be on disk.
+pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
+
 // --- Appends on their way into the log --------------------------------------
 
 /// Maximum size of all unanswered appends on a node, forwarded ones included.

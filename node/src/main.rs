@@ -17,6 +17,7 @@ use huntlog_node::node::{Node, NodeError};
 use huntlog_node::signals::StopSignals;
 use huntlog_node::telemetry::{LogQueue, Metrics, init_logs};
 use rustix::fs::Mode;
+use tokio::signal::unix::Signal;
 
 /// jemalloc. Most of a node's memory is freed out of order, and not by the thread that
 /// allocated it, which makes glibc's allocator slow. `PERFORMANCE.md` has figures for both
@@ -149,7 +150,7 @@ fn run(arguments: &RunArgs) -> ExitStatus {
 async fn run_node(
     config: Config,
     metrics: Arc<Metrics>,
-    mut signals: StopSignals,
+    (mut signals, mut hangup): (StopSignals, Signal),
     logs: &LogQueue,
 ) -> ExitStatus {
     tracing::info!(
@@ -170,14 +171,20 @@ async fn run_node(
         Ok(node) => node,
         Err(error) => return give_up(&error, logs),
     };
-    tokio::select! {
-        () = signals.recv() => {
-            node.shutdown().await;
-            ExitStatus::Success
+    loop {
+        tokio::select! {
+            () = signals.recv() => {
+                node.shutdown().await;
+                return ExitStatus::Success;
+            }
+            Some(()) = hangup.recv() => {
+                tracing::info!("SIGHUP reloads the certificates and the access file; other settings need a restart");
+                node.reload_files();
+            }
+            // A failed node does not hand over leadership or shut down gracefully. Everything
+            // acknowledged is on disk, and the next start recovers it.
+            error = node.failed() => return give_up(&error, logs),
         }
-        // A failed node does not hand over leadership or shut down gracefully. Everything
-        // acknowledged is on disk, and the next start recovers it.
-        error = node.failed() => give_up(&error, logs),
     }
 }
 
@@ -186,6 +193,7 @@ fn give_up(error: &NodeError, logs: &LogQueue) -> ExitStatus {
     logs.flush();
     tracing::error!(%error, "the node stops");
     match error {
+        NodeError::Policy(_) => ExitStatus::Configuration,
         NodeError::Descriptors(_)
         | NodeError::Bind(_)
         | NodeError::Reflection(_)

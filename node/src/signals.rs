@@ -10,8 +10,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Signals that are logged and ignored, because a node does not support the actions that they
 /// conventionally request.
-const IGNORED: [(&str, SignalKind); 3] = [
-    ("SIGHUP", SignalKind::hangup()),
+const IGNORED: [(&str, SignalKind); 2] = [
     ("SIGUSR1", SignalKind::user_defined1()),
     ("SIGUSR2", SignalKind::user_defined2()),
 ];
@@ -24,11 +23,12 @@ pub struct StopSignals {
 }
 
 impl StopSignals {
-    /// Installs the signal handlers. Must be called in a tokio runtime.
+    /// Installs the signal handlers. Also returns SIGHUP, which asks for a reload. Must be
+    /// called in a tokio runtime.
     ///
     /// # Errors
     /// When the operating system refuses.
-    pub fn handle() -> io::Result<Self> {
+    pub fn handle() -> io::Result<(Self, Signal)> {
         // The first signal sets a flag. The second one finds the flag set, and ends the process
         // inside the signal handler, even if the runtime hangs. Handlers run in the order of
         // their registration, so register the handler that checks the flag before the one that
@@ -49,10 +49,11 @@ impl StopSignals {
                 }
             });
         }
-        Ok(Self {
+        let stop = Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
-        })
+        };
+        Ok((stop, signal(SignalKind::hangup())?))
     }
 
     /// Waits until the node is told to stop.

@@ -58,6 +58,14 @@ impl Events {
         put_message(EVENTS, &mut self.0, fill);
     }
 
+    /// Decodes the events.
+    ///
+    /// # Errors
+    /// When one is malformed.
+    pub fn decode(&self) -> Result<Vec<v1::CommittedEvent>, DecodeError> {
+        Ok(v1::ReadResponse::decode(&self.0[..])?.events)
+    }
+
     /// Returns the size of the encoded events, in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> usize {

@@ -44,6 +44,9 @@ pub const CLUSTER_ID_HEADER: &str = "huntlog-cluster-id";
 /// that partition's leader in the response headers. The default is partition 0.
 pub const PARTITION_HEADER: &str = "huntlog-partition";
 
+/// The response header of a read or a subscription from which the caller's rights hide events.
+pub const FILTERED_HEADER: &str = "huntlog-filtered";
+
 /// The domain of the `ErrorInfo` in the status of a failed call.
 pub const ERROR_DOMAIN: &str = "huntlog";
 

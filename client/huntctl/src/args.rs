@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use huntlog_client::ClientOptions;
 
 use crate::command::args::{
     ClusterCommand, EventCommand, HuntCommand, LeaderCommand, MemberCommand, NodeCommand,
@@ -15,26 +16,48 @@ use crate::command::args::{
 use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
 use crate::load::args::{PlayArguments, ReplayArguments};
-use crate::load::bench::args::BenchCommand;
+use crate::load::bench::args::{BenchCommand, ClusterCommand::Connect};
 use crate::output::Format;
+use crate::security::Context;
+use crate::security::args::{
+    AccessCommand, AuditCommand, CertCommand, ContextCommand, TokenCommand,
+};
 use crate::time::parse_duration;
+
+/// The default time limit of a request.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The default time limit of a batch in `replay` and `play`: long enough to outlast
+/// restarts of the whole cluster.
+const RUN_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// The default time limit of commands that wait until a new node has caught up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(30);
+
+/// The default time limit per node in `doctor`, `top` and `debug`. It is short because a
+/// missing answer is itself a finding.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time limit of one attempt to change the membership or the feature level. The leader may
+/// answer late, because it waits for disks, and for nodes that may be dead.
+const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The default time limit of `bench connect`: long enough to measure a slow storm to its end.
+const STORM_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Operates a huntlog cluster: hunts, events, nodes.
 #[derive(Debug, Parser)]
 #[command(name = "huntctl", version, after_help = EXIT_CODES, max_term_width = 100)]
 pub(crate) struct Arguments {
-    /// Nodes to connect to first, as host:port,host:port; the others are discovered.
-    #[arg(
-        long,
-        global = true,
-        env = "HUNTLOG_ENDPOINTS",
-        default_value = "127.0.0.1:7650",
-        value_delimiter = ',',
-        value_name = "ADDRESSES"
-    )]
-    pub endpoints: Vec<String>,
+    #[command(flatten)]
+    pub flags: Context,
+    /// The context that supplies what the flags above leave out [default: the current one,
+    /// unless endpoints are given].
+    #[arg(long, global = true, env = "HUNTLOG_CONTEXT", value_name = "NAME")]
+    pub context: Option<String>,
     /// Time limit of a request, retries included, such as 500ms or 2m [default: 10s; replay
-    /// and play: 5m; member promote and member replace: 30m; doctor, top and debug: 2s].
+    /// and play: 5m; member promote and member replace: 30m; doctor, top and debug: 2s; bench
+    /// connect: 1m].
     #[arg(long, global = true, value_parser = parse_duration, value_name = "DURATION")]
     pub timeout: Option<Duration>,
     /// Format of the results.
@@ -57,6 +80,31 @@ impl Arguments {
         let given = innermost.value_source("endpoints") == Some(ValueSource::CommandLine);
         let arguments = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
         (arguments, given)
+    }
+
+    /// Returns the client library's options for the command, without credentials.
+    pub(crate) fn client_options(&self) -> ClientOptions {
+        let default = match self.command {
+            Command::Replay(_) | Command::Play(_) => RUN_TIMEOUT,
+            Command::Member(MemberCommand::Promote { .. } | MemberCommand::Replace { .. }) => {
+                CATCH_UP_TIMEOUT
+            }
+            Command::Doctor(_) | Command::Top(_) | Command::Debug(_) => DIAGNOSIS_TIMEOUT,
+            Command::Bench(BenchCommand::Cluster(Connect(_))) => STORM_TIMEOUT,
+            _ => TIMEOUT,
+        };
+        let mut options = ClientOptions {
+            timeout: self.timeout.unwrap_or(default),
+            ..ClientOptions::default()
+        };
+        if matches!(
+            self.command,
+            Command::Member(_)
+                | Command::Cluster(ClusterCommand::Init { .. } | ClusterCommand::Finalize)
+        ) {
+            options.answer_timeout = CHANGE_ANSWER_TIMEOUT;
+        }
+        options
     }
 }
 
@@ -83,7 +131,7 @@ pub(crate) enum Command {
     /// Transfer leadership.
     #[command(subcommand)]
     Leader(LeaderCommand),
-    /// Take a node out of service, or put it back.
+    /// Take a node out of service, put it back, or make it reload its files.
     #[command(subcommand)]
     Node(NodeCommand),
     /// Take a snapshot on a node now.
@@ -92,6 +140,21 @@ pub(crate) enum Command {
         #[arg(long)]
         node: Option<String>,
     },
+    /// Make, show and check certificates.
+    #[command(subcommand)]
+    Cert(CertCommand),
+    /// Make tokens, for callers that have no certificate.
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Keep a cluster's endpoints and credentials under a name.
+    #[command(subcommand)]
+    Context(ContextCommand),
+    /// Check an access file, and explain its decisions.
+    #[command(subcommand)]
+    Access(AccessCommand),
+    /// Show a node's audit log.
+    #[command(subcommand)]
+    Audit(AuditCommand),
     /// Examine every node, and say what is wrong and what to do.
     Doctor(DoctorArguments),
     /// Show a live table of every node's rate, latency, lag, disk and health.
@@ -136,7 +199,12 @@ pub(crate) fn completions(shell: Shell) -> String {
 pub(crate) fn stray_variables(
     environment: impl Iterator<Item = (OsString, OsString)>,
 ) -> Vec<String> {
-    let known = ["HUNTLOG_ENDPOINTS", "HUNTLOG_LOG", "HUNTLOG_CONFIG"];
+    let known = [
+        "HUNTLOG_ENDPOINTS",
+        "HUNTLOG_CONTEXT",
+        "HUNTLOG_LOG",
+        "HUNTLOG_CONFIG",
+    ];
     let names = environment.filter_map(|(name, _)| name.into_string().ok());
     let stray = names.filter(|name| {
         name.starts_with("HUNTLOG_") && !name.contains("__") && !known.contains(&name.as_str())

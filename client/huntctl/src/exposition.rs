@@ -1,8 +1,14 @@
 //! Fetching and parsing of a node's /metrics, and differences between two scrapes.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_client::ByteStream;
+use huntlog_tls::Connector;
+use huntlog_tls::rustls::pki_types::ServerName;
+use huntlog_tls::tokio_rustls::TlsConnector;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -21,16 +27,6 @@ pub(crate) struct Exposition {
 }
 
 impl Exposition {
-    /// Fetches the metrics of the node whose admin port is at `address`.
-    pub(crate) async fn fetch(address: &str) -> Result<Self, String> {
-        match tokio::time::timeout(PATIENCE, get(address, "/metrics")).await {
-            Ok(Ok((200, text))) => Ok(Self::parse(&text)),
-            Ok(Ok((status, _))) => Err(format!("{address} answers {status}")),
-            Ok(Err(error)) => Err(format!("{address}: {error}")),
-            Err(_) => Err(format!("{address} does not answer within 5 s")),
-        }
-    }
-
     /// Parses the Prometheus text format, skipping lines that are not samples.
     pub(crate) fn parse(text: &str) -> Self {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
@@ -139,24 +135,69 @@ fn label_value<'a>(labels: &'a str, label: &str) -> Option<&'a str> {
     })
 }
 
-/// Returns whether the node whose admin port is at `address` reports that it is ready.
-pub(crate) async fn is_ready(address: &str) -> bool {
-    let asked = tokio::time::timeout(PATIENCE, get(address, "/readyz")).await;
-    matches!(asked, Ok(Ok((200, _))))
+/// A client of admin ports. The default has no credentials, which is enough on loopback.
+#[derive(Default)]
+pub(crate) struct Scraper {
+    tls: Option<TlsConnector>,
+    token: Option<String>,
 }
 
-/// Fetches an HTTP status and body. Uses HTTP/1.0, so the body ends when the connection closes.
-async fn get(address: &str, path: &str) -> std::io::Result<(u16, String)> {
-    let mut stream = TcpStream::connect(address).await?;
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    let mut limited = stream.take(ANSWER_BYTES_MAX);
-    limited.read_to_string(&mut answer).await?;
-    let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-    match (status, answer.split_once("\r\n\r\n")) {
-        (Some(status), Some((_, body))) => Ok((status, body.to_owned())),
-        _ => Err(std::io::Error::other("it does not answer in HTTP")),
+impl Scraper {
+    pub(crate) fn new(connector: Option<Connector>, token: Option<String>) -> Self {
+        let tls = connector.map(|connector| {
+            let mut config = connector.config().clone();
+            // The connector asks for HTTP/2, which the admin port does not speak.
+            config.alpn_protocols.clear();
+            Arc::new(config).into()
+        });
+        Self { tls, token }
+    }
+
+    /// Fetches the metrics of the node whose admin port is at `address`.
+    pub(crate) async fn fetch_metrics(&self, address: &str) -> Result<Exposition, String> {
+        match tokio::time::timeout(PATIENCE, self.get(address, "/metrics")).await {
+            Ok(Ok((200, text))) => Ok(Exposition::parse(&text)),
+            Ok(Ok((status, text))) => {
+                Err(format!("{address} answers {status}: {:.200}", text.trim()))
+            }
+            Ok(Err(error)) => Err(format!("{address}: {error}")),
+            Err(_) => Err(format!("{address} does not answer within 5 s")),
+        }
+    }
+
+    /// Returns whether the node whose admin port is at `address` reports that it is ready.
+    pub(crate) async fn is_ready(&self, address: &str) -> bool {
+        let asked = tokio::time::timeout(PATIENCE, self.get(address, "/readyz")).await;
+        matches!(asked, Ok(Ok((200, _))))
+    }
+
+    /// Fetches an HTTP status and body. Uses HTTP/1.0, so the body ends with the connection.
+    async fn get(&self, address: &str, path: &str) -> io::Result<(u16, String)> {
+        let stream = TcpStream::connect(address).await?;
+        // A node takes any IP address as `Host`, but only the names in its `admin.hosts`.
+        let remote = stream.peer_addr()?;
+        let mut request = format!("GET {path} HTTP/1.0\r\nHost: {remote}\r\n");
+        let mut stream: Box<dyn ByteStream> = match &self.tls {
+            Some(tls) if !remote.ip().is_loopback() => {
+                if let Some(token) = &self.token {
+                    request += &format!("Authorization: Bearer {token}\r\n");
+                }
+                let (host, _) = address.rsplit_once(':').unwrap_or_default();
+                let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+                Box::new(tls.connect(name.map_err(io::Error::other)?, stream).await?)
+            }
+            _ => Box::new(stream),
+        };
+        stream.write_all((request + "\r\n").as_bytes()).await?;
+        stream.flush().await?;
+        let mut answer = String::new();
+        let mut limited = stream.take(ANSWER_BYTES_MAX);
+        limited.read_to_string(&mut answer).await?;
+        let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
+        match (status, answer.split_once("\r\n\r\n")) {
+            (Some(status), Some((_, body))) => Ok((status, body.to_owned())),
+            _ => Err(io::Error::other("it does not answer in HTTP")),
+        }
     }
 }
 

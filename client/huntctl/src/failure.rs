@@ -4,6 +4,7 @@ use std::io;
 use std::process::ExitCode;
 
 use huntlog_client::{AppendError, CallError, Cause, ConfigError, Disposition, proto::ErrorReason};
+use huntlog_tls::{FileError, issue::IssueError};
 
 /// The exit codes, as `--help` documents them.
 pub(crate) const EXIT_CODES: &str = "\
@@ -128,6 +129,18 @@ impl From<AppendError> for Failure {
             (_, Cause::Closed) => Self::Other(words),
             _ => Self::Refused(words),
         }
+    }
+}
+
+impl From<FileError> for Failure {
+    fn from(error: FileError) -> Self {
+        Self::Usage(error.to_string())
+    }
+}
+
+impl From<IssueError> for Failure {
+    fn from(error: IssueError) -> Self {
+        Self::Usage(error.to_string())
     }
 }
 

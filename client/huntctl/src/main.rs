@@ -10,47 +10,29 @@ mod input;
 mod load;
 mod output;
 mod progress;
+mod security;
 mod time;
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::Context;
 use clap::CommandFactory as _;
-use huntlog_client::{Client, ClientOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use args::{Arguments, Command};
-use command::args::{ClusterCommand, MemberCommand, NodeCommand};
+use command::{cluster, event, hunt, leader, member, node, player, session, snapshot};
 use diagnose::{Sampler, debug, doctor, top};
 use failure::Failure;
 use load::{bench, play, replay, verify};
+use security::{Destination, access, audit, cert, contexts, token};
 
 /// The allocator that nodes use. It suits huntctl as well, because a load of many sessions
 /// has a similar allocation pattern.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// The default time limit of a request.
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The default time limit of a batch in `replay` and `play`: long enough to outlast
-/// restarts of the whole cluster.
-const RUN_TIMEOUT: Duration = Duration::from_mins(5);
-
-/// The default time limit of commands that wait until a new node has caught up.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(30);
-
-/// The default time limit per node in `doctor`, `top` and `debug`. It is short because a
-/// missing answer is itself a finding.
-const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The time limit of one attempt to change the membership or the feature level. The leader may
-/// answer late, because it waits for disks, and for nodes that may be dead.
-const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn main() -> anyhow::Result<ExitCode> {
     let (arguments, endpoints_given) = Arguments::parse_with_endpoints_given();
@@ -89,73 +71,41 @@ fn log_to_stderr() {
 }
 
 async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure> {
-    let default = match arguments.command {
-        Command::Replay(_) | Command::Play(_) => RUN_TIMEOUT,
-        Command::Member(MemberCommand::Promote { .. } | MemberCommand::Replace { .. }) => {
-            CATCH_UP_TIMEOUT
-        }
-        Command::Doctor(_) | Command::Top(_) | Command::Debug(_) => DIAGNOSIS_TIMEOUT,
-        _ => TIMEOUT,
-    };
-    let mut options = ClientOptions {
-        timeout: arguments.timeout.unwrap_or(default),
-        ..ClientOptions::default()
-    };
-    if matches!(
-        arguments.command,
-        Command::Member(_)
-            | Command::Cluster(ClusterCommand::Init { .. } | ClusterCommand::Finalize)
-    ) {
-        options.answer_timeout = CHANGE_ANSWER_TIMEOUT;
-    }
-    let format = arguments.output;
-    if let Command::Completions { shell } = arguments.command {
-        return output::write(args::completions(shell).trim_end());
-    }
-    if let Command::Manual { dir } = arguments.command {
-        return clap_mangen::generate_to(Arguments::command(), dir)
-            .map_err(Failure::io("writing the manual pages"));
-    }
-    if let Command::Bench(bench) = arguments.command {
-        let endpoints = arguments.endpoints;
-        let work = bench::run(endpoints, endpoints_given, options, format, bench);
-        return interruptible(work).await;
-    }
-    let client = Client::connect(&arguments.endpoints, options.clone())?;
-    let sampler = || Sampler::new(client.known_nodes(), options.clone());
+    let (format, options) = (arguments.output, arguments.client_options());
+    let (flags, context) = (&arguments.flags, arguments.context.as_deref());
+    // Only commands that call a node read the context, so a broken one stops no other.
+    let destination = || Destination::resolve(flags, context, options.clone());
+    let client = || destination()?.client();
+    let sampler =
+        || destination().and_then(|it| Ok(Sampler::new(it.client()?.known_nodes(), it.options)));
     match arguments.command {
-        Command::Event(command) => command::event::run(&client, format, command).await,
-        Command::Hunt(command) => command::hunt::run(&client, format, command).await,
-        Command::Player(command) => command::player::run(&client, format, command).await,
-        Command::Session(command) => command::session::run(&client, format, command).await,
-        Command::Cluster(command) => {
-            command::cluster::run(&client, &options, format, command).await
+        Command::Event(command) => event::run(&destination()?, format, command).await,
+        Command::Hunt(command) => hunt::run(&destination()?, format, command).await,
+        Command::Player(command) => player::run(&destination()?, format, command).await,
+        Command::Session(command) => session::run(&client()?, format, command).await,
+        Command::Cluster(command) => cluster::run(&destination()?, format, command).await,
+        Command::Member(command) => interruptible(member::run(&client()?, format, command)).await,
+        Command::Leader(command) => leader::run(&client()?, format, command).await,
+        Command::Node(command) => node::run(&destination()?, format, command).await,
+        Command::Snapshot { node } => snapshot::run(&destination()?, format, node).await,
+        Command::Cert(command) => cert::run(destination, format, command).await,
+        Command::Token(command) => token::run(format, command),
+        Command::Context(command) => contexts::run(flags, format, command),
+        Command::Access(command) => access::run(format, command),
+        Command::Audit(command) => audit::run(&destination()?, format, command).await,
+        Command::Doctor(doctor) => doctor::run(sampler()?, format, doctor).await,
+        Command::Top(top) => top::run(sampler()?, format, top).await,
+        Command::Debug(command) => interruptible(debug::run(sampler()?, format, command)).await,
+        Command::Replay(replay) => interruptible(replay::run(&client()?, format, replay)).await,
+        Command::Play(play) => interruptible(play::run(&client()?, format, play)).await,
+        Command::Bench(bench) => {
+            let work = bench::run(destination, endpoints_given, &options, format, bench);
+            interruptible(work).await
         }
-        Command::Member(command) => {
-            interruptible(command::member::run(&client, format, command)).await
-        }
-        Command::Leader(command) => command::leader::run(&client, format, command).await,
-        Command::Node(command) => {
-            let (node, undo) = match command {
-                NodeCommand::Drain { node } => (node, false),
-                NodeCommand::Undrain { node } => (node, true),
-            };
-            let node = node.unwrap_or_else(|| arguments.endpoints[0].clone());
-            command::node::run(&node, undo, &options, format).await
-        }
-        Command::Snapshot { node } => {
-            let node = node.unwrap_or_else(|| arguments.endpoints[0].clone());
-            command::snapshot::run(&node, &options, format).await
-        }
-        Command::Doctor(doctor) => doctor::run(sampler(), format, doctor).await,
-        Command::Top(top) => top::run(sampler(), format, top).await,
-        Command::Debug(command) => interruptible(debug::run(sampler(), format, command)).await,
-        Command::Replay(replay) => interruptible(replay::run(&client, format, replay)).await,
-        Command::Play(play) => interruptible(play::run(&client, format, play)).await,
-        Command::Completions { .. } | Command::Manual { .. } | Command::Bench(_) => {
-            unreachable!("they returned above")
-        }
-        Command::Verify { ledger } => verify::run(&client, &options, format, &ledger).await,
+        Command::Verify { ledger } => verify::run(&destination()?, format, &ledger).await,
+        Command::Completions { shell } => output::write(args::completions(shell).trim_end()),
+        Command::Manual { dir } => clap_mangen::generate_to(Arguments::command(), dir)
+            .map_err(Failure::io("writing the manual pages")),
     }
 }
 

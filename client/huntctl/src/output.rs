@@ -22,6 +22,11 @@ pub(crate) fn line(text: &str) -> Result<(), Failure> {
     write(&printable(text))
 }
 
+/// Prints each line of `text`, as [`line()`] does.
+pub(crate) fn lines(text: &str) -> Result<(), Failure> {
+    text.lines().try_for_each(line)
+}
+
 /// Prints text that is already escaped.
 pub(crate) fn write(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
@@ -89,7 +94,13 @@ pub(crate) fn table_of_json(columns: &[(&str, &str)], rows: &[Value]) -> Result<
         Some(bytes) if key.ends_with("_bytes") && bytes >= 1e9 => format!("{:.1} GB", bytes / 1e9),
         Some(bytes) if key.ends_with("_bytes") => format!("{:.0} MB", bytes / 1e6),
         Some(_) => value.to_string(),
-        None => value.as_str().unwrap_or("-").to_owned(),
+        None => match value {
+            Value::Bool(is) => yes_or_no(*is),
+            Value::Array(texts) if !texts.is_empty() => {
+                Vec::from_iter(texts.iter().filter_map(Value::as_str)).join(", ")
+            }
+            _ => value.as_str().unwrap_or("-").to_owned(),
+        },
     };
     let headings: Vec<&str> = columns.iter().map(|(heading, _)| *heading).collect();
     let cells = |row: &Value| {

@@ -175,6 +175,12 @@ impl Connection {
                     }
                 }
             }
+            News::Refused(refusal) => {
+                for session in self.sessions.values_mut() {
+                    session.stream_refused(Arc::clone(&refusal));
+                }
+                self.lose_stream(&refusal.message);
+            }
             News::Other => {}
         }
     }
@@ -192,7 +198,9 @@ impl Connection {
         let result = match answer.result {
             Some(v1::append_stream_response::Result::Appended(appended)) => Ok(appended),
             Some(v1::append_stream_response::Result::Failure(failure)) => {
-                Err(refusal_of_failure(failure))
+                let refusal = refusal_of_failure(failure);
+                self.uplink.heed_quota(&refusal);
+                Err(refusal)
             }
             None => return self.lose_stream("an answer without a result"),
         };
@@ -220,8 +228,8 @@ impl Connection {
                 continue;
             };
             session.queued = false;
-            if let Some(request) = session.next_request() {
-                self.uplink.send(request);
+            if let Some((request, events)) = session.next_request() {
+                self.uplink.send(request, events);
                 self.attend(id);
             }
         }

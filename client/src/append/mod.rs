@@ -14,6 +14,7 @@ mod appended;
 mod congestion;
 mod connection;
 mod encoding;
+mod pace;
 mod producer;
 pub mod sequencer;
 mod session;

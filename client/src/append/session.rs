@@ -255,8 +255,8 @@ impl OpenSession {
         }
     }
 
-    /// Returns the next request to send, and records it as sent.
-    pub(super) fn next_request(&mut self) -> Option<EncodedAppendRequest> {
+    /// Returns the next request to send with its number of events, and records it as sent.
+    pub(super) fn next_request(&mut self) -> Option<(EncodedAppendRequest, usize)> {
         let now = self.cluster.now();
         if self.sequencer.is_idle() {
             // The session is idle, so waiting for more events would only add latency.
@@ -274,7 +274,7 @@ impl OpenSession {
             bytes: request.batch.len(),
             at: now,
         });
-        Some(request)
+        Some((request, out.payload.events))
     }
 
     /// Handles the answer to a batch. Also returns the matching in-flight batch, if any.
@@ -293,6 +293,10 @@ impl OpenSession {
             true => (sent, advice),
             false => (sent, Advice::BreakStream),
         }
+    }
+
+    pub(super) fn stream_refused(&mut self, refusal: Arc<Refusal>) {
+        self.sequencer.stream_refused(refusal);
     }
 
     /// Records that the stream is lost, and with it the answers to the batches in flight.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::{self, TryFutureExt};
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
-use huntlog_proto::{CLUSTER_ID_HEADER, PARTITION_HEADER, v1};
+use huntlog_proto::{PARTITION_HEADER, v1};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -14,8 +14,9 @@ use tonic_prost::ProstCodec;
 
 use super::encoding::EncodedAppendRequest;
 use crate::cluster::{Cluster, LEADER_HEADER};
+use crate::error::Refusal;
 use crate::limits;
-use crate::status::with_causes;
+use crate::status::{tls_refusal, with_causes};
 
 const METHOD: &str = "/huntlog.v1.EventService/AppendStream";
 
@@ -30,6 +31,14 @@ pub(super) enum StreamEvent {
     Answers(Answers),
 }
 
+/// The reason why a stream has no more events.
+#[derive(Debug)]
+pub(super) enum Broken {
+    /// The node has refused the connection or the call.
+    Refused(Arc<Refusal>),
+    Lost(String),
+}
+
 pub(super) type Answers = Vec<Result<v1::AppendStreamResponse, String>>;
 
 /// The maximum number of answers read at once. Answers are delivered in groups because callers
@@ -41,7 +50,7 @@ pub(super) struct AppendStream {
     pub(super) address: Arc<str>,
     connected: bool,
     requests: mpsc::Sender<EncodedAppendRequest>,
-    events: BoxStream<'static, Result<StreamEvent, String>>,
+    events: BoxStream<'static, Result<StreamEvent, Broken>>,
 }
 
 impl AppendStream {
@@ -50,7 +59,7 @@ impl AppendStream {
         let (cluster, node) = (Arc::clone(cluster), Arc::clone(&address));
         // Each stream has a connection of its own, so that it never waits behind another's
         // traffic.
-        let connected = cluster.way(&node).connect().map_err(chain);
+        let connected = cluster.way(&node).connect().map_err(broken);
         let events = connected.map_ok(move |channel| {
             let ready = stream::once(future::ok(StreamEvent::Ready));
             ready.chain(call(cluster, node, channel, outgoing).try_flatten_stream())
@@ -79,11 +88,11 @@ impl AppendStream {
     }
 
     /// Returns the next event, or the reason why no more will come. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<StreamEvent, String> {
+    pub(super) async fn next(&mut self) -> Result<StreamEvent, Broken> {
         let is_full = self.is_full();
         let event = tokio::select! {
             event = self.events.next() => {
-                event.unwrap_or_else(|| Err("the node ended it".to_owned()))?
+                event.unwrap_or_else(|| Err(Broken::Lost("the node ended it".to_owned())))?
             }
             _ = self.requests.reserve(), if is_full => StreamEvent::Ready,
         };
@@ -98,32 +107,40 @@ async fn call(
     address: Arc<str>,
     channel: Channel,
     outgoing: mpsc::Receiver<EncodedAppendRequest>,
-) -> Result<impl Stream<Item = Result<StreamEvent, String>>, String> {
+) -> Result<impl Stream<Item = Result<StreamEvent, Broken>>, Broken> {
     let mut grpc =
         tonic::client::Grpc::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES);
-    grpc.ready().await.map_err(chain)?;
+    grpc.ready().await.map_err(broken)?;
     let codec: ProstCodec<EncodedAppendRequest, v1::AppendStreamResponse> = ProstCodec::default();
     let mut request = Request::new(ReceiverStream::new(outgoing));
-    if let Some(id) = cluster.id_header() {
-        request.metadata_mut().insert(CLUSTER_ID_HEADER, id);
-    }
+    *request.metadata_mut() = cluster.request_headers();
     let partition = cluster.options.partition.into();
     request.metadata_mut().insert(PARTITION_HEADER, partition);
     let response = grpc
         .streaming(request, PathAndQuery::from_static(METHOD), codec)
         .await
         .map_err(|status: Status| {
-            let checked = cluster.check_headers(&address, status.metadata());
-            checked.map_or_else(|foreign| foreign.message, |()| chain(status))
+            let refusal = cluster.refusal_of(&address, &status);
+            match refusal.has_reason() {
+                true => Broken::Refused(refusal.into()),
+                false => broken(status),
+            }
         })?;
     let checked = cluster.check_headers(&address, response.metadata());
-    checked.map_err(|foreign| foreign.message)?;
+    checked.map_err(|foreign| Broken::Lost(foreign.message))?;
     let leader = response.metadata().get(LEADER_HEADER);
     let leader = leader.and_then(|leader| leader.to_str().ok());
     let leader = leader.map(|leader| Ok(StreamEvent::Leader(leader.to_owned())));
     let answers = response.into_inner().map_err(chain);
     let answers = answers.ready_chunks(ANSWERS_AT_ONCE);
     Ok(stream::iter(leader).chain(answers.map(|answers| Ok(StreamEvent::Answers(answers)))))
+}
+
+fn broken(error: impl std::error::Error + 'static) -> Broken {
+    tls_refusal(&error).map_or_else(
+        || Broken::Lost(chain(error)),
+        |it| Broken::Refused(it.into()),
+    )
 }
 
 fn chain(error: impl std::error::Error) -> String {

@@ -7,14 +7,15 @@ use futures::future::{BoxFuture, OptionFuture};
 
 use super::congestion::CongestionWindow;
 use super::encoding::EncodedAppendRequest;
+use super::pace::Pace;
 use super::sequencer::Moment;
 use super::session::Sent;
-use super::stream::{Answers, AppendStream, StreamEvent};
+use super::stream::{Answers, AppendStream, Broken, StreamEvent};
 use crate::backoff::Backoff;
 use crate::cluster::Cluster;
 use crate::error::Refusal;
 use crate::limits;
-use crate::status::Handling;
+use crate::status::{Handling, handling};
 
 /// The connection's view of whether the cluster takes appends at the moment.
 #[derive(Debug)]
@@ -31,6 +32,8 @@ pub(super) enum News {
     Answers(Answers),
     /// The stream is lost, so the batches in flight get no answers.
     Lost,
+    /// The node does not admit this client. The stream has to be dropped.
+    Refused(Arc<Refusal>),
     /// Any other event. There may now be room to send more.
     Other,
 }
@@ -48,6 +51,7 @@ pub(super) struct Uplink {
     backoff: Backoff,
     /// The congestion window, shared by all connections of this client.
     window: Arc<CongestionWindow>,
+    pace: Pace,
     in_flight: usize,
     in_flight_bytes: usize,
     /// The number of leader hints followed since the last acknowledged batch.
@@ -76,6 +80,7 @@ impl Uplink {
             reconnect_at: Moment::ZERO,
             gate: Gate::Open,
             window,
+            pace: Pace::default(),
             in_flight: 0,
             in_flight_bytes: 0,
             hops: 0,
@@ -111,8 +116,9 @@ impl Uplink {
             _ if !has_work => None,
             (None, _) => Some(self.reconnect_at),
             (Some(stream), Gate::Probing(until)) if stream.has_room() && self.in_flight == 0 => {
-                Some(*until)
+                Some(*until).max(self.pace.next)
             }
+            _ if self.has_window() => self.pace.next,
             _ => None,
         };
         [resumes_at, self.doubts_at()].into_iter().flatten().min()
@@ -137,7 +143,8 @@ impl Uplink {
                     News::Other
                 }
                 Ok(StreamEvent::Ready) => News::Other,
-                Err(why) => self.lose(&why),
+                Err(Broken::Refused(refusal)) => News::Refused(refusal),
+                Err(Broken::Lost(why)) => self.lose(&why),
             },
             Some(leader) = OptionFuture::from(self.question.as_mut()) => self.leader_named(leader),
             else => std::future::pending().await,
@@ -151,6 +158,11 @@ impl Uplink {
 
     /// Returns whether another batch may be sent.
     pub(super) fn has_room(&self) -> bool {
+        self.has_window() && self.pace.next.is_none_or(|next| next <= self.cluster.now())
+    }
+
+    /// Returns whether another batch may be in flight.
+    fn has_window(&self) -> bool {
         let batches = match self.gate {
             Gate::Open => self.window.limit(),
             Gate::Probing(until) if until <= self.cluster.now() => 1,
@@ -162,8 +174,12 @@ impl Uplink {
             && self.stream.as_ref().is_some_and(AppendStream::has_room)
     }
 
-    /// Sends a batch, for which there must be room.
-    pub(super) fn send(&mut self, request: EncodedAppendRequest) {
+    /// Sends a batch of `events`, for which there must be room.
+    pub(super) fn send(&mut self, request: EncodedAppendRequest, events: usize) {
+        if self.pace.next.is_some() {
+            self.pace
+                .note_batch(events, request.batch.len(), self.cluster.now());
+        }
         if self.in_flight == 0 {
             self.trust(self.cluster.now());
         }
@@ -197,6 +213,15 @@ impl Uplink {
                 Some(Handling::Overloaded) => self.window.refused(sent.at, now),
                 Some(_) => {}
             }
+        }
+    }
+
+    /// Slows down if a quota has caused `refusal`.
+    pub(super) fn heed_quota(&mut self, refusal: &Refusal) {
+        if handling(refusal) == Handling::Quota {
+            // Without jitter, the nearest of an identity's connections would take all the room.
+            let jitter = Moment::from_micros(self.cluster.next_seed() >> 48);
+            self.pace.note_refusal(refusal, self.cluster.now() + jitter);
         }
     }
 

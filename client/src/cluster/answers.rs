@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use huntlog_proto::CLUSTER_ID_HEADER;
 use huntlog_proto::v1::ErrorReason;
-use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use super::Cluster;
-use crate::error::Refusal;
+use crate::error::{Reason, Refusal};
 use crate::status::{is_transient, refusal_of_status, transport_refusal};
 
 /// The response header in which a node that forwards to the leader gives the leader's
@@ -20,11 +20,6 @@ pub(crate) const LEADER_HEADER: &str = "huntlog-leader";
 pub(crate) const LEADER_KEY: &str = "leader_address";
 
 impl Cluster {
-    /// Returns the cluster's id, for a request's header; `None` until a node has named one.
-    pub(crate) fn id_header(&self) -> Option<AsciiMetadataValue> {
-        self.id.get()?.parse().ok()
-    }
-
     /// Refuses an answer from a node that belongs to another cluster.
     pub(super) fn check_id(&self, address: &str, named: &str) -> Result<(), Box<Refusal>> {
         if named.is_empty() {
@@ -78,8 +73,13 @@ impl Cluster {
         }
     }
 
-    /// Returns whether this refusal is final: all known nodes belong to another cluster.
-    pub(crate) fn is_final(&self, refusal: &Refusal) -> bool {
+    /// Returns whether this refusal is final: all known nodes belong to another cluster, or TLS
+    /// has failed after as many `attempts` as there are nodes, and has never worked. A client
+    /// that once had an answer waits for its certificate to be renewed.
+    pub(crate) fn is_final(&self, refusal: &Refusal, attempts: u32) -> bool {
+        if refusal.reason == Reason::TlsRefused {
+            return !self.is_introduced() && attempts as usize >= self.addresses().len();
+        }
         refusal.reason == ErrorReason::WrongCluster && self.directory().foreigners().1
     }
 
@@ -99,7 +99,9 @@ impl Cluster {
     pub(crate) fn judge_failure(&self, address: &str, refusal: &Refusal) {
         if refusal.reason == ErrorReason::WrongCluster {
             // Nothing to do: the node is already marked as belonging to another cluster.
-        } else if !refusal.has_reason() && refusal.code == Code::Unavailable {
+        } else if refusal.reason == Reason::TlsRefused
+            || !refusal.has_reason() && refusal.code == Code::Unavailable
+        {
             self.failed(address);
         } else if is_transient(refusal) {
             self.note_refusal(address, refusal);

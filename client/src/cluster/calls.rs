@@ -66,7 +66,7 @@ impl Cluster {
             self.judge_failure(&address, &refusal);
             let repeatable =
                 repeat == Repeat::Idempotent || refusal.disposition == Disposition::NotApplied;
-            if !is_transient(&refusal) || !repeatable || self.is_final(&refusal) {
+            if !is_transient(&refusal) || !repeatable || self.is_final(&refusal, attempts) {
                 let refusal = with_earlier(last_reason.as_ref(), refusal);
                 return Err(CallError::Refused(Arc::new(refusal)));
             }

@@ -1,5 +1,6 @@
 //! The connections to the nodes, and single attempts of calls over them.
 
+use std::io;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -9,11 +10,11 @@ use huntlog_proto::v1::debug_service_client::DebugServiceClient;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
 use tonic::Request;
-use tonic::metadata::AsciiMetadataValue;
+use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 
 use super::Cluster;
-use crate::dialer::NodeEndpoint;
+use crate::dialer::{Dialer, NodeEndpoint};
 use crate::limits;
 
 /// The interval and the timeout of pings on a silent connection. They detect a dead
@@ -25,19 +26,19 @@ const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_
 pub(crate) struct Attempt {
     channel: Channel,
     timeout: Duration,
-    cluster_id: Option<AsciiMetadataValue>,
+    headers: MetadataMap,
 }
 
 impl Attempt {
-    /// Wraps `message` in a request with the attempt's deadline and, once it is known, the
-    /// cluster's id, so that no other cluster accepts the request.
+    /// Wraps `message` in a request with the attempt's deadline.
     pub(crate) fn request<M>(&self, message: M) -> Request<M> {
-        let mut request = Request::new(message);
+        let mut request = self.request_without_deadline(message);
         request.set_timeout(self.timeout);
-        if let Some(id) = &self.cluster_id {
-            request.metadata_mut().insert(CLUSTER_ID_HEADER, id.clone());
-        }
         request
+    }
+
+    pub(crate) fn request_without_deadline<M>(&self, message: M) -> Request<M> {
+        Request::from_parts(self.headers.clone(), Default::default(), message)
     }
 
     pub(crate) fn events(&self) -> EventServiceClient<Channel> {
@@ -70,10 +71,29 @@ impl Cluster {
             .keep_alive_timeout(KEEPALIVE.1)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(16 << 20);
-        NodeEndpoint {
-            endpoint,
-            dialer: self.options.dialer.clone(),
+        let dialer = self.options.dialer.clone();
+        let dialer = match (self.options.check_address(address), &self.options.tls) {
+            // A node can name members that the endpoints did not have.
+            (Err(error), _) => Some(Dialer::new(move |_| {
+                Box::pin(std::future::ready(Err(io::Error::other(error.clone()))))
+            })),
+            (Ok(()), Some(tls)) => Some(Dialer::secured(dialer, tls.clone())),
+            (Ok(()), None) => dialer,
+        };
+        NodeEndpoint { endpoint, dialer }
+    }
+
+    /// Returns the headers of every request: the token and, once it is known, the cluster's id,
+    /// so that no other cluster accepts the request.
+    pub(crate) fn request_headers(&self) -> MetadataMap {
+        let mut headers = MetadataMap::new();
+        if let Some(id) = self.id.get().and_then(|id| id.parse().ok()) {
+            headers.insert(CLUSTER_ID_HEADER, id);
         }
+        if let Some(token) = &self.options.token {
+            headers.insert("authorization", token.0.clone());
+        }
+        headers
     }
 
     pub(crate) fn attempt(&self, address: &Arc<str>, timeout: Duration) -> Attempt {
@@ -89,7 +109,7 @@ impl Cluster {
         Attempt {
             channel,
             timeout,
-            cluster_id: self.id_header(),
+            headers: self.request_headers(),
         }
     }
 }

@@ -52,6 +52,9 @@ impl Cluster {
             return Err(ConfigError::NoEndpoint);
         }
         options.check()?;
+        addresses
+            .iter()
+            .try_for_each(|address| options.check_address(address))?;
         let seed = options.seed.unwrap_or_else(rand::random);
         Ok(Self {
             directory: Mutex::new(Directory::new(addresses, options.follow_leader)),

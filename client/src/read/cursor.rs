@@ -20,6 +20,11 @@ impl Cursor {
         }
     }
 
+    /// Accepts gaps from now on, if the node has `filtered` the events.
+    pub(crate) fn note_filter(&mut self, filtered: bool) {
+        self.filtered |= filtered;
+    }
+
     pub(crate) fn next_offset(&self) -> u64 {
         self.next_offset
     }

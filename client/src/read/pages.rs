@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_proto::FILTERED_HEADER;
 use tonic::{Response, Status, Streaming};
 
 use crate::backoff::Backoff;
@@ -43,6 +44,8 @@ pub(crate) struct Pages<M> {
     address: Arc<str>,
     backoff: Backoff,
     attempts: u32,
+    /// Whether the node leaves out events that this client has no right to see.
+    pub(crate) filtered: bool,
 }
 
 impl<M> Pages<M> {
@@ -53,6 +56,7 @@ impl<M> Pages<M> {
             cluster,
             stream: None,
             attempts: 0,
+            filtered: false,
         }
     }
 
@@ -94,6 +98,7 @@ impl<M> Pages<M> {
             let response = in_time(cluster, address, wait, made).await?;
             let checked = cluster.check_headers(address, response.metadata());
             checked.map_err(|foreign| *foreign)?;
+            self.filtered = response.metadata().contains_key(FILTERED_HEADER);
             // The header that names the leader is ignored: any node serves reads.
             self.stream = Some(response.into_inner());
         }
@@ -114,7 +119,7 @@ impl<M> Pages<M> {
     async fn recover(&mut self, refusal: Refusal, deadline: Duration) -> Result<(), CallError> {
         self.stream = None;
         self.cluster.judge_failure(&self.address, &refusal);
-        if !is_transient(&refusal) || self.cluster.is_final(&refusal) {
+        if !is_transient(&refusal) || self.cluster.is_final(&refusal, self.attempts) {
             return Err(CallError::Refused(Arc::new(refusal)));
         }
         let delay = self.backoff.next(refusal.retry_after);

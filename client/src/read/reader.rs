@@ -69,7 +69,7 @@ impl Reader {
         let page = self
             .pages
             .next(|attempt| {
-                let request = request.clone();
+                let request = attempt.request_without_deadline(request.clone());
                 async move { attempt.events().read(request).await }
             })
             .await?;
@@ -77,6 +77,7 @@ impl Reader {
             self.done = true;
             return Ok(None);
         };
+        self.cursor.note_filter(self.pages.filtered);
         let taken = self.cursor.take(&mut page.events, page.next_offset);
         taken.map_err(|fault| self.pages.broken(fault))?;
         self.request.from_offset = self.cursor.next_offset();

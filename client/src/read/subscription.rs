@@ -77,7 +77,7 @@ impl Subscription {
             let page = self
                 .pages
                 .next(|attempt| {
-                    let request = request.clone();
+                    let request = attempt.request_without_deadline(request.clone());
                     async move { attempt.events().subscribe(request).await }
                 })
                 .await?;
@@ -93,6 +93,7 @@ impl Subscription {
             let first = page.events.first().map(|event| event.offset);
             Cursor::new(first.unwrap_or(page.next_offset), filtered)
         });
+        cursor.note_filter(self.pages.filtered);
         let mut events = page.events;
         if is_planted(Bug::SubscriptionBeginsLate) {
             events.retain(|event| event.revision != 2);

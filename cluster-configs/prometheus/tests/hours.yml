@@ -177,3 +177,35 @@ tests:
       - expr: group(max_over_time(ALERTS{alertname="HuntlogDigestsIgnored", alertstate="firing"}[4h]))
         eval_time: 4h
         exp_samples: []
+  - name: insecure fires when it lasts
+    interval: 10m
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="insecure"}', values: 1+0x24}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogInsecure", alertstate="firing"}[4h]))
+        eval_time: 4h
+        exp_samples: [{value: 1}]
+  - name: insecure is quiet when turning TLS on takes half an hour
+    interval: 10m
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="insecure"}', values: 1+0x3 0+0x24}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogInsecure", alertstate="firing"}[4h]))
+        eval_time: 4h
+        exp_samples: []
+  - name: tls_permissive fires when it lasts
+    interval: 10m
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="tls_permissive"}', values: 1+0x24}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogTlsPermissive", alertstate="firing"}[4h]))
+        eval_time: 4h
+        exp_samples: [{value: 1}]
+  - name: tls_permissive is quiet when turning TLS on takes half an hour
+    interval: 10m
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="tls_permissive"}', values: 1+0x3 0+0x24}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogTlsPermissive", alertstate="firing"}[4h]))
+        eval_time: 4h
+        exp_samples: []

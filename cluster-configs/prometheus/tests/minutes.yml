@@ -780,3 +780,155 @@ tests:
       - expr: group(max_over_time(ALERTS{alertname="HuntlogDataDirUnusable", alertstate="firing"}[15m]))
         eval_time: 15m
         exp_samples: []
+  - name: certificate_expires fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="certificate_expires"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogCertificateExpires", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: certificate_expires is quiet when it is over after half a minute
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="certificate_expires"}', values: 1+0x2 0+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogCertificateExpires", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: certificate_expires_soon fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="certificate_expires_soon"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogCertificateExpiresSoon", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: certificate_expires_soon is quiet when it is over after half a minute
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="certificate_expires_soon"}', values: 1+0x2 0+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogCertificateExpiresSoon", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: audit_unavailable fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="audit_unavailable"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogAuditUnavailable", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: audit_unavailable is quiet when it is over after half a minute
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="audit_unavailable"}', values: 1+0x2 0+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogAuditUnavailable", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: certificate_reload_failed fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="certificate_reload_failed"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogCertificateReloadFailed", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: certificate_reload_failed is quiet when replacing the files takes three minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="certificate_reload_failed"}', values: 1+0x12 0+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogCertificateReloadFailed", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: access_reload_failed fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="access_reload_failed"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogAccessReloadFailed", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: access_reload_failed is quiet when replacing the files takes three minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="access_reload_failed"}', values: 1+0x12 0+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogAccessReloadFailed", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: access_differs fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="access_differs"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogAccessDiffers", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: access_differs is quiet when replacing the files takes three minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="access_differs"}', values: 1+0x12 0+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogAccessDiffers", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: handshakes_refused fires when it goes on, and names the reason
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_tls_handshakes_total{job="huntlog", instance="n1", port="peer", result="expired"}', values: 0+1x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogHandshakesRefused", alertstate="firing", port="peer", result="expired"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: handshakes_refused is quiet when there is one burst
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_tls_handshakes_total{job="huntlog", instance="n1", port="peer", result="expired"}', values: 0+0x8 500+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogHandshakesRefused", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: requests_denied fires when it goes on, and names the reason
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_requests_denied_total{job="huntlog", instance="n1", reason="forbidden"}', values: 0+1x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogRequestsDenied", alertstate="firing", reason="forbidden"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: requests_denied is quiet when there is one burst
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_requests_denied_total{job="huntlog", instance="n1", reason="forbidden"}', values: 0+0x8 500+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogRequestsDenied", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: quota_refused fires when it goes on, and names the reason
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_quota_refusals_total{job="huntlog", instance="n1", limit="subscriptions"}', values: 0+1x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogQuotaRefused", alertstate="firing", limit="subscriptions"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: quota_refused is quiet when there is one burst
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_quota_refusals_total{job="huntlog", instance="n1", limit="subscriptions"}', values: 0+0x8 500+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogQuotaRefused", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: handshakes_refused is quiet when handshakes succeed
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_tls_handshakes_total{job="huntlog", instance="n1", port="client", result="ok"}', values: 0+100x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogHandshakesRefused", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []

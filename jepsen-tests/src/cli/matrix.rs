@@ -72,6 +72,9 @@ pub(super) struct Arguments {
     /// empty, or must not exist yet.
     #[arg(long)]
     out: PathBuf,
+    /// Makes the nodes require TLS, and gives each node and client a certificate.
+    #[arg(long)]
+    tls: bool,
 }
 
 /// One cell of the table: a workload under a nemesis.
@@ -149,6 +152,7 @@ pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Endi
                     seed,
                     out: arguments.out.join(directory),
                     namespaces: Plan::namespaces_missing().is_none(),
+                    tls: arguments.tls,
                 };
                 let cell = Cell {
                     workload: workload_name,

@@ -40,6 +40,9 @@ pub(super) struct Arguments {
     /// not available.
     #[arg(long)]
     loopback: bool,
+    /// Makes the nodes require TLS, and gives each node and client a certificate.
+    #[arg(long)]
+    tls: bool,
 }
 
 fn nodes(text: &str) -> Result<u64, String> {
@@ -72,6 +75,7 @@ pub(super) fn run(arguments: Arguments, interrupts: &Interrupts) -> Result<Endin
             .unwrap_or_else(|| u64::from(rand::random::<u32>())),
         out: arguments.out,
         namespaces: !arguments.loopback && why_loopback.is_none(),
+        tls: arguments.tls,
     };
     let out = plan.out.clone();
     let summary = execute(plan, interrupts).map_err(failure)?;

@@ -4,12 +4,12 @@
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use huntlog_client::proto::NodeAddress;
+use huntlog_client::proto::{ErrorReason, NodeAddress};
 use huntlog_client::{CallError, Client};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use tokio::sync::Mutex;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::excuses::Excuses;
 use super::finale::loud;
@@ -29,6 +29,9 @@ const PAUSE_MS: std::ops::Range<u64> = 1_000..4_000;
 /// The number of attempts at one step of a replacement. Within each attempt the client
 /// library retries until its time-out.
 const ATTEMPTS: u32 = 6;
+/// The time for which refusals for want of an audit log do not count as attempts. They come at
+/// once for as long as a disk is full, so this outlasts a fault.
+const AUDIT_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Replaces members until the load stops.
 pub(super) struct Replacer {
@@ -89,7 +92,8 @@ impl Replacer {
         self.excuses
             .begin(&[old], &MEMBER_LEAVES, SystemTime::now());
         repeat(|| client.remove_member(old, false)).await?;
-        let node = NodeClient::new(new, &address.client_address).map_err(|e| e.to_string())?;
+        let node = NodeClient::new(new, &address.client_address, self.stage.secrets.as_ref())
+            .map_err(|e| e.to_string())?;
         self.stage.replace_node(old, node);
         let mut cluster = self.cluster.lock().await;
         let removed = cluster.remove(old).await.map_err(|e| e.to_string())?;
@@ -154,13 +158,16 @@ async fn repeat<T, F>(mut change: impl FnMut() -> F) -> Result<T, String>
 where
     F: Future<Output = Result<T, CallError>>,
 {
-    let mut attempts = 0;
+    let (mut attempts, began) = (1, Instant::now());
     loop {
-        attempts += 1;
         match change().await {
             Ok(done) => return Ok(done),
+            Err(CallError::Refused(refusal))
+                if refusal.reason == ErrorReason::AuditUnavailable
+                    && began.elapsed() < AUDIT_PATIENCE => {}
             Err(error) if attempts >= ATTEMPTS => return Err(error.to_string()),
-            Err(_) => sleep(Duration::from_secs(1)).await,
+            Err(_) => attempts += 1,
         }
+        sleep(Duration::from_secs(1)).await;
     }
 }

@@ -128,6 +128,7 @@ mod tests {
             seed: 1,
             out: "out".into(),
             namespaces: false,
+            tls: false,
         }
     }
 

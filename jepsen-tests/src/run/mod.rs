@@ -44,7 +44,7 @@ use journal::Journal;
 use members::Replacer;
 use nemesis::Injector;
 use prepare::Prepared;
-use stage::Stage;
+use stage::{Stage, client_options};
 use workload::Load;
 
 /// The time-out for a membership change, which waits for disks and possibly for dead
@@ -126,7 +126,7 @@ async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunErr
     cluster.wait_ready().await?;
     let nodes = cluster.nodes().iter().map(crate::node::NodeProcess::spec);
     let nodes: Vec<(u64, String)> = nodes.map(|spec| (spec.id, spec.client_address())).collect();
-    let stage = Stage::new(plan.clone(), &nodes, started)?;
+    let stage = Stage::new(plan.clone(), &nodes, cluster.secrets(), started)?;
     let mut load = Load::start(&stage).await?;
     let cluster = Arc::new(Mutex::new(cluster));
     let excuses = Arc::new(Excuses::default());
@@ -192,7 +192,7 @@ fn replacer(stage: &Arc<Stage>, injector: &Injector) -> Result<Option<Replacer>,
     let options = ClientOptions {
         timeout: MEMBER_ANSWER_TIMEOUT * 2,
         answer_timeout: MEMBER_ANSWER_TIMEOUT,
-        ..ClientOptions::default()
+        ..client_options(stage.secrets.as_ref())
     };
     Ok(Some(Replacer {
         client: Client::connect(stage.client.known_nodes(), options)?,

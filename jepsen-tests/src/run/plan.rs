@@ -49,6 +49,8 @@ pub struct Plan {
     /// Whether each node has a network namespace of its own. Otherwise all nodes are on
     /// the loopback interface, and there can be no network faults.
     pub namespaces: bool,
+    /// Whether all connections use mutual TLS.
+    pub tls: bool,
 }
 
 impl Plan {

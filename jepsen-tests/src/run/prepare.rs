@@ -56,6 +56,9 @@ pub(super) fn prepare(plan: &Plan, mut network: Option<Network>) -> Result<Prepa
     };
     let ids: Vec<u64> = specs.iter().map(|spec| spec.id).collect();
     let mut cluster = Cluster::prepare_at(&plan.out, specs, "")?;
+    if plan.tls {
+        cluster.secure("");
+    }
     for id in &ids {
         equip(&mut cluster, plan.nemesis, *id)?;
     }

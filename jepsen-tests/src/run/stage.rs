@@ -18,6 +18,7 @@ use super::finding::Finding;
 use super::plan::Plan;
 use crate::answers::{fault_of_append, fault_of_call, fault_of_status};
 use crate::history::Recorder;
+use crate::secrets::{Secrets, dial_tls};
 
 /// The time-out of an append, including retries. It outlasts every fault that leaves the quorum
 /// intact, so that most retried appends get an answer.
@@ -30,6 +31,14 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// the cause.
 const FAULTS: usize = 20;
 
+/// Returns the default options of a client, with a certificate if the cluster has `secrets`.
+pub(super) fn client_options(secrets: Option<&Secrets>) -> ClientOptions {
+    ClientOptions {
+        tls: secrets.map(|secrets| secrets.tls(Some("root"))),
+        ..ClientOptions::default()
+    }
+}
+
 /// The connections to a single node, for requests that this node itself has to answer.
 #[derive(Debug)]
 pub(crate) struct NodeClient {
@@ -40,23 +49,34 @@ pub(crate) struct NodeClient {
 }
 
 impl NodeClient {
-    pub(crate) fn new(id: u64, address: &str) -> Result<Self, ConfigError> {
+    pub(crate) fn new(
+        id: u64,
+        address: &str,
+        secrets: Option<&Secrets>,
+    ) -> Result<Self, ConfigError> {
         let options = ClientOptions {
             timeout: NODE_TIMEOUT,
             connect_timeout: Duration::from_secs(1),
             answer_timeout: NODE_TIMEOUT,
             follow_leader: false,
-            ..ClientOptions::default()
+            ..client_options(secrets)
         };
         let client = Client::connect([address], options)?;
-        let channel = Endpoint::from_shared(format!("http://{address}"))
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .expect("the client has taken it as an address")
             .connect_timeout(Duration::from_secs(1))
             .timeout(NODE_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(Duration::from_secs(1))
-            .keep_alive_timeout(Duration::from_secs(2))
-            .connect_lazy();
+            .keep_alive_timeout(Duration::from_secs(2));
+        let channel = match secrets.map(|secrets| secrets.connector(Some("root"))) {
+            Some(connector) => {
+                endpoint.connect_with_connector_lazy(tower::service_fn(move |uri| {
+                    dial_tls(uri, connector.clone())
+                }))
+            }
+            None => endpoint.connect_lazy(),
+        };
         Ok(Self {
             id,
             client,
@@ -77,6 +97,8 @@ pub(crate) struct Stage {
     /// The client that follows the leader.
     pub(crate) client: Client,
     pub(crate) plan: Plan,
+    /// The cluster's CA, in a run over TLS.
+    pub(crate) secrets: Option<Secrets>,
     nodes: RwLock<Vec<Arc<NodeClient>>>,
     next_value: AtomicU64,
     /// The distinct contract violations found in answers.
@@ -88,12 +110,13 @@ impl Stage {
     pub(crate) fn new(
         plan: Plan,
         nodes: &[(u64, String)],
+        secrets: Option<&Secrets>,
         started: Instant,
     ) -> Result<Arc<Self>, ConfigError> {
         let options = ClientOptions {
             timeout: APPEND_TIMEOUT,
             answer_timeout: Duration::from_secs(2),
-            ..ClientOptions::default()
+            ..client_options(secrets)
         };
         Ok(Arc::new(Self {
             recorder: Recorder::new(move || {
@@ -101,10 +124,11 @@ impl Stage {
             }),
             client: Client::connect(nodes.iter().map(|(_, address)| address), options)?,
             plan,
+            secrets: secrets.cloned(),
             nodes: RwLock::new(
                 nodes
                     .iter()
-                    .map(|(id, address)| NodeClient::new(*id, address).map(Arc::new))
+                    .map(|(id, address)| NodeClient::new(*id, address, secrets).map(Arc::new))
                     .collect::<Result<_, _>>()?,
             ),
             next_value: AtomicU64::new(1),

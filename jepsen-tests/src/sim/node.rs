@@ -9,11 +9,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use huntlog_machine::{LevelRange, Limits};
 use huntlog_node::config::{
-    ClusterConfig, Config, ListenConfig, LogConfig, LogFormat, Member, NodeConfig, RaftConfig,
-    RetentionConfig, SnapshotConfig,
+    AdminConfig, AuditConfig, ClientProof, ClusterConfig, Config, ListenConfig, LogConfig,
+    LogFormat, Member, NodeConfig, RaftConfig, RetentionConfig, SecurityConfig, SnapshotConfig,
+    TlsConfig, TlsMode,
 };
 use huntlog_node::host::{
-    BindError, ByteStream, Dial, Host, HostStorageError, Listen, Port as NodePort,
+    BindError, ByteStream, Dial, Host, HostStorageError, Listen, NodeId, Port as NodePort,
 };
 use huntlog_node::node::Node;
 use huntlog_node::telemetry::Metrics;
@@ -107,7 +108,25 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
             client: SocketAddr::new(ip, CLIENT_PORT),
             peer: SocketAddr::new(ip, PEER_PORT),
             admin: SocketAddr::new(ip, ADMIN_PORT),
+            metrics_open: false,
         },
+        // The simulation stays plain: signatures vary in length, so no seed would repeat.
+        tls: TlsConfig {
+            mode: TlsMode::Off,
+            cert: "".into(),
+            key: "".into(),
+            ca: "".into(),
+            peer_cert: "".into(),
+            peer_key: "".into(),
+            peer_ca: "".into(),
+        },
+        security: SecurityConfig {
+            insecure: true,
+            access_file: "".into(),
+            clients: ClientProof::CertificateOrToken,
+        },
+        audit: AuditConfig { path: "".into() },
+        admin: AdminConfig { hosts: Vec::new() },
         raft: setup.raft.clone(),
         snapshot: SnapshotConfig {
             every_bytes: setup.snapshot_bytes,
@@ -192,7 +211,11 @@ struct SimDialer {
 }
 
 impl Dial for SimDialer {
-    fn dial(&self, uri: http::Uri) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+    fn dial(
+        &self,
+        uri: http::Uri,
+        _: Option<NodeId>,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         let dialed = self.way.dial(self.ip, &uri);
         Box::pin(async move {
             Ok(match dialed.await? {

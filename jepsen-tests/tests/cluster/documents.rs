@@ -11,6 +11,9 @@ use huntlog_client::proto::ErrorReason;
 use tempfile::TempDir;
 use tokio::process::Command;
 
+const TLS_PAGE: &str = "cluster-configs/operating/tls.md";
+const ACCESS_PAGE: &str = "cluster-configs/operating/access.md";
+
 /// A test program for the producer in client/README.md. The producer must survive a lost
 /// answer, and a batch that breaks a rule.
 const PRODUCER_GOES_ON: &str = "python - 127.0.0.1:7650 <<'PYTHON'
@@ -160,6 +163,9 @@ async fn run(blocks: &[Block], python: Option<&Path>) -> Option<Vec<String>> {
         .current_dir(dir.path())
         .env("PATH", std::env::join_paths(paths).expect("no colons"))
         .env("CARGO_TARGET_DIR", dir.path().join("target"))
+        // The pages neither use nor change the contexts of the user who runs the tests.
+        .env("XDG_CONFIG_HOME", dir.path().join("config"))
+        .env_remove("HUNTLOG_CONTEXT")
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output();
@@ -176,20 +182,25 @@ async fn check(page: &str) {
 }
 
 /// Runs `own`, the code blocks of `page`, and compares their output with the output on the
-/// page. The blocks use the README's cluster and hunt, unless the page starts its own cluster.
+/// page. The blocks use the README's cluster and hunt, unless the page starts or names another.
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
     let mut all: Vec<Block> = match page {
-        "README.md" | "cluster-configs/operating/install.md" => Vec::new(),
+        "README.md" | "cluster-configs/operating/install.md" | TLS_PAGE => Vec::new(),
+        ACCESS_PAGE => {
+            let mut tls = blocks(TLS_PAGE);
+            let healthy = tls.iter().position(|it| it.shown.starts_with("healthy"));
+            tls.truncate(healthy.expect("the page starts a cluster") + 1);
+            tls
+        }
         _ => {
-            let readme = blocks("README.md").into_iter();
+            let mut readme = blocks("README.md");
+            readme.retain(|block| !block.commands.starts_with("scripts/"));
+            // The last block stops the cluster.
+            readme.pop();
             readme
-                .filter(|block| !block.commands.starts_with("scripts/"))
-                .collect()
         }
     };
-    // The README's last block stops the cluster.
-    all.pop();
     let before = all.len();
     all.extend(own);
     let Some(printed) = run(&all, python).await else {
@@ -224,6 +235,17 @@ async fn the_operators_commands_work() {
     ] {
         check(&format!("cluster-configs/operating/{page}.md")).await;
     }
+}
+
+/// The page also checks the samples for three machines, with certificates of `cert init`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commands_for_tls_work() {
+    check(TLS_PAGE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commands_for_access_work() {
+    check(ACCESS_PAGE).await;
 }
 
 /// Skipped without Python, like the tests of the Python client.

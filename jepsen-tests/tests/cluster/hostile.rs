@@ -149,8 +149,8 @@ async fn other_protocols_and_slow_ones_are_given_up_on_every_port() {
     }
     let answer = say(&admin, &[0xff; 4096]).await;
     assert!(answer.starts_with(b"HTTP/1.1 400"), "{answer:?}");
-    let answer = say(&admin, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03").await;
-    assert!(answer.starts_with(b"HTTP/1.1 400"), "{answer:?}");
+    let tls = say(&admin, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03").await;
+    assert_eq!(tls[..3], [0x15, 0x03, 0x01], "a TLS alert: {tls:?}");
 
     for mut stream in slow {
         let mut rest = Vec::new();
@@ -160,7 +160,7 @@ async fn other_protocols_and_slow_ones_are_given_up_on_every_port() {
     }
     let log = cluster.nodes()[0].log();
     assert!(
-        log.contains("began as HTTP/1, not as HTTP/2 without TLS"),
+        log.contains("began as HTTP/1, which this port does not speak"),
         "{log}"
     );
 

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use huntlog_access::hash_token;
 use huntlog_jepsen::{Cluster, NodeProcess};
+use huntlog_tls::issue::valid_for;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
 
@@ -19,28 +21,44 @@ pub(crate) fn interpreter() -> Option<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_stubs_drive_a_cluster_through_the_table_of_answers() {
-    run("client_test.py", "").await;
+    run("client_test.py", Cluster::prepare(3, "").expect("files")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_stubs_are_told_where_the_retained_history_begins() {
-    run("retention_test.py", "[retention]\nmax_age_seconds = 1\n").await;
+    let cluster = Cluster::prepare(3, "[retention]\nmax_age_seconds = 1\n");
+    run("retention_test.py", cluster.expect("files")).await;
 }
 
-/// Runs `program` with three nodes that have `extra` sections in their configuration.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn python_stubs_enter_by_a_certificate_or_by_a_token() {
+    let token = "hlt_known-to-the-python-client-and-to-no-other0";
+    let hash = hash_token(token).map(|byte| format!("{byte:02x}")).concat();
+    let mut cluster = Cluster::prepare(3, "").expect("files");
+    let secrets = cluster.secure(&format!(
+        "[[identity]]\nname = 'game'\ntoken_sha256 = ['{hash}']\n\
+         roles = ['producer', 'reader']\nhunts = ['harbour']\nsessions = ['game/*']\n"
+    ));
+    secrets.issue("game", "client/game", valid_for(1));
+    secrets.issue("stranger", "client/stranger", valid_for(1));
+    std::fs::write(secrets.file("game.token"), token).expect("written");
+    run("security_test.py", cluster).await;
+}
+
+/// Runs `program` in the directory of `cluster`, whose nodes it has to start.
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
-async fn run(program: &str, extra: &str) {
+async fn run(program: &str, mut cluster: Cluster) {
     let Some(python) = interpreter() else {
         eprintln!("skipped: jepsen-tests/python/environment has not been run");
         return;
     };
-    let mut cluster = Cluster::prepare(3, extra).expect("files");
     let program = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("python")
         .join(program);
     let mut client = Command::new(python)
         .arg(program)
         .args(cluster.endpoints())
+        .current_dir(cluster.dir())
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

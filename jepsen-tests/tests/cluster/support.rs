@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use huntlog_client::proto::event_service_client::EventServiceClient;
 use huntlog_client::proto::{CommittedEvent, Consistency, ReadRequest, Stale, consistency::Level};
-use huntlog_jepsen::{Cluster, NodeProcess, OPENRAFT_CORE_ENDED, binary, channel};
+use huntlog_jepsen::{Cluster, NodeProcess, OPENRAFT_CORE_ENDED, binary};
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -20,6 +20,7 @@ use tonic::Status;
 pub(crate) fn huntctl(endpoints: &[String]) -> Command {
     let mut command = Command::new(binary("huntctl").expect("huntctl is built"));
     command
+        .env_remove("HUNTLOG_CONTEXT")
         .arg("--endpoints")
         .arg(endpoints.join(","))
         .stdin(Stdio::null())
@@ -132,7 +133,7 @@ async fn each_event(
         .expect("a node of the cluster")
         .spec()
         .client_address();
-    let channel = channel(&address).await.expect("the node listens");
+    let channel = cluster.channel(&address).await.expect("the node listens");
     let mut client = EventServiceClient::new(channel).max_decoding_message_size(16 << 20);
     let request = ReadRequest {
         from_offset: offsets.start,

@@ -34,7 +34,7 @@ pub(crate) fn started_by(dir: &Path, how: &str) -> PathBuf {
     script
 }
 
-fn signal(node: &NodeProcess, signal: Signal) {
+pub(crate) fn signal(node: &NodeProcess, signal: Signal) {
     let pid = node
         .pid()
         .and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
@@ -190,12 +190,12 @@ async fn signals_do_what_the_help_says() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let leader = cluster.leader().await.expect("a leader");
     signal(cluster.node(leader), Signal::XFSZ);
-    for (ignored, name) in [
-        (Signal::HUP, "SIGHUP is ignored"),
+    for (harmless, name) in [
+        (Signal::HUP, "SIGHUP reloads the certificates"),
         (Signal::USR1, "SIGUSR1 is ignored"),
         (Signal::USR2, "SIGUSR2 is ignored"),
     ] {
-        signal(cluster.node(leader), ignored);
+        signal(cluster.node(leader), harmless);
         let node = cluster.nodes().iter().find(|node| node.spec().id == leader);
         let node = node.expect("the leader");
         let told = cluster.wait_for(name, async || node.log().contains(name).then_some(()));

@@ -216,6 +216,18 @@ fn a_run_without_faults_is_valid_and_leaves_its_files() {
     assert_eq!(checked.status.code(), Some(0), "{}", said(&checked));
 }
 
+#[test]
+fn a_run_over_tls_is_valid_and_says_how_to_repeat_it() {
+    let dir = TempDir::new().expect("a directory");
+    let output = run(dir.path(), 5, &["--nemesis", "none", "--loopback", "--tls"])
+        .output()
+        .expect("it starts");
+    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    assert!(dir.path().join("run/node1/node.pem").is_file());
+    let page = fs::read_to_string(dir.path().join("run/summary.html")).expect("written");
+    assert!(page.contains(" --loopback --tls --out DIR"));
+}
+
 /// Lists what a run has left behind: namespaces, locks, mounts, data of nodes, and
 /// temporary files.
 fn left_of(pid: u32, dir: &Path) -> Vec<String> {

@@ -214,7 +214,8 @@ conditions! {
     PartialAnswer = "partial_answer", Warning {
         meaning: "A node answers, but not with all its metrics",
         impact: "Most conditions cannot be seen on that node.",
-        next_step: "Upgrade the node if it runs an earlier release. Otherwise it is \
+        next_step: "If it refuses the doctor, give a certificate or a token with the role \
+            `operator`. If its release has no diagnostics, upgrade it. Otherwise it is \
             overloaded or stalled.",
         command: "huntctl cluster status",
     }
@@ -348,6 +349,91 @@ conditions! {
         next_step: "Reuse sessions and connections, and spread readers over the nodes. Hunts \
             are never deleted: plan another cluster for further ones.",
         command: "huntctl session list",
+    }
+
+    // Certificates and access.
+    Insecure = "insecure", Info as Warning {
+        meaning: "A node takes plain connections from other machines",
+        impact: "Anyone who reaches its ports can read and change everything.",
+        next_step: "Keep the network private, or turn TLS on by two rolling \
+            restarts.",
+        command: "huntctl cert init --node {node}=HOST",
+    }
+    TlsPermissive = "tls_permissive", Warning as Warning {
+        meaning: "A node takes plain connections beside TLS",
+        impact: "Callers can avoid all checks by leaving TLS out.",
+        next_step: "Once all nodes and clients use TLS, restart the nodes one by one \
+            with `tls.mode` set to `required`.",
+        command: "huntctl cert check {address}",
+    }
+    CertificateExpires = "certificate_expires", Warning as Warning {
+        meaning: "A node's certificate or CA expires within 14 days",
+        impact: "From then on neither clients nor peers connect to the node.",
+        next_step: "Issue a new one with `huntctl cert issue`, and put it in the \
+            place of the old one. No restart is needed.",
+        command: "huntctl cert check {address}",
+    }
+    CertificateExpiresSoon = "certificate_expires_soon", Critical as Warning {
+        meaning: "A node's certificate or CA expires within two days, or has \
+            expired",
+        impact: "Certificates that were issued together expire together, and the \
+            cluster stops.",
+        next_step: "Issue a new one with `huntctl cert issue`, and put it in the \
+            place of the old one. No restart is needed.",
+        command: "huntctl cert check {address}",
+    }
+    CertificateReloadFailed = "certificate_reload_failed", Warning as Warning {
+        meaning: "A node's certificate, key or CA on disk cannot be used",
+        impact: "The node goes on with those it read before, but would not start \
+            again.",
+        next_step: "Correct the file that the message names.",
+        command: "huntctl node reload --node {address}",
+    }
+    AccessReloadFailed = "access_reload_failed", Warning as Warning {
+        meaning: "A node's access file on disk cannot be used",
+        impact: "The node enforces the rules it read before, and would not start \
+            again.",
+        next_step: "Correct the line that the message names. `huntctl access check` \
+            finds such faults beforehand.",
+        command: "huntctl node reload --node {address}",
+    }
+    AccessDiffers = "access_differs", Warning as Warning {
+        meaning: "Nodes have different access files",
+        impact: "Each enforces its own, so a caller's rights depend on the node that \
+            it reaches.",
+        next_step: "Copy the right file to every node.",
+        command: "huntctl node reload --node {address}",
+    }
+    AuditUnavailable = "audit_unavailable", Warning as Warning {
+        meaning: "A node cannot write its audit log",
+        impact: "It refuses administrative calls, and refused callers are not \
+            recorded. Appends go on.",
+        next_step: "Free space, or correct the directory of `audit.path`. The node \
+            tries again by itself.",
+        command: "df -h {data_dir}",
+    }
+    HandshakesRefused = "handshakes_refused", Warning {
+        meaning: "A node keeps refusing TLS handshakes",
+        impact: "A client or a peer is locked out, or a stranger is trying to \
+            enter.",
+        next_step: "Find the address and the reason in the audit log, and run \
+            `huntctl cert check` with the files of that caller.",
+        command: "huntctl audit tail --node {address}",
+    }
+    RequestsDenied = "requests_denied", Warning {
+        meaning: "A node keeps refusing callers without an identity or a right",
+        impact: "A client cannot do its work, or is trying what it should not.",
+        next_step: "Find the caller in the audit log. `huntctl access check` shows \
+            the rule that decides.",
+        command: "huntctl audit tail --node {address}",
+    }
+    QuotaRefused = "quota_refused", Info {
+        meaning: "An identity runs into its quota",
+        impact: "Its appends or subscriptions wait. Other identities are not \
+            affected.",
+        next_step: "Find the identity in the audit log. Lower its load, or raise its \
+            `quota` in the access file.",
+        command: "huntctl audit tail --node {address}",
     }
 
     // A node's computer.

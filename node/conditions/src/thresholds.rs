@@ -33,6 +33,12 @@ pub const DISK_FULL_SECONDS: f64 = 86_400.0;
 pub const SNAPSHOT_FACTOR: f64 = 4.0;
 /// Time without progress of the scrub, which rests for a day after each pass.
 pub const SCRUB_SECONDS: f64 = 3.0 * 86_400.0;
+/// Remaining validity of a certificate at which a node warns.
+pub const CERTIFICATE_WARNING_SECONDS: f64 = 14.0 * 86_400.0;
+/// Remaining validity of a certificate at which the warning is critical.
+pub const CERTIFICATE_CRITICAL_SECONDS: f64 = 2.0 * 86_400.0;
+/// Refused handshakes, or denied requests, within the doctor's window. Fewer are a person's slips.
+pub const REFUSALS: f64 = 20.0;
 /// File systems that do not keep synced data, or whose syncs depend on a network.
 pub const UNSAFE_FILE_SYSTEMS: &[&str] = &[
     "tmpfs",

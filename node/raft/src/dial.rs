@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use http::Uri;
+use huntlog_ids::NodeId;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -19,10 +20,35 @@ pub trait ByteStream: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin + 'stat
 
 impl<T: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin + 'static> ByteStream for T {}
 
-/// A transport that replaces TCP, for simulations and tests.
+/// A transport to other nodes.
 pub trait Dial: Send + Sync + 'static {
-    /// Connects to the `host:port` in `uri`.
-    fn dial(&self, uri: Uri) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
+    /// Connects to the `host:port` in `uri`. It is the peer port of the node `peer`, or a
+    /// client port if there is no `peer`.
+    fn dial(
+        &self,
+        uri: Uri,
+        peer: Option<NodeId>,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
+}
+
+/// Plain TCP.
+#[derive(Debug)]
+pub struct Tcp;
+
+impl Dial for Tcp {
+    fn dial(
+        &self,
+        uri: Uri,
+        _: Option<NodeId>,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(limits::PEER_CONNECT_TIMEOUT));
+        Box::pin(async {
+            let stream = connect_twice(tcp, uri).await.map_err(io::Error::other)?;
+            Ok(Box::new(stream.into_inner()) as Box<dyn ByteStream>)
+        })
+    }
 }
 
 /// Connects, and races a second attempt if the first is slow. The kernel retransmits a lost SYN
@@ -42,17 +68,13 @@ async fn connect_twice(
 }
 
 /// Returns a channel to `endpoint` that connects, and reconnects, on use.
-pub(crate) fn connect_lazy(endpoint: &Endpoint, dialer: Option<&Arc<dyn Dial>>) -> Channel {
-    let Some(dialer) = dialer.cloned() else {
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(limits::PEER_CONNECT_TIMEOUT));
-        return endpoint.connect_with_connector_lazy(tower::service_fn(move |uri| {
-            connect_twice(tcp.clone(), uri)
-        }));
-    };
+pub(crate) fn connect_lazy(
+    endpoint: &Endpoint,
+    dialer: Arc<dyn Dial>,
+    peer: Option<NodeId>,
+) -> Channel {
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
-        let dialed = dialer.dial(uri);
+        let dialed = dialer.dial(uri, peer);
         async { dialed.await.map(TokioIo::new) }
     }))
 }

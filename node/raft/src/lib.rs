@@ -26,7 +26,7 @@ mod snapshot;
 mod state_machine;
 mod types;
 
-pub use dial::{ByteStream, Dial};
+pub use dial::{ByteStream, Dial, Tcp};
 pub use entry::{EntryFormatError, entry_data};
 pub use group::{
     Group, GroupParts, GroupStartError, GroupState, GroupWatch, Leadership, MemberProgress,

@@ -34,7 +34,7 @@ use super::peer_wire::{
 };
 use super::snapshot::{Snapshot, SnapshotFile, chunks};
 use super::types::{MemberNode, TypeConfig, Vote};
-use crate::dial::{Dial, connect_lazy};
+use crate::dial::{Dial, Tcp, connect_lazy};
 use crate::limits;
 
 /// The version of the peer protocol. It is raised by a release whose messages the previous
@@ -76,12 +76,14 @@ pub enum Purpose {
 /// The connections of this node to its peers, shared by all partitions.
 pub struct Peers {
     identity: RwLock<LocalIdentity>,
-    /// The transport to the peers; `None` is TCP.
-    dialer: Option<Arc<dyn Dial>>,
-    channels: Mutex<BTreeMap<(String, Purpose), Channel>>,
+    dialer: Arc<dyn Dial>,
+    channels: Mutex<BTreeMap<Destination, Channel>>,
     /// The peers for which this node's latest request failed.
     lost: Mutex<BTreeMap<NodeId, Lost>>,
 }
+
+/// The address, the expected peer and the purpose of a connection.
+type Destination = (String, Option<NodeId>, Purpose);
 
 /// The reason why a peer does not answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +101,7 @@ impl Peers {
     pub fn new(identity: LocalIdentity, dialer: Option<Arc<dyn Dial>>) -> Self {
         Self {
             identity: RwLock::new(identity),
-            dialer,
+            dialer: dialer.unwrap_or_else(|| Arc::new(Tcp)),
             channels: Mutex::new(BTreeMap::new()),
             lost: Mutex::default(),
         }
@@ -130,17 +132,18 @@ impl Peers {
     }
 
     /// Returns the connection to `address` for `purpose`; it connects, and reconnects, by
-    /// itself.
+    /// itself. `peer` is as in [`Dial::dial`].
     ///
     /// # Errors
     /// When `address` is not a `host:port`.
     pub fn channel(
         &self,
+        peer: Option<NodeId>,
         address: &str,
         purpose: Purpose,
     ) -> Result<Channel, tonic::transport::Error> {
         let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(&(address.to_owned(), purpose)) {
+        if let Some(channel) = channels.get(&(address.to_owned(), peer, purpose)) {
             return Ok(channel.clone());
         }
         let (stream_window_bytes, connection_window_bytes) = match purpose {
@@ -161,8 +164,8 @@ impl Peers {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes);
-        let channel = connect_lazy(&endpoint, self.dialer.as_ref());
-        channels.insert((address.to_owned(), purpose), channel.clone());
+        let channel = connect_lazy(&endpoint, self.dialer.clone(), peer);
+        channels.insert((address.to_owned(), peer, purpose), channel.clone());
         Ok(channel)
     }
 
@@ -201,21 +204,24 @@ impl Peers {
         self.lost.lock().remove(&peer);
         self.channels
             .lock()
-            .retain(|(known, _), _| known != address);
+            .retain(|(known, ..), _| known != address);
     }
 
-    /// Returns a client of the peer service at `address`.
+    /// Returns a client of the peer service of `peer`, at `address`.
     ///
     /// # Errors
     /// When `address` is not a `host:port`.
     pub fn client(
         &self,
+        peer: NodeId,
         address: &str,
         purpose: Purpose,
     ) -> Result<PeerServiceClient<Channel>, tonic::transport::Error> {
-        Ok(PeerServiceClient::new(self.channel(address, purpose)?)
-            .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX))
+        Ok(
+            PeerServiceClient::new(self.channel(Some(peer), address, purpose)?)
+                .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
+                .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX),
+        )
     }
 }
 
@@ -286,7 +292,7 @@ impl PeerLink {
         purpose: Purpose,
     ) -> Result<PeerServiceClient<Channel>, Unreachable<TypeConfig>> {
         self.peers
-            .client(&self.node.peer_address, purpose)
+            .client(self.target, &self.node.peer_address, purpose)
             .map_err(|error| Unreachable::new(&error))
     }
 

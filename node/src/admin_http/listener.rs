@@ -1,36 +1,41 @@
 //! The admin port's listener. It limits the number of connections, and how long a connection
 //! stays open without being sent a response.
 
-use std::{io, net::SocketAddr};
+use std::{io, sync::Arc};
 
 use axum::serve::Listener;
+use futures::stream::{BoxStream, StreamExt as _};
 
-use crate::gate::{Acceptor, Connection};
-use crate::host::Listen;
+use crate::gate::{Acceptor, Connection, Security, connections};
+use crate::host::{Listen, Port};
 use crate::limits;
 
 /// A listener with a limited number of connections. At the limit, the connection that has
 /// been idle for longest is closed to make room for the next.
-#[derive(Debug)]
-pub(super) struct BoundedListener(Acceptor);
+pub(super) struct BoundedListener(BoxStream<'static, io::Result<Connection>>);
 
 impl BoundedListener {
-    pub(super) fn new(listener: Box<dyn Listen>, places: usize) -> Self {
-        Self(Acceptor::new(listener, places))
+    pub(super) fn new(listener: Box<dyn Listen>, places: usize, security: Arc<Security>) -> Self {
+        Self(connections(Acceptor::new(listener, places), Port::Admin, security).boxed())
     }
 }
 
 impl Listener for BoundedListener {
     type Io = Connection;
-    type Addr = SocketAddr;
+    type Addr = ();
 
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let (first, later) = (limits::HANDSHAKE_TIMEOUT, limits::ADMIN_IDLE_TIMEOUT);
-        self.0.accept_or_fail_after(first, later).await
+    async fn accept(&mut self) -> (Connection, ()) {
+        let Some(Ok(connection)) = self.0.next().await else {
+            unreachable!("failed accepts are retried for ever");
+        };
+        (
+            connection.or_fail_after(limits::HANDSHAKE_TIMEOUT, limits::ADMIN_IDLE_TIMEOUT),
+            (),
+        )
     }
 
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+    fn local_addr(&self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -42,15 +47,23 @@ mod tests {
 
     use super::*;
 
-    /// Bytes that never make up a request do not keep a connection open.
-    #[tokio::test(start_paused = true)]
-    async fn a_connection_without_a_request_is_given_up_and_makes_room() {
+    /// Returns both ends of a connection that has sent its first word, and pauses the time.
+    async fn begun() -> (TcpStream, Connection) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let mut listener = BoundedListener::new(Box::new(listener), 2);
         let address = listener.local_addr().expect("bound");
-        let mut slow = TcpStream::connect(address).await.expect("connects");
-        let (mut connection, _) = listener.accept().await;
-        assert_eq!(listener.0.free_slots(), 1);
+        let mut listener = BoundedListener::new(Box::new(listener), 2, Security::of_sample());
+        let mut client = TcpStream::connect(address).await.expect("connects");
+        client.write_all(b"GET ").await.expect("sent");
+        let (mut connection, ()) = listener.accept().await;
+        connection.read_exact(&mut [0; 4]).await.expect("read");
+        tokio::time::pause();
+        (client, connection)
+    }
+
+    /// Bytes that never make up a request do not keep a connection open.
+    #[tokio::test]
+    async fn a_connection_without_a_request_is_given_up() {
+        let (mut slow, mut connection) = begun().await;
 
         let began = Instant::now();
         let error = loop {
@@ -63,17 +76,11 @@ mod tests {
         };
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         assert!(began.elapsed() < 2 * limits::HANDSHAKE_TIMEOUT);
-        drop(connection);
-        assert_eq!(listener.0.free_slots(), 2);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn an_answered_connection_may_stay_until_it_is_idle() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let mut listener = BoundedListener::new(Box::new(listener), 2);
-        let address = listener.local_addr().expect("bound");
-        let _client = TcpStream::connect(address).await.expect("connects");
-        let (mut connection, _) = listener.accept().await;
+        let (_client, mut connection) = begun().await;
         connection.write_all(b"an answer").await.expect("sent");
         let answered = Instant::now();
         let error = connection.read(&mut [0]).await.expect_err("silence");

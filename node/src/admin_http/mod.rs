@@ -1,4 +1,4 @@
-//! The admin port: metrics and probes over plain HTTP, for people, scrapers and
+//! The admin port: metrics and probes over HTTP, for people, scrapers and
 //! orchestrators. Nothing on it changes the node.
 //!
 //! - `/metrics`: OpenMetrics text.
@@ -10,19 +10,24 @@ use std::{
     sync::Arc,
 };
 
-use axum::{Router, extract::State, http::header, response::IntoResponse, routing::get};
+use axum::{
+    Router, extract::State, http::header, middleware, response::IntoResponse, routing::get,
+};
 use tokio::{sync::oneshot, time::sleep};
 
 use self::{
+    guard::{Guard, Visitor, guard_request},
     listener::BoundedListener,
     probes::{livez, readyz},
 };
 use crate::{
+    gate::Security,
     host::Listen,
     limits,
     telemetry::{Health, Metrics},
 };
 
+mod guard;
 mod listener;
 mod probes;
 #[cfg(test)]
@@ -36,7 +41,6 @@ struct Sources {
 }
 
 /// The admin port, bound but not served yet.
-#[derive(Debug)]
 pub(crate) struct AdminServer {
     listener: BoundedListener,
     router: Router,
@@ -47,6 +51,7 @@ impl AdminServer {
     pub(crate) fn new(
         listener: Box<dyn Listen>,
         places: usize,
+        security: Arc<Security>,
         metrics: Arc<Metrics>,
         health: Health,
     ) -> Self {
@@ -54,9 +59,13 @@ impl AdminServer {
             .route("/metrics", get(exposition))
             .route("/livez", get(livez))
             .route("/readyz", get(readyz))
+            .layer(middleware::from_fn_with_state(
+                Guard::new(security.clone(), places),
+                guard_request,
+            ))
             .with_state(Sources { metrics, health });
         Self {
-            listener: BoundedListener::new(listener, places),
+            listener: BoundedListener::new(listener, places, security),
             router,
         }
     }
@@ -70,7 +79,8 @@ impl AdminServer {
             // This fails if the server has already ended by itself.
             let _ = stopping.send(());
         };
-        let serving = axum::serve(self.listener, self.router).with_graceful_shutdown(stop);
+        let service = self.router.into_make_service_with_connect_info::<Visitor>();
+        let serving = axum::serve(self.listener, service).with_graceful_shutdown(stop);
         let too_long = async {
             let _ = drain.await;
             sleep(limits::ADMIN_DRAIN_TIMEOUT).await;

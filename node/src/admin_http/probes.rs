@@ -1,10 +1,11 @@
 //! `/livez` and `/readyz`.
 
-use axum::{Json, extract::State, http::StatusCode, response::IntoResponse};
+use axum::{Extension, Json, extract::State, http::StatusCode, response::IntoResponse};
 use huntlog_raft::PartitionId;
 use serde::Serialize;
 
 use super::Sources;
+use super::guard::Trusted;
 use crate::telemetry::HealthState;
 
 /// The body of `/livez`.
@@ -58,8 +59,11 @@ impl From<HealthState> for Readiness {
     }
 }
 
-pub(super) async fn livez(State(sources): State<Sources>) -> impl IntoResponse {
-    let state = sources.health.state();
+pub(super) async fn livez(
+    State(sources): State<Sources>,
+    Extension(trusted): Extension<Trusted>,
+) -> impl IntoResponse {
+    let state = state_for(&sources, trusted);
     let body = Liveness {
         live: state.is_live(),
         failure: state.failure,
@@ -67,9 +71,26 @@ pub(super) async fn livez(State(sources): State<Sources>) -> impl IntoResponse {
     (status(body.live), Json(body))
 }
 
-pub(super) async fn readyz(State(sources): State<Sources>) -> impl IntoResponse {
-    let body = Readiness::from(sources.health.state());
+pub(super) async fn readyz(
+    State(sources): State<Sources>,
+    Extension(trusted): Extension<Trusted>,
+) -> impl IntoResponse {
+    let body = Readiness::from(state_for(&sources, trusted));
     (status(body.ready), Json(body))
+}
+
+/// Returns the node's health. Strangers get the codes only, since the messages name files and
+/// identities.
+fn state_for(sources: &Sources, Trusted(trusted): Trusted) -> HealthState {
+    let mut state = sources.health.state();
+    if !trusted {
+        let messages = state
+            .troubles
+            .values_mut()
+            .chain(state.warnings.values_mut());
+        messages.chain(&mut state.failure).for_each(String::clear);
+    }
+    state
 }
 
 fn status(good: bool) -> StatusCode {

@@ -32,6 +32,7 @@ async fn serve() -> Served {
     let server = AdminServer::new(
         Box::new(listener),
         PLACES,
+        Security::of_sample(),
         Arc::clone(&metrics),
         health.clone(),
     );
@@ -61,7 +62,7 @@ impl Answer {
 
 async fn get(address: SocketAddr, path: &str) -> Answer {
     let mut connection = TcpStream::connect(address).await.expect("connects");
-    let request = format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     connection
         .write_all(request.as_bytes())
         .await
@@ -160,7 +161,7 @@ async fn other_paths_and_methods_are_refused() {
     let node = serve().await;
     assert_eq!(get(node.address, "/").await.status, 404);
     let mut connection = TcpStream::connect(node.address).await.expect("connects");
-    let request = b"POST /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n";
+    let request = b"POST /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     connection.write_all(request).await.expect("sends");
     let mut answer = String::new();
     connection
@@ -189,7 +190,7 @@ async fn it_stops_although_a_connection_stays_open() {
 
 /// Sends a request on a connection that stays open, and reads its answer.
 async fn ask(connection: &mut TcpStream) {
-    let request = b"GET /livez HTTP/1.1\r\nHost: node\r\n\r\n";
+    let request = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
     connection.write_all(request).await.expect("sends");
     let mut answer = Vec::new();
     while !answer.ends_with(b"}") {
@@ -208,9 +209,12 @@ async fn connections_that_are_kept_alive_lock_nobody_out() {
     }
     let answer = get(node.address, "/livez").await;
     assert_eq!(answer.status, 200);
-    // Only the connection that had been idle for longest was closed.
-    assert_eq!(held[0].read(&mut [0]).await.expect("closed in order"), 0);
-    for connection in &mut held[1..] {
+    // Probes keep a quarter of the places. The others were closed after their answers.
+    let (kept, closed) = held.split_at_mut(PLACES / 4);
+    for connection in closed {
+        assert_eq!(connection.read(&mut [0]).await.expect("closed in order"), 0);
+    }
+    for connection in kept {
         ask(connection).await;
     }
 }

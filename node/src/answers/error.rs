@@ -1,5 +1,9 @@
 //! The failures of requests.
 
+use std::time::Duration;
+
+use huntlog_access::{Forbidden, Quota};
+
 use crate::cluster::{InitError, MemberError};
 use crate::limits;
 use crate::partition::{AdminError, ReadEventsError, ReadIndexError, WriteError};
@@ -149,6 +153,32 @@ pub(crate) enum ApiError {
         /// This node's cluster.
         cluster: String,
     },
+    /// A node that is not a member has sent or forwarded the request.
+    #[error("the request comes from node {0}, which is not a member here")]
+    NotAMember(NodeId),
+    /// The caller has proved no identity.
+    #[error(transparent)]
+    Unauthenticated(#[from] Unauthenticated),
+    /// The caller lacks a right.
+    #[error("identity `{identity}` {lack}{}", field.as_ref().map_or(String::new(), |it| format!(" ({it})")))]
+    Forbidden {
+        identity: String,
+        lack: Forbidden,
+        /// The path of the field that needs the right.
+        field: Option<String>,
+    },
+    /// The caller has used up a limit of its quota.
+    #[error("identity `{identity}` has used up its quota of {limit}")]
+    Quota {
+        identity: String,
+        /// The key of the limit.
+        limit: &'static str,
+        quota: Quota,
+        retry_after: Duration,
+    },
+    /// The audit log cannot be written or read.
+    #[error("the audit log is unavailable: {0}")]
+    AuditUnavailable(String),
     /// The request is meant for a node of another cluster.
     #[error("the request is meant for cluster {wanted}, and this is node {node} of cluster {own}")]
     WrongCluster {
@@ -173,6 +203,35 @@ pub(crate) enum ApiError {
     /// A task of this node ended before its work was done.
     #[error("this node dropped the request")]
     Dropped,
+}
+
+/// The reason why a caller has no identity, with the next step.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unauthenticated {
+    #[error(
+        "this node wants an identity: present a certificate (--tls-cert) or a token (--token-file)"
+    )]
+    NoProof,
+    #[error("the header `authorization` must be given once, as `Bearer` and a token")]
+    MalformedToken,
+    #[error(
+        "a token was sent without TLS, where others can read it: use TLS (--tls-ca), and replace the token"
+    )]
+    TokenInTheClear,
+    #[error(
+        "this node takes no tokens (security.clients): present only a certificate (--tls-cert)"
+    )]
+    TokensOff,
+    #[error("no identity has this token: add its hash to the node's access file")]
+    UnknownToken,
+    #[error("the certificate names no identity: issue one with the single URI huntlog:client/NAME")]
+    Nameless,
+    #[error("the certificate's identity `{0}` is unknown: add it to the node's access file")]
+    UnknownName(String),
+    #[error("identity `{name}` expired on {time}: change `expires` in the node's access file")]
+    Expired { name: String, time: String },
+    #[error("the certificate is that of node {0}, and the request speaks for another node")]
+    OtherNode(NodeId),
 }
 
 /// A resource that a node has a limited amount of.

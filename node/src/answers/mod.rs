@@ -4,5 +4,5 @@ mod error;
 mod status;
 mod table;
 
-pub(crate) use error::{ApiError, Resource};
+pub(crate) use error::{ApiError, Resource, Unauthenticated};
 pub(crate) use status::Operation;

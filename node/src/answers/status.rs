@@ -78,6 +78,11 @@ impl ApiError {
         }
     }
 
+    /// Returns the stable name of the error's reason.
+    pub(crate) fn reason(&self) -> &'static str {
+        Told::of(self).row.reason.name()
+    }
+
     fn message(&self, row: &Row, operation: Operation) -> String {
         let mut message = self.to_string();
         if self.tells_all() {
@@ -166,6 +171,13 @@ impl Told {
         self
     }
 
+    fn with_any(self, key: &str, value: Option<impl ToString>) -> Self {
+        match value {
+            Some(value) => self.with(key, value),
+            None => self,
+        }
+    }
+
     fn of(error: &ApiError) -> Self {
         match error {
             ApiError::Starting | ApiError::Waiting(_) => table::STARTING.into(),
@@ -196,7 +208,37 @@ impl Told {
             }
             .with("leader_id", leader)
             .with("leader_address", address),
-            ApiError::ForwardedElsewhere { .. } => table::FORWARDED_ELSEWHERE.into(),
+            ApiError::Unauthenticated(_) => table::UNAUTHENTICATED.into(),
+            ApiError::Forbidden {
+                identity,
+                lack,
+                field,
+            } => table::FORBIDDEN
+                .with("identity", identity)
+                .with("permission", lack.permission())
+                .with_any("scope", lack.scope())
+                .with_any("field", field.as_ref()),
+            ApiError::Quota {
+                identity,
+                limit,
+                quota,
+                retry_after,
+            } => {
+                let retry_after = Some(*retry_after);
+                Row {
+                    retry_after,
+                    ..table::QUOTA
+                }
+                .with("identity", identity)
+                .with("limit", limit)
+                .with_any("events_per_second", quota.events_per_second)
+                .with_any("bytes_per_second", quota.bytes_per_second)
+                .with_any("subscriptions", quota.subscriptions)
+            }
+            ApiError::AuditUnavailable(_) => table::AUDIT_UNAVAILABLE.into(),
+            ApiError::ForwardedElsewhere { .. } | ApiError::NotAMember(_) => {
+                table::FORWARDED_ELSEWHERE.into()
+            }
             ApiError::KeptElsewhere { .. } => table::KEPT_ELSEWHERE.into(),
             ApiError::HolderLost { .. } => table::HOLDER_LOST.into(),
             ApiError::Deadline => table::DEADLINE.into(),
@@ -252,11 +294,9 @@ impl Told {
     }
 
     fn leader(leader: NodeId, address: Option<&str>) -> Self {
-        let told = table::NOT_LEADER.with("leader_id", leader);
-        match address {
-            Some(address) => told.with("leader_address", address),
-            None => told,
-        }
+        table::NOT_LEADER
+            .with("leader_id", leader)
+            .with_any("leader_address", address)
     }
 
     fn time_jump(row: Row, jump: &TimeJump) -> Self {

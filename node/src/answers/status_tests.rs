@@ -878,3 +878,89 @@ fn a_jump_of_the_clocks_has_both_times_and_the_way_on() {
         &times,
     );
 }
+
+#[test]
+fn refused_callers_learn_what_they_lack() {
+    use huntlog_access::{Forbidden, Permission};
+
+    let message = write(
+        || crate::answers::Unauthenticated::NoProof.into(),
+        (
+            Code::Unauthenticated,
+            "UNAUTHENTICATED",
+            "NOT_APPLIED",
+            false,
+        ),
+        &[],
+    );
+    assert!(message.contains("--tls-cert"), "{message}");
+    let row = (Code::PermissionDenied, "FORBIDDEN", "NOT_APPLIED", false);
+    let forbidden = |lack, field| ApiError::Forbidden {
+        identity: "game".to_owned(),
+        lack,
+        field,
+    };
+    write(
+        || forbidden(Forbidden::Method(Permission::Operate), None),
+        row,
+        &[("identity", "game"), ("permission", "operator")],
+    );
+    write(
+        || forbidden(Forbidden::Hunt("b".to_owned()), Some("hunt".to_owned())),
+        row,
+        &[
+            ("identity", "game"),
+            ("permission", "hunts"),
+            ("scope", "b"),
+            ("field", "hunt"),
+        ],
+    );
+    // The node may only lag behind a change of members, so a retry can help.
+    write(
+        || ApiError::NotAMember(NodeId(9)),
+        (Code::Unavailable, "WRONG_NODE", "NOT_APPLIED", true),
+        &[],
+    );
+}
+
+#[test]
+fn a_quota_names_its_rates_and_its_own_delay() {
+    let retry_after = Duration::from_millis(1_234);
+    let error = || ApiError::Quota {
+        identity: "game".to_owned(),
+        limit: "bytes_per_second",
+        quota: huntlog_access::Quota {
+            bytes_per_second: 7.try_into().ok(),
+            ..Default::default()
+        },
+        retry_after,
+    };
+    write(
+        error,
+        (Code::ResourceExhausted, "QUOTA", "NOT_APPLIED", true),
+        &[
+            ("identity", "game"),
+            ("limit", "bytes_per_second"),
+            ("bytes_per_second", "7"),
+        ],
+    );
+    assert_eq!(
+        error().into_failure().retry_after,
+        retry_after.try_into().ok()
+    );
+}
+
+#[test]
+fn an_unwritable_audit_log_is_named() {
+    let message = write(
+        || ApiError::AuditUnavailable("audit.log: full".to_owned()),
+        (
+            Code::FailedPrecondition,
+            "AUDIT_UNAVAILABLE",
+            "NOT_APPLIED",
+            false,
+        ),
+        &[],
+    );
+    assert!(message.contains("audit.log: full"), "{message}");
+}

@@ -66,6 +66,12 @@ table! {
     NOT_FOUND: NotFound, NotFound, NOT, NEVER, "";
     WRONG_CLUSTER: WrongCluster, FailedPrecondition, NOT, NEVER, "use a node of the cluster meant";
 
+    // Access.
+    UNAUTHENTICATED: Unauthenticated, Unauthenticated, NOT, NEVER, "";
+    FORBIDDEN: Forbidden, PermissionDenied, NOT, NEVER, "use another identity, or have the nodes' access file changed";
+    QUOTA: Quota, ResourceExhausted, NOT, OVERLOAD, "retry after the delay, or have the quota raised";
+    AUDIT_UNAVAILABLE: AuditUnavailable, FailedPrecondition, NOT, NEVER, "make that file writable, then repeat the request";
+
     // Appends.
     LEADERSHIP_LOST: LeadershipLost, Unavailable, UNKNOWN, SOON, SEND_AGAIN;
     LEVEL_TOO_LOW: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade every node, then put the level in force with `huntctl cluster finalize`";

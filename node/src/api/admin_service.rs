@@ -1,5 +1,6 @@
 //! `AdminService`: operating a cluster.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -39,7 +40,14 @@ impl AdminApi {
         read_mark(&partition, ReadLevel::Linearizable, &call).await?;
         let view = partition.replica().machine().view().clone();
         let sessions = view
-            .sessions(page.after.as_deref(), page.size + 1)
+            .sessions(page.after.as_deref(), usize::MAX)
+            .filter(|session| {
+                call.caller
+                    .identity
+                    .sessions
+                    .pattern_for(session.name)
+                    .is_some()
+            })
             .map(|session| session_to_proto(&session));
         let (sessions, next_page_token) =
             fill_page(sessions, page.size, |session| &session.session);
@@ -48,9 +56,71 @@ impl AdminApi {
             next_page_token,
         })
     }
-}
 
-impl AdminApi {
+    async fn transfer(
+        &self,
+        request: v1::TransferLeaderRequest,
+        call: Call,
+    ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
+        let refused = |error: ApiError| error.into_status(Operation::Write);
+        let partition = self
+            .context
+            .to_write(PartitionId(request.partition))
+            .map_err(refused)?;
+        match Route::of(&partition, call.forwarded).map_err(refused)? {
+            Route::Local => {
+                let to = (request.to_node_id != 0).then_some(NodeId(request.to_node_id));
+                let transfer = transfer_leader(&partition, self.context.peers(), to);
+                let leader_id = tokio::time::timeout_at(call.deadline, transfer)
+                    .await
+                    .map_err(|_| refused(ApiError::Deadline))?
+                    .map_err(|error| refused(error.into()))?;
+                Ok(Response::new(v1::TransferLeaderResponse {
+                    leader_id: leader_id.0,
+                    term: partition.group().progress().term,
+                }))
+            }
+            Route::Forward(leader) => {
+                forward_unary(
+                    self.context.peers(),
+                    partition.metrics(),
+                    &leader,
+                    // Keep waiting when the leader changes: a change of leader is the purpose
+                    // of this call.
+                    std::future::pending(),
+                    &call,
+                    request,
+                    async |channel, request| {
+                        AdminServiceClient::new(channel)
+                            .transfer_leader(request)
+                            .await
+                    },
+                )
+                .await
+            }
+        }
+    }
+
+    async fn snapshot(
+        &self,
+        request: v1::TakeSnapshotRequest,
+        call: Call,
+    ) -> Result<Response<v1::TakeSnapshotResponse>, Status> {
+        let refused = |error: ApiError| error.into_status(Operation::Write);
+        let partition = self
+            .context
+            .to_write(PartitionId(request.partition))
+            .map_err(refused)?;
+        let taken = partition
+            .take_snapshot(call.time_left())
+            .await
+            .map_err(|error| refused(error.into()))?;
+        Ok(Response::new(v1::TakeSnapshotResponse {
+            log_index: taken.log_index,
+            size_bytes: taken.size_bytes,
+        }))
+    }
+
     /// Takes the node out of service, or puts it back.
     async fn drain(&self, undo: bool) -> Result<v1::DrainNodeResponse, ApiError> {
         let context = &self.context;
@@ -95,6 +165,20 @@ impl AdminApi {
     }
 }
 
+/// Handles a request that changes a node or the cluster, unless it cannot be audited.
+async fn audited<Q: Debug, A, F>(
+    request: Request<Q>,
+    handle: impl FnOnce(Q, Call) -> F,
+) -> Result<A, Status>
+where
+    F: Future<Output = Result<A, Status>>,
+{
+    let call = Call::of(&request);
+    let arguments = format!("{:?}", request.get_ref());
+    let work = handle(request.into_inner(), call.clone());
+    call.caller.audit_call(arguments, work).await
+}
+
 #[tonic::async_trait]
 impl AdminService for AdminApi {
     async fn get_status(
@@ -124,72 +208,39 @@ impl AdminService for AdminApi {
         &self,
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
-        let refused = |error: ApiError| error.into_status(Operation::Write);
-        let call = Call::new(request.metadata());
-        let request = request.into_inner();
-        let partition = self
-            .context
-            .to_write(PartitionId(request.partition))
-            .map_err(refused)?;
-        match Route::of(&partition, call.forwarded).map_err(refused)? {
-            Route::Local => {
-                let to = (request.to_node_id != 0).then_some(NodeId(request.to_node_id));
-                let transfer = transfer_leader(&partition, self.context.peers(), to);
-                let leader_id = tokio::time::timeout_at(call.deadline, transfer)
-                    .await
-                    .map_err(|_| refused(ApiError::Deadline))?
-                    .map_err(|error| refused(error.into()))?;
-                Ok(Response::new(v1::TransferLeaderResponse {
-                    leader_id: leader_id.0,
-                    term: partition.group().progress().term,
-                }))
-            }
-            Route::Forward(leader) => {
-                forward_unary(
-                    self.context.peers(),
-                    partition.metrics(),
-                    &leader,
-                    // Keep waiting when the leader changes: a change of leader is the purpose
-                    // of this call.
-                    std::future::pending(),
-                    &call,
-                    request,
-                    async |channel, request| {
-                        AdminServiceClient::new(channel)
-                            .transfer_leader(request)
-                            .await
-                    },
-                )
-                .await
-            }
-        }
+        audited(request, |request, call| self.transfer(request, call)).await
     }
 
     async fn take_snapshot(
         &self,
         request: Request<v1::TakeSnapshotRequest>,
     ) -> Result<Response<v1::TakeSnapshotResponse>, Status> {
-        let refused = |error: ApiError| error.into_status(Operation::Write);
-        let call = Call::new(request.metadata());
-        let partition = self
-            .context
-            .to_write(PartitionId(request.get_ref().partition))
-            .map_err(refused)?;
-        let taken = partition
-            .take_snapshot(call.time_left())
-            .await
-            .map_err(|error| refused(error.into()))?;
-        Ok(Response::new(v1::TakeSnapshotResponse {
-            log_index: taken.log_index,
-            size_bytes: taken.size_bytes,
-        }))
+        audited(request, |request, call| self.snapshot(request, call)).await
+    }
+
+    async fn reload_node(
+        &self,
+        request: Request<v1::ReloadNodeRequest>,
+    ) -> Result<Response<v1::ReloadNodeResponse>, Status> {
+        audited(request, async |_, call| {
+            let security = &call.caller.security;
+            let faults = security.reload_files(true).await;
+            let policy = security.policy();
+            Ok(Response::new(v1::ReloadNodeResponse {
+                node_id: security.config.node.id,
+                faults,
+                access_hash: policy.access.hash().to_owned(),
+                certificate_expires_at: policy.expiry().map(Into::into),
+            }))
+        })
+        .await
     }
 
     async fn list_sessions(
         &self,
         request: Request<v1::ListSessionsRequest>,
     ) -> Result<Response<v1::ListSessionsResponse>, Status> {
-        let call = Call::new(request.metadata());
+        let call = Call::of(&request);
         self.sessions(request.into_inner(), call)
             .await
             .map(Response::new)
@@ -200,18 +251,20 @@ impl AdminService for AdminApi {
         &self,
         request: Request<v1::InitClusterRequest>,
     ) -> Result<Response<v1::InitClusterResponse>, Status> {
-        let call = Call::new(request.metadata());
-        self.init(request.into_inner(), call)
-            .await
-            .map(Response::new)
-            .map_err(|error| error.into_status(Operation::Write))
+        audited(request, async |request, call| {
+            self.init(request, call)
+                .await
+                .map(Response::new)
+                .map_err(|error| error.into_status(Operation::Write))
+        })
+        .await
     }
 
     async fn list_members(
         &self,
         request: Request<v1::ListMembersRequest>,
     ) -> Result<Response<v1::ListMembersResponse>, Status> {
-        let call = Call::new(request.metadata());
+        let call = Call::of(&request);
         self.list(request.into_inner(), call).await
     }
 
@@ -219,50 +272,48 @@ impl AdminService for AdminApi {
         &self,
         request: Request<v1::AddMemberRequest>,
     ) -> Result<Response<v1::AddMemberResponse>, Status> {
-        let call = Call::new(request.metadata());
-        self.add(request.into_inner(), call).await
+        audited(request, |request, call| self.add(request, call)).await
     }
 
     async fn promote_member(
         &self,
         request: Request<v1::PromoteMemberRequest>,
     ) -> Result<Response<v1::PromoteMemberResponse>, Status> {
-        let call = Call::new(request.metadata());
-        self.promote(request.into_inner(), call).await
+        audited(request, |request, call| self.promote(request, call)).await
     }
 
     async fn drain_node(
         &self,
         request: Request<v1::DrainNodeRequest>,
     ) -> Result<Response<v1::DrainNodeResponse>, Status> {
-        self.drain(request.into_inner().undo)
-            .await
-            .map(Response::new)
-            .map_err(|error| error.into_status(Operation::Write))
+        audited(request, async |request, _| {
+            self.drain(request.undo)
+                .await
+                .map(Response::new)
+                .map_err(|error| error.into_status(Operation::Write))
+        })
+        .await
     }
 
     async fn finalize_upgrade(
         &self,
         request: Request<v1::FinalizeUpgradeRequest>,
     ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
-        let call = Call::new(request.metadata());
-        self.finalize(request.into_inner(), call).await
+        audited(request, |request, call| self.finalize(request, call)).await
     }
 
     async fn accept_time(
         &self,
         request: Request<v1::AcceptTimeRequest>,
     ) -> Result<Response<v1::AcceptTimeResponse>, Status> {
-        let call = Call::new(request.metadata());
-        self.accept(request.into_inner(), call).await
+        audited(request, |request, call| self.accept(request, call)).await
     }
 
     async fn remove_member(
         &self,
         request: Request<v1::RemoveMemberRequest>,
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
-        let call = Call::new(request.metadata());
-        self.remove(request.into_inner(), call).await
+        audited(request, |request, call| self.remove(request, call)).await
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use crate::answers::ApiError;
-use crate::gate::{Call, NodeContext};
+use crate::gate::{Call, Caller, NodeContext};
 use crate::limits;
 use crate::partition::{Committed, Partition, WriteError, WriteResult};
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
@@ -51,11 +51,15 @@ pub(super) fn count_overload(context: &NodeContext, partition: PartitionId, erro
     }
 }
 
-/// Builds the command of a batch that this node is to propose.
+/// Builds the command of a batch of `bytes` that this node is to propose.
 pub(super) fn batch_to_propose(
     partition: &Partition,
+    caller: &Caller,
     batch: v1::Batch,
+    bytes: usize,
 ) -> Result<NamedCommand, ApiError> {
+    // The quota comes first, so that a caller beyond it costs the leader little.
+    caller.charge_write(batch.events.len().min(limits::BATCH_EVENTS_MAX), bytes)?;
     let command = match partition.level() < RELEASE_0_3 || is_settled(&batch) {
         true => batch_command(batch),
         false => {
@@ -133,7 +137,7 @@ mod tests {
     /// I10: a command that was proposed and not answered in time may still be applied.
     #[tokio::test(start_paused = true)]
     async fn a_passed_deadline_is_told_as_such() {
-        let call = Call::new(&MetadataMap::new());
+        let call = Call::new(&MetadataMap::new(), Caller::local());
         let started = tokio::time::Instant::now();
         let (_sender, receiver) = oneshot::channel();
         let error = committed(receiver, &call).await.expect_err("no answer");
@@ -143,7 +147,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_proposer_that_is_gone_has_failed() {
-        let call = Call::new(&MetadataMap::new());
+        let call = Call::new(&MetadataMap::new(), Caller::local());
         let (sender, receiver) = oneshot::channel();
         drop(sender);
         let error = committed(receiver, &call).await.expect_err("no answer");

@@ -11,14 +11,14 @@ use tonic::{Request, Response, Status};
 
 use super::reading::duration_to_proto;
 use crate::answers::{ApiError, Operation};
-use crate::config::Config;
-use crate::gate::{Call, NodeContext};
+use crate::gate::{Call, Caller, NodeContext};
 use crate::host::describe_host;
+use crate::limits;
+use crate::wire::page_size_within;
 
 /// The `DebugService` of a node.
 pub(crate) struct DebugApi {
     context: Arc<NodeContext>,
-    config: Config,
     started: Instant,
     /// Serializes the disk access of `DescribeHost`, so that a hung disk blocks at most one
     /// thread.
@@ -29,10 +29,9 @@ pub(crate) struct DebugApi {
 }
 
 impl DebugApi {
-    pub(crate) fn new(context: Arc<NodeContext>, config: Config) -> Self {
+    pub(crate) fn new(context: Arc<NodeContext>) -> Self {
         Self {
             context,
-            config,
             started: Instant::now(),
             describing: Arc::default(),
             scraping: Mutex::default(),
@@ -44,7 +43,7 @@ impl DebugApi {
 impl DebugService for DebugApi {
     async fn get_diagnostics(
         &self,
-        _request: Request<v1::GetDiagnosticsRequest>,
+        request: Request<v1::GetDiagnosticsRequest>,
     ) -> Result<Response<v1::GetDiagnosticsResponse>, Status> {
         let (metrics, health) = (self.context.metrics(), self.context.health());
         let _turn = self.scraping.lock().await;
@@ -66,7 +65,10 @@ impl DebugService for DebugApi {
             earlier_metrics_age: age.and_then(duration_to_proto),
             uptime: duration_to_proto(self.started.elapsed()),
             clock: Some(SystemTime::now().into()),
-            config_json: serde_json::Value::from_iter(self.config.values()).to_string(),
+            config_json: serde_json::Value::from_iter(
+                Caller::of(&request).security.config.values(),
+            )
+            .to_string(),
         }))
     }
 
@@ -84,16 +86,30 @@ impl DebugService for DebugApi {
         Ok(Response::new(v1::ListLogLinesResponse { lines, older }))
     }
 
+    async fn list_audit_lines(
+        &self,
+        request: Request<v1::ListAuditLinesRequest>,
+    ) -> Result<Response<v1::ListAuditLinesResponse>, Status> {
+        let listed = async {
+            let count = page_size_within(request.get_ref().page_size, limits::PAGE_ITEMS_MAX)?;
+            Caller::of(&request).security.audit.last_lines(count).await
+        };
+        let lines = listed
+            .await
+            .map_err(|error| error.into_status(Operation::Read))?;
+        Ok(Response::new(v1::ListAuditLinesResponse { lines }))
+    }
+
     async fn describe_host(
         &self,
         request: Request<v1::DescribeHostRequest>,
     ) -> Result<Response<v1::DescribeHostResponse>, Status> {
-        let data_dir = self.config.node.data_dir.clone();
+        let data_dir = Caller::of(&request).security.config.node.data_dir.clone();
         let described = async {
             let turn = self.describing.clone().lock_owned().await;
             huntlog_raft::blocking::spawn_blocking(move || (describe_host(&data_dir), turn)).await
         };
-        match timeout_at(Call::new(request.metadata()).deadline, described).await {
+        match timeout_at(Call::of(&request).deadline, described).await {
             Ok(Ok((text, _))) => Ok(Response::new(v1::DescribeHostResponse { text })),
             Ok(Err(_)) => Err(ApiError::Dropped.into_status(Operation::Read)),
             Err(_) => Err(ApiError::Deadline.into_status(Operation::Read)),

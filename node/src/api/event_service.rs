@@ -6,7 +6,7 @@ use huntlog_machine::{CommandResult, FIRST_LEVEL};
 use huntlog_proto::encoded::Page;
 use huntlog_proto::encoded::event_service_client::EventServiceClient;
 use huntlog_proto::encoded::event_service_server::EventService;
-use huntlog_proto::{PARTITION_HEADER, v1};
+use huntlog_proto::{FILTERED_HEADER, PARTITION_HEADER, v1};
 use huntlog_raft::PartitionId;
 use prost::Message as _;
 use tonic::transport::Channel;
@@ -16,17 +16,16 @@ use super::append::{
     batch_answer, batch_to_propose, begin_trace, committed, count_overload, missing_batch,
 };
 use super::append_stream::AppendStream;
-use super::forward_read::forward_read;
+use super::forward_read::{StreamKind, forward_read};
 use super::reading::{Begun, start_read, start_subscribe};
 use crate::answers::{ApiError, Operation};
 use crate::gate::{
     Call, ConnectionInfo, DeliveryStream, LEADER, NodeContext, Route, add_header, forward_unary,
-    is_forwarded,
 };
 use crate::limits;
 use crate::partition::Partition;
 use crate::telemetry::{AppendTrace, Method};
-use crate::wire::{level_needed, open_session_command, open_session_response};
+use crate::wire::{Sight, level_needed, open_session_command, open_session_response};
 
 /// The `EventService` of a node.
 pub(crate) struct EventApi {
@@ -52,17 +51,18 @@ impl EventApi {
     }
 
     /// Returns the local stream, or forwards the request through `ask` to the node that has the
-    /// events. `endless` marks a subscription, which is closed when this node is drained.
+    /// events.
     async fn begun<Q, F>(
         &self,
         begun: Result<Begun<Q>, ApiError>,
         call: Call,
-        endless: bool,
+        kind: StreamKind,
         ask: impl FnOnce(EventServiceClient<Channel>, Request<Q>) -> F,
     ) -> Result<Response<DeliveryStream>, Status>
     where
         F: Future<Output = Result<Response<Streaming<Page>>, Status>>,
     {
+        let filtered = Sight::of(&call.caller.identity).hides_events();
         let stream = match begun.map_err(|error| error.into_status(Operation::Read))? {
             Begun::Here(stream) => stream,
             Begun::Elsewhere {
@@ -71,12 +71,15 @@ impl EventApi {
                 request,
             } => {
                 let context = &self.context;
-                forward_read(context, holder, call, from_offset, endless, request, ask).await?
+                forward_read(context, holder, call, from_offset, kind, request, ask).await?
             }
         };
         let in_hand = stream.in_hand();
         let mut response = Response::new(stream);
         response.extensions_mut().insert(in_hand);
+        if filtered {
+            add_header(response.metadata_mut(), FILTERED_HEADER, "true");
+        }
         Ok(response)
     }
 }
@@ -91,8 +94,11 @@ impl EventService for EventApi {
         &self,
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
-        let call = Call::new(request.metadata());
+        let call = Call::of(&request);
         let request = request.into_inner();
+        call.caller
+            .check_session(&request.session)
+            .map_err(refused)?;
         let (partition, route) = self.route(PartitionId(request.partition), &call)?;
         match route {
             Route::Local => open_session_here(&partition, &call, &request)
@@ -124,7 +130,7 @@ impl EventService for EventApi {
         &self,
         request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
-        let call = Call::new(request.metadata());
+        let call = Call::of(&request);
         let connection = request.extensions().get::<ConnectionInfo>().cloned();
         let request = request.into_inner();
         let mut trace = begin_trace(&self.context, Method::APPEND, &request, call.forwarded);
@@ -133,6 +139,9 @@ impl EventService for EventApi {
             count_overload(&self.context, id, &error);
             refused(error)
         };
+        if let Some(batch) = &request.batch {
+            call.caller.check_batch(batch).map_err(refused)?;
+        }
         let untaken = self.context.untaken();
         let _counted = connection
             .map(|connection| connection.count_append(untaken, trace.bytes))
@@ -179,14 +188,22 @@ impl EventService for EventApi {
         &self,
         request: Request<Streaming<v1::AppendRequest>>,
     ) -> Result<Response<AppendStream>, Status> {
-        let forwarded = is_forwarded(request.metadata());
+        let Call {
+            caller, forwarded, ..
+        } = Call::of(&request);
         let connection = request.extensions().get::<ConnectionInfo>().cloned();
         let partition = request.metadata().get(PARTITION_HEADER);
         let partition = partition
             .and_then(|id| id.to_str().ok()?.parse().ok())
             .map(PartitionId);
         let requests = request.into_inner();
-        let stream = AppendStream::new(self.context.clone(), requests, forwarded, connection);
+        let stream = AppendStream::new(
+            self.context.clone(),
+            caller,
+            requests,
+            forwarded,
+            connection,
+        );
         let mut response = Response::new(stream);
         if let Ok(partition) = self
             .context
@@ -205,10 +222,12 @@ impl EventService for EventApi {
         &self,
         request: Request<v1::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
-        let call = Call::new(request.metadata());
-        let begun = start_read(&self.context, request.into_inner(), call).await;
+        let call = Call::of(&request);
+        let max_events = request.get_ref().max_events;
+        let begun = start_read(&self.context, request.into_inner(), call.clone()).await;
         let ask = async |mut client: EventServiceClient<_>, request| client.read(request).await;
-        self.begun(begun, call, false, ask).await
+        self.begun(begun, call, StreamKind::Read { max_events }, ask)
+            .await
     }
 
     type SubscribeStream = DeliveryStream;
@@ -217,15 +236,21 @@ impl EventService for EventApi {
         &self,
         request: Request<v1::SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
-        let call = Call::new(request.metadata());
+        let call = Call::of(&request);
         let subscribed =
             ConnectionInfo::count_subscription_in(request.extensions(), self.context.metrics())
                 .map_err(|error| error.into_status(Operation::Read))?;
-        let begun = start_subscribe(&self.context, request.into_inner(), call).await;
+        let counted = call
+            .caller
+            .count_subscription()
+            .map_err(|error| error.into_status(Operation::Read))?;
+        let begun = start_subscribe(&self.context, request.into_inner(), call.clone()).await;
         let ask =
             async |mut client: EventServiceClient<_>, request| client.subscribe(request).await;
-        let mut response = self.begun(begun, call, true, ask).await?;
-        response.get_mut().hold_permit(subscribed);
+        let mut response = self
+            .begun(begun, call, StreamKind::Subscription, ask)
+            .await?;
+        response.get_mut().hold_permits(subscribed, counted);
         Ok(response)
     }
 }
@@ -235,7 +260,10 @@ async fn open_session_here(
     call: &Call,
     request: &v1::OpenSessionRequest,
 ) -> Result<v1::OpenSessionResponse, ApiError> {
-    let receiver = partition.submit(open_session_command(request)?)?;
+    let command = open_session_command(request)?;
+    // An opening is written to the log like an event.
+    call.caller.charge_write(1, request.encoded_len())?;
+    let receiver = partition.submit(command)?;
     match committed(receiver, call).await?.result {
         CommandResult::SessionOpened {
             epoch,
@@ -260,7 +288,8 @@ async fn append_here(
     request: v1::AppendRequest,
     trace: Box<AppendTrace>,
 ) -> Result<v1::AppendResponse, ApiError> {
-    let named = batch_to_propose(partition, request.batch.ok_or_else(missing_batch)?)?;
+    let batch = request.batch.ok_or_else(missing_batch)?;
+    let named = batch_to_propose(partition, &call.caller, batch, trace.bytes)?;
     let receiver = partition.submit_traced(named.command, Some(trace))?;
     let committed = committed(receiver, call).await?;
     batch_answer(

@@ -18,7 +18,17 @@ use crate::gate::{
 };
 use crate::limits;
 use crate::partition::{HistoryElsewhere, Partition, ReadEventsError};
+use crate::wire::Sight;
 use huntlog_raft::Purpose;
+
+/// The kind of a stream of events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StreamKind {
+    /// A read of at most so many events; 0 means no limit.
+    Read { max_events: u64 },
+    /// A subscription, which is closed when this node is drained.
+    Subscription,
+}
 
 /// Finds another node to read from, if `error` says that this node no longer has the
 /// requested events. Any other `error` is returned.
@@ -64,7 +74,7 @@ pub(super) async fn forward_read<Q, F>(
     holder: RemoteNode,
     call: Call,
     from_offset: u64,
-    ends_when_draining: bool,
+    kind: StreamKind,
     message: Q,
     send: impl FnOnce(EventServiceClient<Channel>, Request<Q>) -> F,
 ) -> Result<DeliveryStream, Status>
@@ -80,7 +90,7 @@ where
         .map_err(refused)?;
     let client = EventServiceClient::new(channel)
         .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX);
-    let mut request = holder.request(context.peers(), message);
+    let mut request = holder.request(context.peers(), &call.caller, message);
     if call.deadline_named {
         request.set_timeout(call.time_left());
     }
@@ -94,10 +104,11 @@ where
     let watch = delivery.watch();
     let context = context.clone();
     tokio::spawn(async move {
+        let sight = Sight::of(&call.caller.identity);
         let ended = tokio::select! {
-            ended = pass_on(&mut pages, &delivery) => ended.map_err(|status| failure(&holder, status)),
+            ended = pass_on(&mut pages, &delivery, sight, kind) => ended.map_err(|status| failure(&holder, status)),
             () = watch.abandoned() => return,
-            () = context.drained(), if ends_when_draining => Err(refused(context.why_draining())),
+            () = context.drained(), if kind == StreamKind::Subscription => Err(refused(context.why_draining())),
         };
         drop(place);
         watch.finish(ended);
@@ -105,8 +116,31 @@ where
     Ok(stream)
 }
 
-async fn pass_on(pages: &mut Streaming<Page>, delivery: &Delivery) -> Result<(), Status> {
-    while let Some(mut page) = pages.message().await? {
+/// Relays the part of `pages` that is in `sight`. The holder sends everything: its access file
+/// can differ from this node's, and an earlier release has none.
+async fn pass_on(
+    pages: &mut Streaming<Page>,
+    delivery: &Delivery,
+    sight: Sight<'_>,
+    kind: StreamKind,
+) -> Result<(), Status> {
+    let mut wanted = match kind {
+        StreamKind::Read { max_events } if max_events > 0 => max_events,
+        _ => u64::MAX,
+    };
+    while wanted > 0
+        && let Some(mut page) = pages.message().await?
+    {
+        if !sight.is_whole() {
+            let events = page.events.take().decode();
+            for event in events.map_err(|error| Status::internal(error.to_string()))? {
+                if wanted == 0 {
+                    page.head.next_offset = event.offset;
+                    break;
+                }
+                wanted -= sight.add_decoded(event, &mut page.events);
+            }
+        }
         // Free the spare capacity left by decoding: the queue counts only the encoded size.
         page.events = page.events.take();
         let size_bytes = page.encoded_len();

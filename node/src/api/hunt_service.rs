@@ -13,7 +13,7 @@ use crate::answers::{ApiError, Operation};
 use crate::gate::{Call, NodeContext};
 use crate::limits;
 use crate::wire::{
-    clue_stats_to_proto, consistency_from_proto, fill_page, find_hunt, find_player, hunt_id,
+    Sight, clue_stats_to_proto, consistency_from_proto, fill_page, find_hunt, find_player, hunt_id,
     hunt_to_proto, page, page_size_within, player_id, player_to_proto, row_to_proto,
     summary_to_proto, timestamp_of_ms,
 };
@@ -57,12 +57,15 @@ impl HuntApi {
         call: Call,
     ) -> Result<v1::GetHuntResponse, ApiError> {
         hunt_id(&request.hunt)?;
+        call.caller.check_hunt(&request.hunt, "hunt")?;
         let (view, as_of) = self
             .view(PartitionId(request.partition), request.consistency, &call)
             .await?;
         let hunt = find_hunt(&view, &request.hunt).ok_or(ApiError::HuntUnknown(request.hunt))?;
+        let mut hunt = hunt_to_proto(hunt);
+        Sight::of(&call.caller.identity).redact_definition(&mut hunt.definition);
         Ok(v1::GetHuntResponse {
-            hunt: Some(hunt_to_proto(hunt)),
+            hunt: Some(hunt),
             as_of: Some(as_of),
         })
     }
@@ -77,7 +80,8 @@ impl HuntApi {
             .view(PartitionId(request.partition), request.consistency, &call)
             .await?;
         let hunts = view
-            .hunts(page.after.as_deref(), page.size + 1)
+            .hunts(page.after.as_deref(), usize::MAX)
+            .filter(|hunt| call.caller.identity.reaches_hunt(hunt.id()))
             .map(summary_to_proto);
         let (hunts, next_page_token) = fill_page(hunts, page.size, |hunt| &hunt.id);
         Ok(v1::ListHuntsResponse {
@@ -93,6 +97,7 @@ impl HuntApi {
         call: Call,
     ) -> Result<v1::GetPlayerResponse, ApiError> {
         player_id(&request.hunt, &request.player)?;
+        call.caller.check_hunt(&request.hunt, "hunt")?;
         let (view, as_of) = self
             .view(PartitionId(request.partition), request.consistency, &call)
             .await?;
@@ -117,6 +122,7 @@ impl HuntApi {
         call: Call,
     ) -> Result<v1::GetScoreboardResponse, ApiError> {
         hunt_id(&request.hunt)?;
+        call.caller.check_hunt(&request.hunt, "hunt")?;
         let size = page_size_within(request.page_size, limits::SCOREBOARD_ROWS_MAX)?;
         let (view, as_of) = self
             .view(PartitionId(request.partition), request.consistency, &call)
@@ -145,7 +151,7 @@ impl HuntService for HuntApi {
         &self,
         request: Request<v1::GetHuntRequest>,
     ) -> Result<Response<v1::GetHuntResponse>, Status> {
-        let call = Call::new(request.metadata());
+        let call = Call::of(&request);
         answer(self.hunt(request.into_inner(), call).await)
     }
 
@@ -153,7 +159,7 @@ impl HuntService for HuntApi {
         &self,
         request: Request<v1::ListHuntsRequest>,
     ) -> Result<Response<v1::ListHuntsResponse>, Status> {
-        let call = Call::new(request.metadata());
+        let call = Call::of(&request);
         answer(self.hunts(request.into_inner(), call).await)
     }
 
@@ -161,7 +167,7 @@ impl HuntService for HuntApi {
         &self,
         request: Request<v1::GetPlayerRequest>,
     ) -> Result<Response<v1::GetPlayerResponse>, Status> {
-        let call = Call::new(request.metadata());
+        let call = Call::of(&request);
         answer(self.player(request.into_inner(), call).await)
     }
 
@@ -169,7 +175,7 @@ impl HuntService for HuntApi {
         &self,
         request: Request<v1::GetScoreboardRequest>,
     ) -> Result<Response<v1::GetScoreboardResponse>, Status> {
-        let call = Call::new(request.metadata());
+        let call = Call::of(&request);
         answer(self.scoreboard(request.into_inner(), call).await)
     }
 }

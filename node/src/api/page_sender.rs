@@ -1,8 +1,10 @@
 //! Reading of the log for one client: first the history, then events as they are applied,
 //! in messages of bounded size.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use huntlog_access::Identity;
 use huntlog_machine::DecodeError;
 use huntlog_machine::history::CommittedEvent;
 use huntlog_proto::encoded::{Events, Page, PageHead};
@@ -14,7 +16,7 @@ use crate::answers::ApiError;
 use crate::gate::{Delivery, MessageBudget, Stopped, shrink};
 use crate::limits;
 use crate::partition::{AppliedMark, EventReader, Flow, ReadEventsError, Replica};
-use crate::wire::encode_committed;
+use crate::wire::Sight;
 
 /// The reason why a delivery was interrupted.
 #[derive(Debug)]
@@ -47,9 +49,9 @@ struct PageInProgress {
 }
 
 impl PageInProgress {
-    fn add(&mut self, log_index: u64, committed: &CommittedEvent<'_>) -> Flow {
-        match encode_committed(self.partition, log_index, committed, &mut self.events) {
-            Ok(()) => self.wanted -= 1,
+    fn add(&mut self, sight: Sight<'_>, log_index: u64, committed: &CommittedEvent<'_>) -> Flow {
+        match sight.add_committed(self.partition, log_index, committed, &mut self.events) {
+            Ok(added) => self.wanted -= added,
             Err(source) => self.damage = Some((log_index, source)),
         }
         if self.is_full() || self.damage.is_some() {
@@ -66,6 +68,7 @@ impl PageInProgress {
 
 /// A sender that reads events and delivers them in pages.
 pub(super) struct PageSender {
+    identity: Arc<Identity>,
     reader: EventReader,
     delivery: Delivery,
     /// The fields that are the same in every page: all but the events and the next offset.
@@ -81,9 +84,11 @@ pub(super) struct PageSender {
 }
 
 impl PageSender {
-    /// Creates a sender that passes events from `reader` to `delivery`. It sends at most
-    /// `max_events`; 0 means no limit. Messages in progress count against `budget`.
+    /// Creates a sender that passes the events of `reader` that `identity` sees to `delivery`.
+    /// It sends at most `max_events`; 0 means no limit. Messages in progress count against
+    /// `budget`.
     pub(super) fn new(
+        identity: Arc<Identity>,
         reader: EventReader,
         delivery: Delivery,
         max_events: u64,
@@ -91,6 +96,7 @@ impl PageSender {
         head: PageHead,
     ) -> Self {
         Self {
+            identity,
             reader,
             delivery,
             budget,
@@ -164,10 +170,10 @@ impl PageSender {
         if self.permit.is_none() {
             self.permit = Some(self.budget.reserve(&self.delivery).await?);
         }
-        let batch = &mut self.batch;
+        let (batch, sight) = (&mut self.batch, Sight::of(&self.identity));
         let reached = self
             .reader
-            .next_chunk(end, |index, event| batch.add(index, event))
+            .next_chunk(end, |index, event| batch.add(sight, index, event))
             .await?;
         if let Some((index, source)) = self.batch.damage.take() {
             return Err(ReadEventsError::Decode { index, source }.into());

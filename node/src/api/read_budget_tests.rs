@@ -15,7 +15,7 @@ const EVENTS: usize = 8;
 impl Cluster {
     /// Begins a read from the start of the log, and returns its stream.
     async fn begin_read(&self) -> DeliveryStream {
-        let call = Call::new(&MetadataMap::new());
+        let call = Call::new(&MetadataMap::new(), crate::gate::Caller::local());
         match start_read(&self.context, from_offset(0), call).await {
             Ok(Begun::Here(stream)) => stream,
             Ok(Begun::Elsewhere { .. }) => panic!("it is all here"),

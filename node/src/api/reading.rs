@@ -19,7 +19,8 @@ use crate::gate::{
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
 use crate::telemetry::Metrics;
 use crate::wire::{
-    FieldFault, InvalidRequest, ReadLevel, consistency_from_proto, filter_from_proto, settle_filter,
+    FieldFault, InvalidRequest, ReadLevel, Sight, consistency_from_proto, filter_from_proto,
+    settle_filter,
 };
 
 /// Waits until this node's state is recent enough for a read of `level`. Returns how much
@@ -89,6 +90,7 @@ pub(super) async fn start_read(
     let asked = request.clone();
     let partition = context.to_read(PartitionId(request.partition))?;
     let filter = filter_from_proto(request.filter)?;
+    call.caller.check_filter(asked.filter.as_ref())?;
     let slot = OpenStream::new(context, context.reserve_read()?, Resource::Reads);
     let level = consistency_from_proto(request.consistency);
     let end = read_mark(&partition, level, &call).await?;
@@ -107,7 +109,14 @@ pub(super) async fn start_read(
             return Ok(Begun::Elsewhere {
                 holder: holder(&partition, &call, level != ReadLevel::Linearizable, error)?,
                 from_offset: request.from_offset,
-                request: asked,
+                // The holder does not know which events count, so this node ends the read.
+                request: match Sight::of(&call.caller.identity).hides_events() {
+                    true => v1::ReadRequest {
+                        max_events: 0,
+                        ..asked
+                    },
+                    false => asked,
+                },
             });
         }
     };
@@ -120,7 +129,14 @@ pub(super) async fn start_read(
         staleness,
         ..PageHead::default()
     };
-    let mut follower = PageSender::new(reader, delivery, request.max_events, budget, head);
+    let mut follower = PageSender::new(
+        call.caller.identity.clone(),
+        reader,
+        delivery,
+        request.max_events,
+        budget,
+        head,
+    );
     tokio::spawn(async move {
         let ended = tokio::select! {
             ended = follower.read_to(end) => ended,
@@ -149,6 +165,7 @@ pub(super) async fn start_subscribe(
     }
     let start = request.start.ok_or_else(missing_start)?;
     let filter = filter_from_proto(request.filter)?;
+    call.caller.check_filter(asked.filter.as_ref())?;
     let slot = OpenStream::new(
         context,
         context.reserve_subscriber()?,
@@ -174,7 +191,14 @@ pub(super) async fn start_subscribe(
         partition: request.partition,
         ..PageHead::default()
     };
-    let mut follower = PageSender::new(reader, delivery, 0, budget, head);
+    let mut follower = PageSender::new(
+        call.caller.identity.clone(),
+        reader,
+        delivery,
+        0,
+        budget,
+        head,
+    );
     let context = context.clone();
     tokio::spawn(async move {
         let ended = tokio::select! {

@@ -26,8 +26,9 @@ use tonic_types::{ErrorInfo, StatusExt as _};
 
 use super::*;
 use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
-use crate::config::{Config, Sources};
-use crate::gate::{Acceptor, NodeContext, RequestsLayer, RpcLayer, http2_connections};
+use crate::gate::{
+    Acceptor, AccessLayer, NodeContext, RequestsLayer, RpcLayer, Security, connections,
+};
 use crate::limits;
 use crate::partition::{LogClock, Partition, PartitionParts, SnapshotEvery};
 use crate::partitions::Partitions;
@@ -193,21 +194,18 @@ impl Cluster {
 async fn serve(context: &Arc<NodeContext>, changer: &Arc<MemberChanger>) -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
-    let sample = Config::load(&Sources {
-        file: concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../cluster-configs/three-node/node1.toml"
-        )
-        .into(),
-        environment: Vec::new(),
-        flags: Vec::new(),
-    });
-    let debug = DebugApi::new(context.clone(), sample.expect("it is sound").config);
+    let security = Security::of_sample();
+    let debug = DebugApi::new(context.clone());
     let server = Server::builder()
         .layer(RequestsLayer::new(
             RpcPort::Client,
             context.metrics().clone(),
         ))
+        .layer(AccessLayer {
+            port: RpcPort::Client,
+            security: security.clone(),
+            context: context.clone(),
+        })
         .layer(RpcLayer::new(context.clone()))
         .add_service(
             EventServiceServer::new(EventApi::new(context.clone()))
@@ -221,7 +219,7 @@ async fn serve(context: &Arc<NodeContext>, changer: &Arc<MemberChanger>) -> Endp
         )));
     let acceptor = Acceptor::new(Box::new(listener), limits::CLIENT_CONNECTIONS_MAX)
         .for_clients(context.metrics().clone());
-    let connections = http2_connections(acceptor);
+    let connections = connections(acceptor, crate::host::Port::Client, security);
     tokio::spawn(server.serve_with_incoming(connections));
     Endpoint::from_shared(format!("http://{address}")).expect("an address")
 }

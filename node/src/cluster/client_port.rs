@@ -27,7 +27,7 @@ pub(super) enum ClientPort {
 /// Asks the node at `address` for its status. The node with the data directory `uuid` is
 /// expected there.
 pub(super) async fn ask_client_port(peers: &Peers, address: &str, uuid: &str) -> ClientPort {
-    let channel = match peers.channel(address, Purpose::Control) {
+    let channel = match peers.channel(None, address, Purpose::Control) {
         Ok(channel) => channel,
         Err(error) => return ClientPort::Silent(error.to_string()),
     };
@@ -41,6 +41,9 @@ pub(super) async fn ask_client_port(peers: &Peers, address: &str, uuid: &str) ->
                 status.node_id, status.cluster_name, status.node_uuid
             )),
         },
+        // With separate certificates for peers, this node can lack an identity at client ports.
+        // TLS has then at least proved that a node of that host name answers.
+        Ok(Err(status)) if status.code() == tonic::Code::Unauthenticated => ClientPort::Itself,
         Ok(Err(status)) => ClientPort::Silent(status.message().to_owned()),
         Err(_) => ClientPort::Silent("no answer".to_owned()),
     }

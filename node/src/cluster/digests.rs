@@ -62,7 +62,7 @@ pub async fn compare_with_leader(
         return Ok(None);
     };
     let mut client = peers
-        .client(&node.peer_address, Purpose::Control)
+        .client(id, &node.peer_address, Purpose::Control)
         .map_err(|error| Status::unavailable(error.to_string()))?;
     let request = peer::CompareDigestRequest {
         header: Some(peers.header(id, &node)),

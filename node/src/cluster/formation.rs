@@ -236,7 +236,7 @@ pub(super) async fn ask_around(
         if *id == own.node_id {
             return (*id, node, None);
         }
-        let answer = say_hello(own, peers, &node.peer_address, Whom::Anyone)
+        let answer = say_hello(own, peers, &node.peer_address, Whom::Node(*id))
             .await
             .ok();
         (*id, node, answer)
@@ -368,7 +368,7 @@ pub async fn finish_forming(
     };
     for (id, node) in members.iter().filter(|(id, _)| **id != own.node_id) {
         let mut told = false;
-        while let Err(status) = give_cluster(&peers, node, &request).await {
+        while let Err(status) = give_cluster(&peers, *id, node, &request).await {
             if status.code() == tonic::Code::FailedPrecondition && !told {
                 told = true;
                 tracing::warn!(
@@ -394,11 +394,12 @@ pub async fn finish_forming(
 /// FAILED_PRECONDITION, with the reason, when the node refuses the cluster.
 pub(super) async fn give_cluster(
     peers: &Peers,
+    id: NodeId,
     node: &MemberNode,
     request: &peer::AdoptRequest,
 ) -> Result<(), tonic::Status> {
     let mut client = peers
-        .client(&node.peer_address, Purpose::Control)
+        .client(id, &node.peer_address, Purpose::Control)
         .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
     tokio::time::timeout(limits::HELLO_TIMEOUT, client.adopt(request.clone()))
         .await

@@ -26,8 +26,8 @@ use crate::telemetry::Metrics;
 /// the recipient learns that its data directory was emptied or replaced.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Whom<'a> {
-    /// Any node.
-    Anyone,
+    /// A node whose uuid is not known yet.
+    Node(NodeId),
     /// A member, by id and uuid.
     Member(NodeId, &'a str),
 }
@@ -49,11 +49,12 @@ pub(super) async fn say_hello(
     address: &str,
     whom: Whom<'_>,
 ) -> Result<peer::HelloResponse, tonic::Status> {
+    let (Whom::Node(id) | Whom::Member(id, _)) = whom;
     let mut client = peers
-        .client(address, Purpose::Control)
+        .client(id, address, Purpose::Control)
         .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
     let (to_node_id, to_node_uuid) = match whom {
-        Whom::Anyone => (0, ""),
+        Whom::Node(_) => (0, ""),
         Whom::Member(id, uuid) => (id.0, uuid),
     };
     let request = peer::HelloRequest {
@@ -171,7 +172,7 @@ pub async fn refuse_stale_directory(
     let known = members
         .iter()
         .map(|(id, node)| (id, node, Whom::member(*id, node)));
-    let configured = initial.iter().map(|(id, node)| (id, node, Whom::Anyone));
+    let configured = initial.iter().map(|(id, node)| (id, node, Whom::Node(*id)));
     let mut asked = BTreeSet::new();
     let questions = known
         .chain(configured)

@@ -87,7 +87,7 @@ impl MemberChanger {
         }
         check_new(&members, id, &node)?;
         // Ask the node itself whether it can join.
-        let answer = say_hello(&own, self.state.peers(), &node.peer_address, Whom::Anyone)
+        let answer = say_hello(&own, self.state.peers(), &node.peer_address, Whom::Node(id))
             .await
             .map_err(|status| MemberError::Unreachable {
                 address: node.peer_address.clone(),
@@ -135,7 +135,7 @@ impl MemberChanger {
             exists: true,
             feature_level: 0,
         };
-        give_cluster(self.state.peers(), &node, &adoption)
+        give_cluster(self.state.peers(), id, &node, &adoption)
             .await
             .map_err(|status| match status.code() {
                 tonic::Code::FailedPrecondition => MemberError::WrongNode {

@@ -97,7 +97,7 @@ impl FromStr for Address {
 
 /// Returns whether a text is an IPv4 address or a host name (RFC 1123). Underscores are
 /// allowed because container platforms use them.
-fn is_host_name(host: &str) -> bool {
+pub(super) fn is_host_name(host: &str) -> bool {
     let label = |label: &str| {
         (1..=63).contains(&label.len())
             && !label.starts_with('-')

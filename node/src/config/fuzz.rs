@@ -35,6 +35,8 @@ fn fragments() -> impl Strategy<Value = String> {
         Just("[cluster]\n".to_owned()),
         Just("[[cluster.initial_members]]\n".to_owned()),
         Just("initial_members = [".to_owned()),
+        Just("[tls]\ncert = ".to_owned()),
+        Just("[admin]\nhosts = [".to_owned()),
         Just("raft = {".to_owned()),
         Just("id".to_owned()),
         Just(" = ".to_owned()),

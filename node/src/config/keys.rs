@@ -10,7 +10,8 @@ use serde::Serialize;
 use super::fault::{Findings, Location};
 use super::log::{LogFormat, LogLevel};
 use super::members::{Member, members};
-use super::raw::{RawConfig, RawValue, number, parsed, text};
+use super::raw::{RawConfig, RawValue, boolean, number, parsed, text};
+use super::security::{ClientProof, TlsMode, host_names, is_set};
 use crate::limits::{RAFT_TIMER_MIN_MS, RETENTION_BYTES_MIN};
 
 /// The description of a key, without its value.
@@ -147,6 +148,46 @@ keys! {
         peer: SocketAddr = Ok(local(7651)), listen_address;
         /// IP address and port for /metrics, /livez and /readyz (HTTP).
         admin: SocketAddr = Ok(local(7652)), listen_address;
+        /// Whether other machines can read /metrics without an identity.
+        metrics_open: bool = Ok(false), boolean;
+    }
+    /// The certificates, as PEM files. An empty path is not set.
+    tls: TlsConfig {
+        /// off, permissive (TLS and plain), required, or auto: required if any file of this
+        /// section is set, otherwise off.
+        mode: TlsMode = Ok(TlsMode::Auto), text("one of auto, off, permissive, required", TlsMode::named);
+        /// This node's certificate, followed by any intermediates.
+        cert: PathBuf = Ok(PathBuf::new()), parsed("a path");
+        /// The private key of tls.cert.
+        key: PathBuf = Ok(PathBuf::new()), parsed("a path");
+        /// The certificates of the CAs that this node trusts.
+        ca: PathBuf = Ok(PathBuf::new()), parsed("a path");
+        /// The certificate for connections between nodes, if it is not tls.cert.
+        peer_cert: PathBuf = Ok(PathBuf::new()), parsed("a path");
+        /// The private key of tls.peer_cert.
+        peer_key: PathBuf = Ok(PathBuf::new()), parsed("a path");
+        /// The CAs of the other nodes, if they are not those of tls.ca.
+        peer_ca: PathBuf = Ok(PathBuf::new()), parsed("a path");
+    }
+    /// The callers that the node admits.
+    security: SecurityConfig {
+        /// Whether to take plain connections from other machines, whose callers can do anything.
+        insecure: bool = Ok(false), boolean;
+        /// The file of identities and their rights; TLS needs it.
+        access_file: PathBuf = Ok(PathBuf::new()), parsed("a path");
+        /// The proof that clients give: certificate_or_token, or certificate.
+        clients: ClientProof = Ok(ClientProof::CertificateOrToken),
+            text("one of certificate_or_token, certificate", ClientProof::named);
+    }
+    /// The log of administrative calls and refused callers.
+    audit: AuditConfig {
+        /// The file of the audit log, if it is not audit.log in the data directory.
+        path: PathBuf = Ok(PathBuf::new()), parsed("a path");
+    }
+    /// The admin port.
+    admin: AdminConfig {
+        /// The DNS names by which the admin port is reached, besides localhost.
+        hosts: Vec<String> = Ok(Vec::new()), host_names;
     }
     /// Raft's timers, and the digests to ignore.
     raft: RaftConfig {
@@ -189,6 +230,32 @@ keys! {
         /// A request that takes this many milliseconds is logged as a warning, with the time of
         /// each stage; 0 logs none.
         slow_request_ms: u64 = Ok(500), number(0, 3_600_000);
+    }
+}
+
+impl Config {
+    /// Returns the file of the audit log.
+    pub fn audit_path(&self) -> PathBuf {
+        match is_set(&self.audit.path) {
+            true => self.audit.path.clone(),
+            false => self.node.data_dir.join("audit.log"),
+        }
+    }
+}
+
+impl TlsConfig {
+    /// Returns the mode, with `auto` resolved.
+    pub fn mode_in_force(&self) -> TlsMode {
+        let files = [
+            &self.cert,
+            &self.key,
+            &self.ca,
+            &self.peer_cert,
+            &self.peer_key,
+            &self.peer_ca,
+        ];
+        self.mode
+            .resolve(files.into_iter().any(|file| is_set(file)))
     }
 }
 

@@ -18,6 +18,7 @@ mod keys;
 mod log;
 mod members;
 mod raw;
+mod security;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -27,12 +28,14 @@ pub use address::{Address, AddressError};
 pub use cluster_files::disagreements;
 pub use fault::{Fault, Faults, Severity};
 pub use keys::{
-    ClusterConfig, Config, KEYS, Key, ListenConfig, LogConfig, NodeConfig, RaftConfig,
-    RetentionConfig, SnapshotConfig, flag,
+    AdminConfig, AuditConfig, ClusterConfig, Config, KEYS, Key, ListenConfig, LogConfig,
+    NodeConfig, RaftConfig, RetentionConfig, SecurityConfig, SnapshotConfig, TlsConfig, flag,
 };
 pub(crate) use log::parse_filter;
 pub use log::{InvalidLogLevel, LogFormat, LogLevel};
 pub use members::Member;
+pub(crate) use security::is_set;
+pub use security::{ClientProof, TlsMode};
 pub use sources::Sources;
 
 /// A configuration that a node can start with.
@@ -58,6 +61,7 @@ impl Config {
             validate::check_listeners(&settings, &mut findings);
             validate::check_timers(&settings, &mut findings);
             validate::check_membership(&settings, &mut findings);
+            validate::check_security(&settings, &mut findings);
             settings.config()
         });
         let mut findings = findings.0;

@@ -103,3 +103,12 @@ pub(super) fn number(min: u64, max: u64) -> impl Fn(&RawValue<'_>, &mut Findings
             .or_else(|| raw.must_be(format!("a whole number from {min} to {max}"), findings))
     }
 }
+
+/// Reads `true` or `false`.
+pub(super) fn boolean(raw: &RawValue<'_>, findings: &mut Findings) -> Option<bool> {
+    let value = match &raw.content {
+        DeValue::String(text) if raw.is_bare() => text.parse().ok(),
+        other => other.as_bool(),
+    };
+    value.or_else(|| raw.must_be("true or false, without quotes", findings))
+}

@@ -14,7 +14,12 @@ use crate::limits;
 
 /// The variables with our prefix that do not set a key: the path of the configuration, and
 /// those that huntctl reads.
-const OTHER_VARIABLES: [&str; 3] = ["HUNTLOG_CONFIG", "HUNTLOG_ENDPOINTS", "HUNTLOG_LOG"];
+const OTHER_VARIABLES: [&str; 4] = [
+    "HUNTLOG_CONFIG",
+    "HUNTLOG_CONTEXT",
+    "HUNTLOG_ENDPOINTS",
+    "HUNTLOG_LOG",
+];
 
 /// The sources of the configuration's values.
 #[derive(Clone, Debug)]

@@ -22,6 +22,9 @@ initial_members = [
 ]
 "#;
 
+/// The sections that TLS needs. Loading a configuration does not open their files.
+const TLS: &str = "[tls]\ncert = 'a'\nkey = 'b'\nca = 'c'\n[security]\naccess_file = 'd'\n";
+
 /// A configuration file in a directory of its own.
 struct Setting {
     directory: tempfile::TempDir,
@@ -105,6 +108,10 @@ fn what_is_not_set_has_its_default() {
     assert_eq!(setting.warnings(), [""; 0]);
     assert_eq!(config.listen.client, "127.0.0.1:7650".parse().expect("one"));
     assert_eq!(config.listen.admin, "127.0.0.1:7652".parse().expect("one"));
+    assert!(!config.listen.metrics_open && !config.security.insecure);
+    assert_eq!(config.tls.mode_in_force(), TlsMode::Off);
+    assert_eq!(config.security.clients, ClientProof::CertificateOrToken);
+    assert_eq!(config.audit_path(), Path::new("data/node1/audit.log"));
     assert_eq!(config.raft.heartbeat_ms, 30);
     assert_eq!(config.raft.election_min_ms, 100);
     assert_eq!(config.raft.election_max_ms, 200);
@@ -147,9 +154,9 @@ fn an_unknown_section_is_shown_with_what_is_meant() {
         ["node.toml:12:2: error: there is no section [snapshots]; did you mean [snapshot]?"]
     );
     assert_eq!(
-        plus("[tls]\n").faults(),
+        plus("[encryption]\n").faults(),
         [
-            "node.toml:12:2: error: there is no section [tls]; there are [node], [cluster], [listen], [raft], [snapshot], [retention], [log]"
+            "node.toml:12:2: error: there is no section [encryption]; there are [node], [cluster], [listen], [tls], [security], [audit], [admin], [raft], [snapshot], [retention], [log]"
         ]
     );
 }
@@ -341,6 +348,19 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
         "127.0.0.1:1",
         "127.0.0.1:2",
         "127.0.0.1:3",
+        "true",
+        "permissive",
+        "node.pem",
+        "node.key",
+        "ca.pem",
+        "peer.pem",
+        "peer.key",
+        "peer-ca.pem",
+        "true",
+        "access.toml",
+        "certificate",
+        "/audit.log",
+        "a.example,B.example",
         "10",
         "20",
         "40",
@@ -367,6 +387,12 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
     assert_eq!(config.cluster.name, "quay");
     assert_eq!(this_member(&config).client_address.to_string(), "a:2");
     assert_eq!(config.listen.admin.port(), 3);
+    assert!(config.listen.metrics_open && config.security.insecure);
+    assert_eq!(config.tls.mode_in_force(), TlsMode::Permissive);
+    assert_eq!(config.tls.peer_ca, Path::new("peer-ca.pem"));
+    assert_eq!(config.security.clients, ClientProof::Certificate);
+    assert_eq!(config.audit_path(), Path::new("/audit.log"));
+    assert_eq!(config.admin.hosts, ["a.example", "b.example"]);
     assert_eq!(config.raft.election_max_ms, 40);
     assert_eq!(config.raft.ignore_digests_through, 7);
     assert_eq!(config.snapshot.every_seconds, 5);
@@ -455,7 +481,7 @@ fn the_number_of_voters_is_judged() {
         let text = format!(
             "[node]\nid = 1\ndata_dir = \"d\"\n[cluster]\nname = \"c\"\ninitial_members = [{list}]\n[listen]\nclient = \"0.0.0.0:7650\"\npeer = \"0.0.0.0:7651\"\n"
         );
-        Setting::new(&text)
+        Setting::new(&text).flag("security.insecure", "true")
     };
     for count in [3, 5, 7] {
         assert_eq!(members(count).warnings(), [""; 0]);
@@ -481,7 +507,9 @@ fn the_number_of_voters_is_judged() {
 fn an_address_nobody_can_reach_is_a_warning() {
     let far = SOUND.replace("127.0.0.1:765", "10.0.0.1:765");
     assert_eq!(
-        Setting::new(&format!("{far}[listen]\nclient = \"0.0.0.0:9000\"\n")).warnings(),
+        Setting::new(&format!("{far}[listen]\nclient = \"0.0.0.0:9000\"\n"))
+            .flag("security.insecure", "true")
+            .warnings(),
         [
             "node.toml:12:2: warning: listen.peer is 127.0.0.1:7651, which only this machine reaches, but other machines are told 10.0.0.1:7651: listen on that address, or on 0.0.0.0",
             "node.toml:13:10: warning: listen.client is 0.0.0.0:9000, but other machines are told 10.0.0.1:7650: right only if something forwards that port",
@@ -490,11 +518,82 @@ fn an_address_nobody_can_reach_is_a_warning() {
 }
 
 #[test]
+fn a_port_off_loopback_needs_required_tls_or_consent() {
+    for key in ["listen.client", "listen.peer", "listen.admin"] {
+        plus("").flag(key, "[::1]:9000").config();
+        for address in ["0.0.0.0:9000", "[::]:9000", "10.0.0.1:9000"] {
+            let with_mode = |mode| plus(TLS).flag(key, address).flag("tls.mode", mode);
+            for mode in ["auto", "required"] {
+                assert_eq!(
+                    with_mode(mode).config().tls.mode_in_force(),
+                    TlsMode::Required
+                );
+            }
+            for plain in [
+                plus("").flag(key, address),
+                with_mode("off"),
+                with_mode("permissive"),
+            ] {
+                let faults = plain.faults().concat();
+                for part in [key, "huntctl cert init", "security.insecure = true"] {
+                    assert!(faults.contains(part), "{faults}");
+                }
+                plain.flag("security.insecure", "true").config();
+            }
+        }
+    }
+}
+
+/// A forgotten key never leaves a node plain.
+#[test]
+fn the_files_that_tls_lacks_are_named() {
+    let all = ["tls.cert", "tls.key", "tls.ca", "security.access_file"];
+    for (setting, missing) in [
+        (plus("[tls]\nmode = 'required'\n"), &all[..]),
+        (plus("[tls]\nmode = 'permissive'\n"), &all),
+        (plus("[tls]\npeer_ca = 'a'\n"), &all),
+        (plus("[tls]\ncert = 'a'\n"), &all[1..]),
+        (plus(TLS).flag("tls.peer_cert", "e"), &["tls.peer_key"]),
+        (plus(TLS).flag("tls.peer_key", "e"), &["tls.peer_cert"]),
+    ] {
+        let faults = setting.faults();
+        assert_eq!(faults.len(), missing.len(), "{faults:?}");
+        for key in missing {
+            assert!(
+                faults.concat().contains(&format!("{key} is not set")),
+                "{faults:?}"
+            );
+        }
+    }
+    plus("[tls]\nmode = 'off'\ncert = 'a'\n").config();
+}
+
+#[test]
+fn a_wrong_value_about_security_is_shown_with_the_right_ones() {
+    for (section, key, value, expected) in [
+        ("tls", "mode", "'on'", "one of auto, off, permissive"),
+        ("security", "insecure", "'true'", "true or false"),
+        ("security", "clients", "'token'", "one of certificate_or"),
+        ("listen", "metrics_open", "1", "true or false"),
+        ("admin", "hosts", "'a.example'", "a list of host names"),
+        ("admin", "hosts", "['*.example']", "a list of host names"),
+        ("admin", "hosts", "['a:7652']", "a list of host names"),
+    ] {
+        let faults = plus(&format!("[{section}]\n{key} = {value}\n")).faults();
+        let text = format!("{section}.{key} must be {expected}");
+        assert!(
+            matches!(&faults[..], [fault] if fault.contains(&text)),
+            "{faults:?}"
+        );
+    }
+}
+
+#[test]
 fn ports_may_be_left_to_the_system_or_shared_between_addresses() {
     plus("[listen]\nclient = \"127.0.0.1:0\"\npeer = \"127.0.0.1:0\"\nadmin = \"127.0.0.1:0\"\n")
         .config();
     plus("[listen]\nadmin = \"127.0.0.2:7651\"\n").config();
-    let faults = plus("[listen]\nadmin = \"0.0.0.0:7651\"\n").faults();
+    let faults = plus("[listen]\nadmin = \"0.0.0.0:7651\"\n[security]\ninsecure = true\n").faults();
     assert!(
         faults[0].contains("listen.admin and listen.peer"),
         "{faults:?}"

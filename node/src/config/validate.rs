@@ -2,8 +2,11 @@
 //! whichever comes later in this order: defaults, file, environment, flags. Defaults come first
 //! because they have no line to point to.
 
-use super::fault::Findings;
+use std::path::PathBuf;
+
+use super::fault::{Findings, Location};
 use super::keys::Settings;
+use super::security::{ClientProof, TlsMode, is_set};
 
 /// Checks that no two listeners share a port, unless on different addresses.
 pub(super) fn check_listeners(settings: &Settings, findings: &mut Findings) {
@@ -94,5 +97,70 @@ pub(super) fn check_membership(settings: &Settings, findings: &mut Findings) {
             );
             findings.warn(at, text);
         }
+    }
+}
+
+/// Checks that TLS has the files that it needs, and that no other machine reaches a plain port
+/// by oversight. The files themselves are read later.
+pub(super) fn check_security(settings: &Settings, findings: &mut Findings) {
+    let Settings {
+        tls,
+        security,
+        listen,
+        ..
+    } = settings;
+    let (Some((mode, mode_at)), Some((insecure, _))) = (tls.mode, security.insecure) else {
+        return;
+    };
+    // A faulty value counts as set: its fault is already reported.
+    let has = |file: &Option<(PathBuf, Location)>| file.as_ref().is_none_or(|(it, _)| is_set(it));
+    let files = [
+        &tls.cert,
+        &tls.key,
+        &tls.ca,
+        &tls.peer_cert,
+        &tls.peer_key,
+        &tls.peer_ca,
+    ];
+    let mode = mode.resolve(files.into_iter().any(has));
+    for (key, file, needed) in [
+        ("tls.cert", &tls.cert, true),
+        ("tls.key", &tls.key, true),
+        ("tls.ca", &tls.ca, true),
+        ("tls.peer_cert", &tls.peer_cert, has(&tls.peer_key)),
+        ("tls.peer_key", &tls.peer_key, has(&tls.peer_cert)),
+        ("security.access_file", &security.access_file, true),
+    ] {
+        if mode != TlsMode::Off && needed && !has(file) {
+            let text = format!(
+                "{key} is not set, and TLS needs it; name the file, which `huntctl cert init` can make"
+            );
+            findings.error(mode_at, text);
+        }
+    }
+    if let Some((ClientProof::Certificate, at)) = security.clients
+        && mode != TlsMode::Required
+    {
+        let text = "security.clients keeps nobody out while plain connections are taken; set tls.mode = \"required\"";
+        findings.warn(at, text);
+    }
+    if mode == TlsMode::Required || insecure {
+        return;
+    }
+    let listeners = [
+        ("client", listen.client),
+        ("peer", listen.peer),
+        ("admin", listen.admin),
+    ];
+    let mut listeners = listeners
+        .into_iter()
+        .filter_map(|(key, value)| Some((key, value?)));
+    if let Some((key, (address, at))) = listeners.find(|(_, (it, _))| !it.ip().is_loopback()) {
+        let text = format!(
+            "listen.{key} is {address}, where other machines could enter without TLS; either make \
+             certificates with `huntctl cert init` and set tls.mode = \"required\", or set \
+             security.insecure = true on a private network"
+        );
+        findings.error(at, text);
     }
 }

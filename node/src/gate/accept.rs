@@ -1,6 +1,5 @@
 //! Accepts a port's connections. Each holds one of the port's slots.
 
-use std::future::Future as _;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -10,9 +9,10 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tonic::transport::server::Connected;
 
+use super::passes::{Handshake, Pass};
 use super::slots::{ConnectionSlot, ConnectionSlots};
 use super::{ConnectionInfo, ConnectionShare, Warned};
 use crate::host::{ByteStream, Listen};
@@ -54,14 +54,9 @@ impl Acceptor {
         self
     }
 
-    /// Returns the address that the port is bound to.
-    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
-    }
-
     /// Waits for the next connection and a slot for it. A failed accept is retried: it
     /// concerns only one connection, or its cause is temporary.
-    pub(crate) async fn accept(&mut self) -> (Connection, SocketAddr) {
+    pub(crate) async fn accept(&mut self) -> Connection {
         loop {
             // `arrived` keeps the connection if this call is cancelled while it waits for a
             // slot.
@@ -82,29 +77,9 @@ impl Acceptor {
             }
             let place = self.slots.take().await;
             if let Some((stream, address)) = self.arrived.take() {
-                return (self.connection(stream, place), address);
+                return Connection::new(stream, Some(address), place, self.clients.clone());
             }
         }
-    }
-
-    fn connection(&self, stream: Box<dyn ByteStream>, place: ConnectionSlot) -> Connection {
-        let counted = self.clients.clone().inspect(|metrics| {
-            metrics.node.client_connections.inc();
-        });
-        Connection {
-            stream,
-            read_ahead: Vec::new(),
-            silence: None,
-            share: counted.is_some().then(ConnectionShare::default),
-            counted,
-            end: watch::Sender::default(),
-            place,
-        }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn free_slots(&self) -> usize {
-        self.slots.free_count()
     }
 }
 
@@ -115,6 +90,9 @@ pub(crate) struct Connection {
     /// Bytes that were put back to be read again, stored in reverse order.
     read_ahead: Vec<u8>,
     silence: Option<Silence>,
+    /// The number of bytes that still have to arrive before this timer fires.
+    expected: Option<(usize, Pin<Box<Sleep>>)>,
+    pub(crate) pass: Arc<Pass>,
     share: Option<ConnectionShare>,
     counted: Option<Arc<Metrics>>,
     /// A channel that carries no messages. Its receivers see it close when the connection ends.
@@ -131,6 +109,57 @@ struct Silence {
 }
 
 impl Connection {
+    fn new(
+        stream: Box<dyn ByteStream>,
+        remote: Option<SocketAddr>,
+        place: ConnectionSlot,
+        counted: Option<Arc<Metrics>>,
+    ) -> Self {
+        if let Some(metrics) = &counted {
+            metrics.node.client_connections.inc();
+        }
+        Self {
+            stream,
+            read_ahead: Vec::new(),
+            silence: None,
+            expected: None,
+            pass: Pass::new(remote, None, place.usage.clone()),
+            share: counted.is_some().then(ConnectionShare::default),
+            counted,
+            end: watch::Sender::default(),
+            place,
+        }
+    }
+
+    /// Wraps a connection that this node has made, so that it can be closed like an accepted one.
+    pub(super) async fn dialled(stream: Box<dyn ByteStream>, handshake: Handshake) -> Self {
+        let mut connection = Self::new(stream, None, ConnectionSlots::new(1).take().await, None);
+        connection.pass = Pass::new(None, Some(handshake), connection.place.usage.clone());
+        connection
+    }
+
+    /// Takes the stream out for a handshake, and leaves one that has ended.
+    pub(super) fn take_stream(&mut self) -> Box<dyn ByteStream> {
+        std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()))
+    }
+
+    /// Puts the stream back after a handshake, with what that has proved.
+    pub(super) fn set_stream(&mut self, stream: Box<dyn ByteStream>, handshake: Option<Handshake>) {
+        self.stream = stream;
+        self.pass = Pass::new(self.pass.remote, handshake, self.place.usage.clone());
+    }
+
+    /// Waits until the connection has to close.
+    pub(super) fn unwanted(&self) -> impl Future<Output = ()> {
+        let usage = &self.place.usage;
+        std::future::poll_fn(|context| usage.poll_unwanted(context))
+    }
+
+    /// Makes reads fail at `deadline`, unless `bytes` have been read by then.
+    pub(super) fn expect_bytes(&mut self, bytes: usize, deadline: Instant) {
+        self.expected = Some((bytes, Box::pin(sleep_until(deadline))));
+    }
+
     /// Makes reads fail if this node writes nothing to the connection for too long: for
     /// `first` until the first write, and for `max` after each write. This disconnects
     /// clients that never send a whole request.
@@ -154,24 +183,12 @@ impl Connection {
         }
     }
 
-    /// Fails once the connection has to close to make room for others.
+    /// Fails once the connection has to close.
     fn check_wanted(&self, context: &Context<'_>) -> io::Result<()> {
         match self.place.usage.poll_unwanted(context) {
             Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
             Poll::Pending => Ok(()),
         }
-    }
-}
-
-impl Acceptor {
-    /// Waits for the next connection, with the timeouts of [`Connection::or_fail_after`].
-    pub(crate) async fn accept_or_fail_after(
-        &mut self,
-        first: Duration,
-        max: Duration,
-    ) -> (Connection, SocketAddr) {
-        let (connection, address) = self.accept().await;
-        (connection.or_fail_after(first, max), address)
     }
 }
 
@@ -188,6 +205,7 @@ impl Connected for Connection {
 
     fn connect_info(&self) -> ConnectionInfo {
         ConnectionInfo {
+            pass: self.pass.clone(),
             share: self.share.clone(),
             usage: self.place.usage.clone(),
             end: self.end.subscribe(),
@@ -210,7 +228,16 @@ impl AsyncRead for Connection {
             }
             return Poll::Ready(Ok(()));
         }
+        let room = buffer.remaining();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        if let Some((bytes, over)) = &mut self.expected {
+            *bytes = bytes.saturating_sub(room - buffer.remaining());
+            if *bytes == 0 {
+                self.expected = None;
+            } else if over.as_mut().poll(context).is_ready() {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+        }
         if let Some(silence) = &mut self.silence
             && silence.over.as_mut().poll(context).is_ready()
         {
@@ -233,10 +260,13 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // With TLS, a flush and a shutdown wait for the client to read.
+        self.check_wanted(context)?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check_wanted(context)?;
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 

@@ -1,10 +1,11 @@
-//! The deadline and forwarding headers of a request.
+//! The caller, the deadline and the forwarding headers of a request.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
+use super::caller::Caller;
 use crate::limits;
 
 /// The header that names the node that forwarded a request. A node that gets such a request
@@ -12,6 +13,8 @@ use crate::limits;
 pub(crate) const FORWARDED_BY: &str = "huntlog-forwarded-by";
 /// The header with the uuid of the node that a forwarded request is meant for.
 pub(crate) const FORWARDED_TO: &str = "huntlog-to-node-uuid";
+/// The header with the name of the identity for which a request is forwarded.
+pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
 /// The header with the leader's client address, in the answer to a forwarded request.
 pub(crate) const LEADER: &str = "huntlog-leader";
 
@@ -24,8 +27,9 @@ const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
 const ANSWER_MARGIN_MIN: Duration = Duration::from_millis(1);
 
 /// A request in progress.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Call {
+    pub caller: Caller,
     /// The time by which the request must be answered.
     pub deadline: Instant,
     /// Whether the caller set the deadline.
@@ -35,8 +39,12 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    pub(crate) fn of<Q>(request: &tonic::Request<Q>) -> Self {
+        Self::new(request.metadata(), Caller::of(request))
+    }
+
     /// Reads the deadline and the forwarding mark from the headers.
-    pub(crate) fn new(headers: &MetadataMap) -> Self {
+    pub(crate) fn new(headers: &MetadataMap, caller: Caller) -> Self {
         let named = headers
             .get(GRPC_TIMEOUT)
             .and_then(|value| parse_timeout(value.to_str().ok()?));
@@ -46,6 +54,7 @@ impl Call {
                 .min(limits::REQUEST_DEADLINE_MAX)
         });
         Self {
+            caller,
             deadline: Instant::now() + time,
             deadline_named: named.is_some(),
             forwarded: is_forwarded(headers),
@@ -59,7 +68,7 @@ impl Call {
 }
 
 /// Whether another node has forwarded the request.
-pub(crate) fn is_forwarded(headers: &MetadataMap) -> bool {
+pub(super) fn is_forwarded(headers: &MetadataMap) -> bool {
     headers.contains_key(FORWARDED_BY)
 }
 
@@ -121,7 +130,7 @@ mod tests {
             if let Some(timeout) = timeout {
                 headers.insert(GRPC_TIMEOUT, timeout.parse().expect("a header value"));
             }
-            Call::new(&headers)
+            Call::new(&headers, Caller::local())
         };
         assert_eq!(call(None).time_left(), limits::REQUEST_DEADLINE_DEFAULT);
         assert!(!call(None).deadline_named);

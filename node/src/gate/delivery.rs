@@ -13,6 +13,7 @@ use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tonic::Status;
 
+use super::quota::SubscriptionPermit;
 use super::slots::Subscribed;
 use crate::answers::{ApiError, Operation};
 use crate::limits;
@@ -72,7 +73,7 @@ pub(crate) fn delivery(first_offset: u64) -> (Delivery, DeliveryStream) {
         shared: shared.clone(),
         next_offset: first_offset,
         ended: false,
-        subscribed: None,
+        permits: (None, None),
     };
     (Delivery { shared }, stream)
 }
@@ -250,13 +251,17 @@ pub(crate) struct DeliveryStream {
     /// The offset after the last message that the transport has taken.
     next_offset: u64,
     ended: bool,
-    subscribed: Option<Arc<Subscribed>>,
+    permits: (Option<Arc<Subscribed>>, Option<SubscriptionPermit>),
 }
 
 impl DeliveryStream {
-    /// Keeps the connection's permit for subscriptions as long as the stream lives.
-    pub(crate) fn hold_permit(&mut self, subscribed: Option<Arc<Subscribed>>) {
-        self.subscribed = subscribed;
+    /// Keeps a subscription's permits, of its connection and of its identity, as long as the stream lives.
+    pub(crate) fn hold_permits(
+        &mut self,
+        connection: Option<Arc<Subscribed>>,
+        identity: Option<SubscriptionPermit>,
+    ) {
+        self.permits = (connection, identity);
     }
 
     pub(crate) fn in_hand(&self) -> InHand {

@@ -9,7 +9,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
 
-use super::call::{Call, FORWARDED_BY, FORWARDED_TO, LEADER, add_header};
+use super::call::{Call, FORWARDED_BY, FORWARDED_FOR, FORWARDED_TO, LEADER, add_header};
+use super::caller::Caller;
 use crate::answers::{ApiError, Operation};
 use crate::telemetry::{ForwardResult, PartitionMetrics};
 use huntlog_raft::{MemberNode, NodeId, Peers, Purpose};
@@ -30,17 +31,18 @@ impl RemoteNode {
     /// Returns the connection for forwarded requests of this purpose.
     pub(crate) fn channel(&self, peers: &Peers, purpose: Purpose) -> Result<Channel, ApiError> {
         peers
-            .channel(&self.node.peer_address, purpose)
+            .channel(Some(self.id), &self.node.peer_address, purpose)
             .map_err(|error| self.unreachable(false, error.to_string()))
     }
 
     /// Builds a request that is marked as forwarded.
-    pub(crate) fn request<Q>(&self, peers: &Peers, message: Q) -> Request<Q> {
+    pub(crate) fn request<Q>(&self, peers: &Peers, caller: &Caller, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         let own = peers.identity();
         let headers = request.metadata_mut();
         add_header(headers, FORWARDED_BY, &own.node_id.to_string());
         add_header(headers, CLUSTER_ID_HEADER, &own.cluster_id);
+        add_header(headers, FORWARDED_FOR, &caller.identity.name);
         add_header(headers, FORWARDED_TO, &self.node.uuid);
         request
     }
@@ -93,7 +95,7 @@ where
     let channel = leader
         .channel(peers, Purpose::Forward)
         .map_err(|error| error.into_status(Operation::Write))?;
-    let mut request = leader.request(peers, message);
+    let mut request = leader.request(peers, &call.caller, message);
     request.set_timeout(call.time_left());
     let answered = async {
         tokio::select! {

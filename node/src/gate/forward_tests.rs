@@ -22,7 +22,7 @@ async fn append_to(leader: &RemoteNode) -> ApiError {
     let channel = leader
         .channel(&peers, Purpose::Forward)
         .expect("an address");
-    let request = leader.request(&peers, v1::AppendRequest::default());
+    let request = leader.request(&peers, &Caller::local(), v1::AppendRequest::default());
     let status = EventServiceClient::new(channel)
         .append(request)
         .await
@@ -81,9 +81,9 @@ fn a_late_answer_is_a_passed_deadline() {
 #[test]
 fn forwarded_requests_say_who_forwards_them() {
     let leader = leader_at(NodeId(2), "127.0.0.1:1".to_owned());
-    let mut request = leader.request(&peers(), ());
+    let mut request = leader.request(&peers(), &Caller::local(), ());
     request.set_timeout(Duration::from_secs(1));
-    let call = Call::new(request.metadata());
+    let call = Call::new(request.metadata(), Caller::local());
     assert!(call.forwarded);
     assert!(call.deadline_named);
     assert_eq!(request.metadata().get(FORWARDED_BY).expect("set"), "1");
@@ -106,7 +106,7 @@ async fn forwarded_until(
 ) -> Result<Response<v1::AppendResponse>, Status> {
     let mut asked = Request::new(());
     asked.set_timeout(time);
-    let call = Call::new(asked.metadata());
+    let call = Call::new(asked.metadata(), Caller::local());
     let message = v1::AppendRequest {
         partition: 0,
         batch: Some(v1::Batch {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::Extensions;
 use tokio::sync::watch;
 
+use super::passes::Pass;
 use super::slots::{OpenRequest, Subscribed, Usage};
 use super::untaken::Untaken;
 use super::{ConnectionShare, CountedAppend};
@@ -15,6 +16,7 @@ use crate::telemetry::Metrics;
 /// peer ports.
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionInfo {
+    pub(crate) pass: Arc<Pass>,
     pub(crate) share: Option<ConnectionShare>,
     pub(crate) usage: Arc<Usage>,
     /// A channel that closes when the connection ends.

@@ -1,28 +1,41 @@
-//! The path between a socket and a handler: it limits connections, enforces the budgets for
-//! requests, and forwards requests to the node that can answer them.
+//! The path between a socket and a handler: it limits connections, decides who enters,
+//! enforces the budgets for requests, and forwards requests to the node that can answer them.
 
 mod accept;
+mod access_layer;
+mod audit;
+mod audit_file;
 mod call;
+mod caller;
 mod capacity;
+mod certificates;
 mod context;
 mod delivery;
 mod forward;
 mod forward_guard;
-mod http2;
+mod handshake;
 mod info;
 mod message_budget;
+mod passes;
+mod policy;
+mod quota;
 mod requests;
 mod rpc_layer;
 #[cfg(test)]
 pub(crate) mod scripted_leader;
+mod security;
 mod share;
 mod slots;
+mod sniff;
 mod untaken;
 
 use std::time::{Duration, Instant};
 
 pub(crate) use accept::{Acceptor, Connection};
-pub(crate) use call::{Call, LEADER, add_header, is_forwarded};
+pub(crate) use access_layer::AccessLayer;
+pub(crate) use audit::{Audit, AuditJob, AuditLine};
+pub(crate) use call::{Call, LEADER, add_header};
+pub(crate) use caller::Caller;
 pub(crate) use capacity::Capacity;
 pub(crate) use capacity::TooFewDescriptors;
 pub(crate) use context::NodeContext;
@@ -33,13 +46,17 @@ pub(crate) use forward::{
     DEPOSED, RemoteNode, describe, forward_result, forward_unary, is_from_huntlog,
 };
 pub(crate) use forward_guard::ForwardGuard;
-pub(crate) use http2::http2_connections;
+pub(crate) use handshake::secure_dialer;
 pub(crate) use info::ConnectionInfo;
 pub(crate) use message_budget::{MessageBudget, shrink};
+pub(crate) use passes::Pass;
+pub(crate) use policy::{Policy, PolicyError};
 pub(crate) use requests::RequestsLayer;
 pub(crate) use rpc_layer::{RpcLayer, named_fault};
+pub(crate) use security::Security;
 pub(crate) use share::{ConnectionShare, CountedAppend};
 pub(crate) use slots::Usage;
+pub(crate) use sniff::connections;
 
 /// The minimum interval between repeated warnings, because clients can cause them at any
 /// rate.

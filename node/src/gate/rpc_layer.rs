@@ -266,6 +266,7 @@ impl AnswerPath {
 }
 
 /// An answer whose bytes are counted until the client has them.
+#[derive(Default)]
 pub(crate) struct CountedBody {
     inner: Body,
     /// The accounting for this answer; `None` in tests without connections.

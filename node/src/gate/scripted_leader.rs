@@ -14,7 +14,7 @@ use tonic::transport::server::{Router, TcpIncoming};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::answers::{ApiError, Operation};
-use crate::gate::{DeliveryStream, ForwardGuard, RemoteNode, is_forwarded};
+use crate::gate::{DeliveryStream, ForwardGuard, RemoteNode, call::is_forwarded};
 use huntlog_raft::{MemberNode, NodeId, Peers};
 
 /// A leader that answers a number of batches of each stream, and then ends the stream or

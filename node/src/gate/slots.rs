@@ -51,6 +51,9 @@ struct Used {
     ever: bool,
     /// The last time a request began, was answered in part, or ended.
     last: Instant,
+    /// The time of the first request, if no request has proved an identity. Such requests do
+    /// not count as use, so that strangers cannot hold all slots.
+    stranger_since: Option<Instant>,
     /// The permit that the connection's subscriptions share.
     subscribed: Weak<Subscribed>,
 }
@@ -115,6 +118,7 @@ impl ConnectionSlots {
             now: Mutex::new(Used {
                 open_requests: 0,
                 ever: false,
+                stranger_since: None,
                 last: Instant::now(),
                 subscribed: Weak::new(),
             }),
@@ -146,11 +150,6 @@ impl ConnectionSlots {
             usage.close();
         }
     }
-
-    #[cfg(test)]
-    pub(crate) fn free_count(&self) -> usize {
-        self.max - self.taken.lock().by_number.len()
-    }
 }
 
 impl Usage {
@@ -159,6 +158,9 @@ impl Usage {
     /// whether the connection was ever used, and the time of its last use.
     fn idle_since(&self) -> Option<((bool, bool), Instant)> {
         let now = self.now.lock();
+        if let Some(since) = now.stranger_since {
+            return (since.elapsed() >= idle_min(false)).then_some(((false, false), since));
+        }
         let open = now.open_requests > 0;
         let idle = now.last.elapsed() >= idle_min(open);
         idle.then_some(((open, now.ever), now.last))
@@ -170,9 +172,14 @@ impl Usage {
         self.task.wake();
     }
 
-    #[cfg(test)]
     pub(crate) fn is_unwanted(&self) -> bool {
         self.unwanted.load(Ordering::Relaxed)
+    }
+
+    /// Records whether all requests so far have lacked an identity.
+    pub(crate) fn set_stranger(&self, stranger: bool) {
+        let since = &mut self.now.lock().stranger_since;
+        *since = stranger.then(|| since.unwrap_or_else(Instant::now));
     }
 
     /// Records that the connection is in use.

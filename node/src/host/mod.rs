@@ -16,12 +16,13 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use huntlog_machine::{LevelRange, Limits};
-pub use huntlog_raft::{ByteStream, Dial};
+pub use huntlog_raft::{ByteStream, Dial, NodeId};
 use huntlog_storage::{OpenError, OpenReport, Options, Storage};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::config::{ListenConfig, NodeConfig};
+use crate::limits;
 
 pub use data_dir::DataDirError;
 pub(crate) use facts::describe_host;
@@ -60,7 +61,7 @@ pub trait Host: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Box<dyn Listen>, BindError>> {
         Box::pin(async move {
             let address = port.address(listen);
-            match TcpListener::bind(address).await {
+            match listen_on(address, port) {
                 Ok(listener) => Ok(Box::new(listener) as Box<dyn Listen>),
                 Err(source) => Err(BindError {
                     port,
@@ -96,6 +97,11 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// Whether the node keeps an audit log, which needs real files.
+    fn keeps_audit_log(&self) -> bool {
+        false
+    }
+
     /// Returns the limits of this cluster's state machines. They must be the same on all
     /// its nodes, and must never change.
     fn machine_limits(&self) -> Limits {
@@ -127,11 +133,31 @@ pub trait Host: Send + Sync + 'static {
     }
 }
 
+fn listen_on(address: SocketAddr, port: Port) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    // All clients reconnect at once after a failover, and a dropped SYN costs them a second.
+    let backlog = match port {
+        Port::Client => limits::CLIENT_CONNECTIONS_MAX,
+        Port::Peer => limits::PEER_CONNECTIONS_MAX,
+        Port::Admin => limits::ADMIN_CONNECTIONS_MAX,
+    };
+    socket.listen(backlog.try_into().expect("a few thousand"))
+}
+
 /// The computer that this process runs on.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Computer;
 
 impl Host for Computer {
+    fn keeps_audit_log(&self) -> bool {
+        true
+    }
+
     fn data_dir_fault(&self, dir: &Path) -> Option<String> {
         facts::data_dir_fault(dir)
     }

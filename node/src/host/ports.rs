@@ -17,6 +17,15 @@ pub enum Port {
 }
 
 impl Port {
+    /// Returns the port's name in metrics and in the audit log.
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Peer => "peer",
+            Self::Admin => "admin",
+        }
+    }
+
     /// Returns the address of this port in `listen`.
     pub fn address(self, listen: &ListenConfig) -> SocketAddr {
         match self {
@@ -74,6 +83,7 @@ mod tests {
     async fn listen_on(admin: SocketAddr) -> Result<Box<dyn Listen>, BindError> {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let listen = ListenConfig {
+            metrics_open: false,
             client: any,
             peer: any,
             admin,

@@ -8,13 +8,16 @@ use crate::cluster::{
     DiffersFromLeader, FollowMembersError, FormationError, IdentityFault, RemovedFromCluster,
     StaleDirectory,
 };
-use crate::gate::TooFewDescriptors;
+use crate::gate::{PolicyError, TooFewDescriptors};
 use crate::host::{BindError, DataDirError, HostStorageError};
 use crate::partition::{PartitionStartError, QuorumContradicts};
 
 /// Error that keeps a node from starting, or has stopped it.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
+    /// A certificate or the access file cannot be used.
+    #[error(transparent)]
+    Policy(#[from] PolicyError),
     /// The process can open too few files.
     #[error(transparent)]
     Descriptors(#[from] TooFewDescriptors),

@@ -23,9 +23,10 @@ use super::tasks::Tasks;
 use crate::api::{AdminApi, DebugApi, EventApi, HealthApi, HuntApi};
 use crate::cluster::MemberChanger;
 use crate::gate::{
-    Acceptor, Capacity, ForwardGuard, NodeContext, RequestsLayer, RpcLayer, http2_connections,
+    Acceptor, AccessLayer, Capacity, ForwardGuard, NodeContext, RequestsLayer, RpcLayer, Security,
+    connections,
 };
-use crate::host::Listen;
+use crate::host::{Listen, Port};
 use crate::limits;
 use crate::peer_port::PeerServer;
 use crate::telemetry::RpcPort;
@@ -51,7 +52,7 @@ impl GrpcServers {
     /// Serves both ports until `stop` is cancelled.
     pub(crate) fn start(
         [client_port, peer_port]: [Box<dyn Listen>; 2],
-        debug: DebugApi,
+        security: &Arc<Security>,
         capacity: Capacity,
         context: Arc<NodeContext>,
         changer: Arc<MemberChanger>,
@@ -60,6 +61,12 @@ impl GrpcServers {
     ) -> Result<Self, NodeError> {
         let (running, drained) = tokio::sync::mpsc::channel(1);
         let health = HealthApi::new(context.health().clone(), &SERVICES, stop.clone());
+        let debug = DebugApi::new(context.clone());
+        let access = |port| AccessLayer {
+            port,
+            security: security.clone(),
+            context: context.clone(),
+        };
         let question = limits::QUESTION_BYTES_MAX;
         let public = public_routes(&context, &changer)
             .add_service(DebugServiceServer::new(debug).max_decoding_message_size(question))
@@ -84,10 +91,13 @@ impl GrpcServers {
                 RpcPort::Client,
                 context.metrics().clone(),
             ))
+            .layer(access(RpcPort::Client))
             .layer(RpcLayer::new(context.clone()))
             .add_routes(public);
-        let incoming = http2_connections(
+        let incoming = connections(
             Acceptor::new(client_port, capacity.clients).for_clients(context.metrics().clone()),
+            Port::Client,
+            security.clone(),
         );
         tasks.spawn(serve(
             client_server.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()),
@@ -109,8 +119,13 @@ impl GrpcServers {
             .http2_keepalive_interval(Some(limits::PEER_KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(limits::PEER_KEEPALIVE_TIMEOUT))
             .layer(RequestsLayer::new(RpcPort::Peer, context.metrics().clone()))
+            .layer(access(RpcPort::Peer))
             .add_routes(peers);
-        let incoming = http2_connections(Acceptor::new(peer_port, capacity.peers));
+        let incoming = connections(
+            Acceptor::new(peer_port, capacity.peers),
+            Port::Peer,
+            security.clone(),
+        );
         tasks.spawn(serve(
             peer_server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()),
             running,

@@ -8,10 +8,9 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::admin_http::AdminServer;
-use crate::api::DebugApi;
 use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
 use crate::config::Config;
-use crate::gate::{Capacity, NodeContext};
+use crate::gate::{Audit, Capacity, NodeContext, Policy, Security, secure_dialer};
 use crate::host::{Computer, Host, Port};
 use crate::limits;
 use crate::partitions::Partitions;
@@ -26,6 +25,7 @@ mod bring_up;
 mod error;
 mod listeners;
 mod scrub;
+mod security;
 mod storage;
 mod tasks;
 #[cfg(test)]
@@ -39,6 +39,7 @@ pub struct Node {
     health: Health,
     context: Arc<NodeContext>,
     cluster: Arc<ClusterState>,
+    security: Arc<Security>,
     storage: Storage,
     /// The tasks that start the partitions, serve the ports and watch the node.
     tasks: Tasks,
@@ -54,7 +55,7 @@ impl Node {
     /// progress.
     ///
     /// # Errors
-    /// When a port or the data directory cannot be used.
+    /// When a certificate, the access file, a port or the data directory cannot be used.
     pub async fn start(config: Config, metrics: Arc<Metrics>) -> Result<Self, NodeError> {
         Self::start_on(Arc::new(Computer), config, metrics).await
     }
@@ -80,14 +81,31 @@ impl Node {
         );
         expose_limits(&metrics, &config, &host.machine_limits(), capacity);
         metrics.slow.set_threshold_ms(config.log.slow_request_ms);
-        // Bind all ports. The admin port starts first, to answer probes during startup.
+        // Read the certificates and the access file, before any port is open.
         let health = Health::starting();
+        let audit_path = host.keeps_audit_log().then(|| config.audit_path());
+        let (audit, audit_queue) =
+            Audit::new(NodeId(config.node.id), audit_path, metrics.security.clone());
+        let security = Security::new(
+            config.clone(),
+            Policy::read(&config)?,
+            audit,
+            metrics.security.clone(),
+            health.clone(),
+        );
+        // Bind all ports. The admin port starts first, to answer probes during startup.
         let client_port = host.bind(&config.listen, Port::Client).await?;
         let peer_port = host.bind(&config.listen, Port::Peer).await?;
         let admin_port = host.bind(&config.listen, Port::Admin).await?;
         let stop = CancellationToken::new();
         let mut tasks = Tasks::default();
-        let admin = AdminServer::new(admin_port, capacity.admin, metrics.clone(), health.clone());
+        let admin = AdminServer::new(
+            admin_port,
+            capacity.admin,
+            security.clone(),
+            metrics.clone(),
+            health.clone(),
+        );
         tasks.spawn(admin.serve(stop.clone().cancelled_owned()));
 
         // Open the data directory.
@@ -104,7 +122,8 @@ impl Node {
             .feature_level_max
             .set(host.feature_levels().max.into());
         // Serve clients and peers. Partitions start in the background.
-        let peers = Arc::new(Peers::new(identity.local(), host.dialer()));
+        let dialer = secure_dialer(host.dialer(), security.clone());
+        let peers = Arc::new(Peers::new(identity.local(), Some(dialer)));
         let partitions = Arc::<Partitions>::default();
         let context = Arc::new(NodeContext::new(
             peers.clone(),
@@ -116,13 +135,14 @@ impl Node {
         let changer = Arc::new(MemberChanger::new(cluster.clone()));
         let servers = GrpcServers::start(
             [client_port, peer_port],
-            DebugApi::new(context.clone(), config.clone()),
+            &security,
             capacity,
             context.clone(),
             changer.clone(),
             stop.clone(),
             &mut tasks,
         )?;
+        security::spawn_tasks(&mut tasks, &security, audit_queue, &context);
         let bring_up = BringUp {
             host,
             config,
@@ -135,12 +155,20 @@ impl Node {
             health,
             context,
             cluster,
+            security,
             storage,
             tasks,
             fatal,
             stop: stop.drop_guard(),
             servers,
         })
+    }
+
+    /// Begins to read the certificates and the access file again.
+    pub fn reload_files(&mut self) {
+        let security = self.security.clone();
+        self.tasks
+            .spawn(async move { drop(security.reload_files(true).await) });
     }
 
     /// Waits until the node fails, and returns the error. Never returns otherwise.
@@ -173,6 +201,7 @@ impl Node {
         self.cluster.partitions().stop().await;
         drop(self.stop);
         self.servers.drained().await;
+        self.security.audit.flush_queue().await;
         self.tasks.shutdown().await;
         let storage = self.storage;
         match huntlog_raft::blocking::spawn_blocking(move || storage.close()).await {

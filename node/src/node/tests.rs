@@ -23,6 +23,7 @@ mod distance;
 mod levels;
 mod members;
 mod partitions;
+mod sight;
 mod silence;
 mod snapshots;
 mod stopping;

@@ -3,6 +3,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use huntlog_proto::peer;
@@ -10,10 +11,12 @@ use huntlog_proto::peer::peer_service_server::PeerService;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::answers::{ApiError, Operation};
 use crate::cluster::{ClusterState, answer_comparison, take_adoption};
-use crate::gate::ConnectionInfo;
+use crate::gate::{Caller, ConnectionInfo};
+use crate::limits;
 use crate::partition::{Partition, wall_clock_ms};
-use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, member_to_proto};
+use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};
 
 /// The gRPC service of the peer port.
 #[derive(Clone)]
@@ -27,6 +30,55 @@ impl PeerServer {
     pub(crate) fn new(state: Arc<ClusterState>, stop: CancellationToken) -> Self {
         Self { state, stop }
     }
+
+    /// Returns the partition's Raft for a message of a leader or a candidate.
+    async fn raft_for(
+        &self,
+        caller: &Caller,
+        header: &Option<peer::Header>,
+        vote: &Option<peer::BallotVote>,
+        partition: u32,
+    ) -> Result<PeerRaft, Status> {
+        check_sender(caller, header, vote)?;
+        let raft = self.state.raft(header.as_ref(), PartitionId(partition))?;
+        if let Some(node) = caller.certified
+            && is_certainly_no_member(&*self.state.partition(PartitionId(partition))?, node).await
+        {
+            return Err(caller
+                .refuse(ApiError::NotAMember(node))
+                .into_status(Operation::Write));
+        }
+        Ok(raft)
+    }
+}
+
+/// Whether a quorum confirms that `node` is not a member. Without that confirmation an unknown
+/// node has to be heard: it may have been added while this one was away (Raft dissertation,
+/// section 4.1).
+async fn is_certainly_no_member(partition: &Partition, node: NodeId) -> bool {
+    let is_unknown = || {
+        let state = partition.group().state();
+        state.node(node).is_none() && state.leader.is_some_and(|leader| leader != node)
+    };
+    is_unknown()
+        && !partition.lead().is_silent()
+        && partition
+            .linearizable(Instant::now() + limits::HELLO_TIMEOUT)
+            .await
+            .is_ok()
+        && is_unknown()
+}
+
+/// Checks that the sender in `header`, and the leader or candidate of `vote`, are the node of
+/// the caller's certificate.
+fn check_sender(
+    caller: &Caller,
+    header: &Option<peer::Header>,
+    vote: &Option<peer::BallotVote>,
+) -> Result<(), Status> {
+    let sender = header.as_ref().map(|header| header.from_node_id);
+    let leader = vote.and_then(|vote| Some(vote.leader_id?.node_id));
+    caller.check_sender(|node| sender.into_iter().chain(leader).all(|named| named == node))
 }
 
 #[tonic::async_trait]
@@ -38,12 +90,17 @@ impl PeerService for PeerServer {
         &self,
         request: Request<Streaming<peer::AppendEntriesRequest>>,
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
-        let state = self.state.clone();
+        let this = self.clone();
         let connection = ConnectionInfo::end_in(request.extensions());
         // A stopping node ends the stream itself. A leader that has nothing to send would
         // keep the stream open, and the node could not stop.
         let stopped = self.stop.clone().cancelled_owned();
-        let mut requests = Box::pin(request.into_inner().take_until(stopped));
+        let caller = Caller::of(&request);
+        let sender = caller.clone();
+        let requests = request.into_inner().map(move |request| {
+            request.and_then(|it| check_sender(&sender, &it.header, &it.vote).map(|()| it))
+        });
+        let mut requests = Box::pin(requests.take_until(stopped));
         // The response headers are sent before the first request arrives: the leader waits
         // for them, and may have nothing to send yet.
         let answers = futures::stream::once(async move {
@@ -52,7 +109,9 @@ impl PeerService for PeerServer {
                     "the stream ended before its first request",
                 ));
             };
-            let raft = state.raft(first.header.as_ref(), PartitionId(first.partition))?;
+            let raft = this
+                .raft_for(&caller, &first.header, &first.vote, first.partition)
+                .await?;
             Ok(raft.append_stream(connection, first, requests))
         });
         Ok(Response::new(Box::pin(answers.try_flatten())))
@@ -62,10 +121,10 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::AppendEntriesRequest>,
     ) -> Result<Response<peer::AppendEntriesResponse>, Status> {
-        let request = request.into_inner();
+        let (caller, request) = (Caller::of(&request), request.into_inner());
         let raft = self
-            .state
-            .raft(request.header.as_ref(), PartitionId(request.partition))?;
+            .raft_for(&caller, &request.header, &request.vote, request.partition)
+            .await?;
         raft.append_entries(request).await.map(Response::new)
     }
 
@@ -73,10 +132,10 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::VoteRequest>,
     ) -> Result<Response<peer::VoteResponse>, Status> {
-        let request = request.into_inner();
+        let (caller, request) = (Caller::of(&request), request.into_inner());
         let raft = self
-            .state
-            .raft(request.header.as_ref(), PartitionId(request.partition))?;
+            .raft_for(&caller, &request.header, &request.vote, request.partition)
+            .await?;
         raft.vote(request).await.map(Response::new)
     }
 
@@ -84,10 +143,10 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::VoteRequest>,
     ) -> Result<Response<peer::VoteResponse>, Status> {
-        let request = request.into_inner();
+        let (caller, request) = (Caller::of(&request), request.into_inner());
         let raft = self
-            .state
-            .raft(request.header.as_ref(), PartitionId(request.partition))?;
+            .raft_for(&caller, &request.header, &request.vote, request.partition)
+            .await?;
         raft.pre_vote(request).await.map(Response::new)
     }
 
@@ -95,7 +154,7 @@ impl PeerService for PeerServer {
         &self,
         request: Request<Streaming<peer::InstallSnapshotRequest>>,
     ) -> Result<Response<peer::InstallSnapshotResponse>, Status> {
-        let mut parts = request.into_inner();
+        let (caller, mut parts) = (Caller::of(&request), request.into_inner());
         let start = match parts.message().await?.and_then(|message| message.part) {
             Some(peer::install_snapshot_request::Part::Start(start)) => start,
             _ => {
@@ -105,8 +164,8 @@ impl PeerService for PeerServer {
             }
         };
         let raft = self
-            .state
-            .raft(start.header.as_ref(), PartitionId(start.partition))?;
+            .raft_for(&caller, &start.header, &start.vote, start.partition)
+            .await?;
         raft.install_snapshot(start, parts).await.map(Response::new)
     }
 
@@ -114,10 +173,15 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::TransferLeaderRequest>,
     ) -> Result<Response<peer::TransferLeaderResponse>, Status> {
-        let request = request.into_inner();
+        let (caller, request) = (Caller::of(&request), request.into_inner());
         let raft = self
-            .state
-            .raft(request.header.as_ref(), PartitionId(request.partition))?;
+            .raft_for(
+                &caller,
+                &request.header,
+                &request.from_leader,
+                request.partition,
+            )
+            .await?;
         raft.transfer_leader(request).await.map(Response::new)
     }
 
@@ -125,7 +189,8 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::ReadIndexRequest>,
     ) -> Result<Response<peer::ReadIndexResponse>, Status> {
-        let request = request.into_inner();
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        check_sender(&caller, &request.header, &None)?;
         let raft = self
             .state
             .raft(request.header.as_ref(), PartitionId(request.partition))?;
@@ -136,17 +201,44 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::CompareDigestRequest>,
     ) -> Result<Response<peer::CompareDigestResponse>, Status> {
-        let request = request.into_inner();
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        check_sender(&caller, &request.header, &None)?;
         let partition = self.state.partition(PartitionId(request.partition))?;
         let header = self.state.check(request.header.as_ref(), &partition)?;
         answer_comparison(&partition, NodeId(header.from_node_id), &request).map(Response::new)
+    }
+
+    async fn compare_access(
+        &self,
+        request: Request<peer::CompareAccessRequest>,
+    ) -> Result<Response<peer::CompareAccessResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        check_sender(&caller, &request.header, &None)?;
+        self.state.check(
+            request.header.as_ref(),
+            &*self.state.partition(PartitionId(0))?,
+        )?;
+        let access = caller.security.policy().access;
+        let digests = access
+            .digests()
+            .iter()
+            .take_while(|_| request.hash != access.hash());
+        let identities = digests.map(|(name, digest)| peer::IdentityDigest {
+            name: name.clone(),
+            digest: *digest,
+        });
+        Ok(Response::new(peer::CompareAccessResponse {
+            hash: access.hash().to_owned(),
+            identities: identities.collect(),
+        }))
     }
 
     async fn hello(
         &self,
         request: Request<peer::HelloRequest>,
     ) -> Result<Response<peer::HelloResponse>, Status> {
-        let asker = request.into_inner();
+        let (caller, asker) = (Caller::of(&request), request.into_inner());
+        caller.check_sender(|node| node == asker.node_id)?;
         self.state.note_greeting(&asker);
         let own = self.state.identity().local();
         let known = match self.state.partitions().members() {
@@ -212,6 +304,8 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::AdoptRequest>,
     ) -> Result<Response<peer::AdoptResponse>, Status> {
+        let members = &request.get_ref().members;
+        Caller::of(&request).check_sender(|node| members.iter().any(|it| it.node_id == node))?;
         take_adoption(
             self.state.identity(),
             self.state.peers(),

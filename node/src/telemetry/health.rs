@@ -105,6 +105,22 @@ impl Health {
         self.change(|state| state.warnings.remove(&warning).is_some());
     }
 
+    /// Reports a warning, or withdraws it if there is no `message`. Logs it when it begins.
+    pub fn set_warning(&self, warning: Condition, message: Option<String>) {
+        let Some(message) = message else {
+            return self.calm(warning);
+        };
+        if !self.state.borrow().warnings.contains_key(&warning) {
+            tracing::warn!(
+                code = warning.row().id,
+                details = message,
+                "{}",
+                warning.row().meaning
+            );
+        }
+        self.warn(warning, message);
+    }
+
     /// Reports that the node has failed for good. The first failure stays, because later
     /// ones are usually its consequences.
     pub fn fail(&self, message: impl Into<String>) {

@@ -152,6 +152,31 @@ metric_set! {
     }
 }
 
+/// Counters with `N` labels, whose names and values are constants.
+type Counters<const N: usize> = Family<[(&'static str, &'static str); N], Counter>;
+
+metric_set! {
+    /// Metrics of TLS, access and the audit log.
+    pub SecurityMetrics {
+        handshakes: Counters<2> = "tls_handshakes",
+            "TLS handshakes of incoming connections, by port and result";
+        certificate_not_after_seconds: Levels<1> = "tls_certificate_not_after" in Unit::Seconds,
+            "The time at which a certificate in force expires, counted from 1970";
+        access_hash: Family<[(&'static str, String); 1], Level> = "access_rules",
+            "1, with the hash of the access rules in force";
+        denied: Counters<1> = "requests_denied",
+            "Requests and batches refused for lack of an identity or of a right";
+        quota_refusals: Counters<1> = "quota_refusals",
+            "Batches and subscriptions refused by a limit of an identity's quota";
+        connections_revoked: Counter = "connections_revoked",
+            "Connections closed because a certificate or an identity expired, changed or was withdrawn";
+        audit_lines: Counter = "audit_lines",
+            "Lines written to the audit log";
+        audit_lines_dropped: Counter = "audit_lines_dropped",
+            "Lines missing from the audit log: refusals beyond its rate, and failed writes";
+    }
+}
+
 /// All metrics of a node.
 #[derive(Debug)]
 pub struct Metrics {
@@ -162,6 +187,8 @@ pub struct Metrics {
     pub storage: StorageMetrics,
     /// Requests, on both ports.
     pub rpc: RpcMetrics,
+    /// TLS, access and the audit log.
+    pub security: SecurityMetrics,
     /// The counter and writer of slow requests.
     pub slow: Arc<SlowLog>,
     /// Earlier metrics and the newest log lines.
@@ -192,6 +219,7 @@ impl Metrics {
             node: NodeMetrics::register(registry),
             storage: StorageMetrics::register(registry),
             rpc: RpcMetrics::register(registry),
+            security: SecurityMetrics::register(registry),
             slow: Arc::new(SlowLog::register(registry)),
             recent: Arc::default(),
             jobs: JobFamilies::register(registry),

@@ -6,10 +6,11 @@ pub use self::{
     attempts::Attempts,
     health::{Health, HealthState, Trouble},
     labels::{ForwardResult, Job, ProposalResult, RpcPort, SnapshotKind},
+    line_rate::LineRate,
     log_queue::LogQueue,
     logs::{LogError, init_logs},
     measures::{Seconds, Sizes},
-    metrics::{DiskMetrics, Metrics, NodeMetrics, PeerMetrics, StorageMetrics},
+    metrics::{DiskMetrics, Metrics, NodeMetrics, PeerMetrics, SecurityMetrics, StorageMetrics},
     partition_metrics::{PartitionMetrics, ProposerMetrics, ReplicaMetrics},
     recent::{LineRing, Recent},
     rpc::{Method, RpcMetrics},
@@ -19,6 +20,7 @@ pub use self::{
 mod attempts;
 mod health;
 mod labels;
+mod line_rate;
 mod log_queue;
 mod logs;
 mod measures;

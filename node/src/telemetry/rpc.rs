@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use huntlog_access::{METHODS, Permission};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
@@ -13,56 +14,16 @@ use super::{labels::RpcPort, measures::Seconds, metric_set::Level};
 /// A gRPC method, as a metric label. Paths come from the network, so only known methods get
 /// a label of their own. All others share the label `other`.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
-pub struct Method(&'static str);
-
-/// The methods of our own services, and of health and reflection; sorted.
-const METHODS: [&str; 39] = [
-    "grpc.health.v1.Health/Check",
-    "grpc.health.v1.Health/List",
-    "grpc.health.v1.Health/Watch",
-    "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
-    "grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
-    "huntlog.peer.v1.PeerService/Adopt",
-    "huntlog.peer.v1.PeerService/AppendEntries",
-    "huntlog.peer.v1.PeerService/AppendStream",
-    "huntlog.peer.v1.PeerService/CompareDigest",
-    "huntlog.peer.v1.PeerService/Hello",
-    "huntlog.peer.v1.PeerService/InstallSnapshot",
-    "huntlog.peer.v1.PeerService/PreVote",
-    "huntlog.peer.v1.PeerService/ReadIndex",
-    "huntlog.peer.v1.PeerService/TransferLeader",
-    "huntlog.peer.v1.PeerService/Vote",
-    "huntlog.v1.AdminService/AcceptTime",
-    "huntlog.v1.AdminService/AddMember",
-    "huntlog.v1.AdminService/DrainNode",
-    "huntlog.v1.AdminService/FinalizeUpgrade",
-    "huntlog.v1.AdminService/GetStatus",
-    "huntlog.v1.AdminService/InitCluster",
-    "huntlog.v1.AdminService/ListMembers",
-    "huntlog.v1.AdminService/ListSessions",
-    "huntlog.v1.AdminService/PromoteMember",
-    "huntlog.v1.AdminService/RemoveMember",
-    "huntlog.v1.AdminService/TakeSnapshot",
-    "huntlog.v1.AdminService/TransferLeader",
-    "huntlog.v1.DebugService/DescribeHost",
-    "huntlog.v1.DebugService/GetDiagnostics",
-    "huntlog.v1.DebugService/ListLogLines",
-    "huntlog.v1.EventService/Append",
-    "huntlog.v1.EventService/AppendStream",
-    "huntlog.v1.EventService/OpenSession",
-    "huntlog.v1.EventService/Read",
-    "huntlog.v1.EventService/Subscribe",
-    "huntlog.v1.HuntService/GetHunt",
-    "huntlog.v1.HuntService/GetPlayer",
-    "huntlog.v1.HuntService/GetScoreboard",
-    "huntlog.v1.HuntService/ListHunts",
-];
+pub struct Method(&'static str, Option<Permission>);
 
 impl Method {
     /// The unary append.
-    pub const APPEND: Self = Self("huntlog.v1.EventService/Append");
+    pub const APPEND: Self = Self("huntlog.v1.EventService/Append", Some(Permission::Produce));
     /// The stream of appends.
-    pub const APPEND_STREAM: Self = Self("huntlog.v1.EventService/AppendStream");
+    pub const APPEND_STREAM: Self = Self(
+        "huntlog.v1.EventService/AppendStream",
+        Some(Permission::Produce),
+    );
 
     /// Whether the method streams its requests or answers. A stream's duration says nothing
     /// about latency.
@@ -81,8 +42,15 @@ impl Method {
     /// Finds the method of a request's path, such as `/huntlog.v1.EventService/Append`.
     pub fn from_path(path: &str) -> Self {
         let path = path.strip_prefix('/').unwrap_or(path);
-        let known = METHODS.binary_search(&path).ok();
-        Self(known.map_or("other", |index| METHODS[index]))
+        let known = METHODS.binary_search_by_key(&path, |(name, _)| name);
+        known.map_or(Self("other", None), |index| {
+            Self(METHODS[index].0, Some(METHODS[index].1))
+        })
+    }
+
+    /// Returns the permission that the method needs; `None` for an unknown method.
+    pub fn permission(self) -> Option<Permission> {
+        self.1
     }
 
     /// Whether the method is for operators. Such calls can be slow by nature, for example
@@ -213,7 +181,7 @@ mod tests {
 
     #[test]
     fn every_method_of_the_contract_is_known() {
-        assert!(METHODS.is_sorted());
+        assert!(METHODS.is_sorted_by_key(|(name, _)| name));
         let set =
             FileDescriptorSet::decode(huntlog_proto::FILE_DESCRIPTOR_SET).expect("descriptors");
         let mut methods = Vec::new();
@@ -234,7 +202,8 @@ mod tests {
         }
         methods.sort_unstable();
         let ours: Vec<_> = METHODS
-            .into_iter()
+            .iter()
+            .map(|(name, _)| *name)
             .filter(|m| m.starts_with("huntlog."))
             .collect();
         assert_eq!(ours, methods);

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use huntlog_raft::{NodeId, PartitionId};
-use parking_lot::Mutex;
 use prometheus_client::metrics::{counter::Counter, family::Family};
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
+use super::line_rate::LineRate;
 use super::rpc::Method;
 use crate::limits;
 
@@ -22,9 +22,7 @@ pub struct SlowLog {
     /// `log.slow_request_ms`; 0 turns the log off.
     threshold_ms: AtomicU64,
     counted: Family<[(&'static str, &'static str); 1], Counter>,
-    /// The rate limit's current one-second window: its start, and the number of slow requests
-    /// in it.
-    second: Mutex<Option<(Instant, usize)>>,
+    rate: LineRate<1>,
     /// The total duration of all completed syncs of the log.
     synced_us: AtomicU64,
 }
@@ -73,11 +71,7 @@ impl SlowLog {
             return false;
         }
         self.counter_of(method).inc();
-        let mut second = self.second.lock();
-        second.take_if(|(began, _)| began.elapsed() >= Duration::from_secs(1));
-        let (_, lines) = second.get_or_insert((Instant::now(), 0));
-        *lines += 1;
-        *lines <= limits::SLOW_LINES_PER_SECOND_MAX
+        self.rate.admit_line(limits::SLOW_LINES_PER_SECOND_MAX)
     }
 
     /// Begins the trace of a batch that has just been decoded.

@@ -18,6 +18,7 @@ mod ids;
 mod member;
 mod outcome;
 mod page;
+mod rights;
 mod session;
 #[cfg(test)]
 mod sizes;
@@ -33,6 +34,7 @@ pub use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_c
 pub use member::{members_from_proto, node_from_proto};
 pub use outcome::{append_response, effect_to_proto};
 pub use page::{fill_page, page, page_size_within};
+pub(crate) use rights::{Sight, check_scopes};
 pub use session::{open_session_command, open_session_response, session_id};
 pub use time::{time_to_accept, timestamp_of_ms};
 pub use views::{

@@ -152,8 +152,8 @@ pub(crate) enum ClusterCommand {
     /// clocks are more than 400 days ahead of the log's time, or past the year 2099. The
     /// log's time then moves forward to the clocks, and never goes back. Safe to repeat.
     AcceptTime {
-        /// The latest time to accept, such as 2027-03-16T19:00:00Z; refused while the
-        /// clocks are past it.
+        /// The latest time to accept, such as 2027-03-16T19:00:00Z. The command fails if the
+        /// nodes' clocks show a later time.
         #[arg(long, value_parser = parse_time, value_name = "TIME")]
         until: prost_types::Timestamp,
     },
@@ -230,6 +230,13 @@ pub(crate) enum NodeCommand {
     },
     /// Put a drained node back into service.
     Undrain {
+        /// The node, as host:port; by default the first endpoint.
+        #[arg(long)]
+        node: Option<String>,
+    },
+    /// Make a node read its certificates and its access file now. Exits with 3 if a file has
+    /// faults; the node then keeps what it had.
+    Reload {
         /// The node, as host:port; by default the first endpoint.
         #[arg(long)]
         node: Option<String>,

@@ -2,27 +2,28 @@
 
 use std::collections::BTreeSet;
 
-use huntlog_client::{Client, ClientOptions, proto};
+use huntlog_client::{Client, proto};
 use serde_json::{Value, json};
 
 use super::args::{ClusterCommand, NewNode};
 use super::member::member_json;
-use super::nodes::{NodeReport, survey};
+use super::nodes::{NodeReport, check_admitted, survey};
 use super::upgrade;
 use crate::document::short_name;
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::security::Destination;
 use crate::time::format_time_if;
 
 /// The number of columns in the table of nodes.
 const COLUMNS: usize = 16;
 
 pub(crate) async fn run(
-    client: &Client,
-    options: &ClientOptions,
+    destination: &Destination,
     format: Format,
     command: ClusterCommand,
 ) -> Result<(), Failure> {
+    let (client, options) = (&destination.client()?, &destination.options);
     match command {
         ClusterCommand::Status => {
             let reports = survey(client, options).await?;
@@ -40,6 +41,7 @@ pub(crate) async fn run(
         ClusterCommand::Init { members } => init(client, format, members).await,
         ClusterCommand::UpgradeCheck => {
             let reports = survey(client, options).await?;
+            check_admitted(&reports)?;
             upgrade::check(client.partition(), format, &reports)
         }
         ClusterCommand::AcceptTime { until } => accept_time(client, format, until).await,
@@ -125,8 +127,14 @@ fn status(partition: u32, format: Format, reports: &[NodeReport]) -> Result<(), 
             "VERSION",
         ];
         output::table(&columns, rows)?;
-        output::line(&upgrade::Levels::of(partition, reports).line())?;
+        if reports.iter().any(|report| report.status.is_ok()) {
+            output::line(&upgrade::Levels::of(partition, reports).line())?;
+        }
     }
+    check_admitted(reports)?;
+    output::warn(&Vec::from_iter(
+        reports.iter().filter_map(NodeReport::refusal),
+    ));
     if reports.iter().all(|report| report.status.is_err()) {
         return Err(Failure::Unavailable("no node answers".to_owned()));
     }
@@ -136,7 +144,8 @@ fn status(partition: u32, format: Format, reports: &[NodeReport]) -> Result<(), 
 fn status_row(partition: u32, report: &NodeReport) -> Vec<String> {
     let dash = || "-".to_owned();
     let Ok(node) = &report.status else {
-        let mut row = vec![dash(), report.address.clone(), "unreachable".to_owned()];
+        let state = report.refusal().map_or("unreachable", |_| "refused");
+        let mut row = vec![dash(), report.address.clone(), state.to_owned()];
         row.resize_with(COLUMNS, dash);
         return row;
     };
@@ -249,9 +258,10 @@ fn health(
             }
         }
     }
+    let admitted = check_admitted(reports);
     if leaders.len() > 1 {
         faults.push(format!("the nodes disagree on the leader: {leaders:?}"));
-    } else if leaders.first().is_none_or(|leader| *leader == 0) {
+    } else if admitted.is_ok() && leaders.first().is_none_or(|leader| *leader == 0) {
         faults.push("no leader".to_owned());
     }
     let leader = leaders.first().copied().filter(|_| leaders.len() == 1);
@@ -273,6 +283,7 @@ fn health(
             }
         }
     }
+    admitted?;
     if faults.is_empty() {
         Ok(())
     } else {

@@ -7,18 +7,20 @@ use huntlog_client::{CallError, Client, Start, proto};
 use serde_json::json;
 
 use super::args::{EventCommand, FilterArguments};
-use super::{describe_effect, open, print_outcomes, throwaway_session};
+use super::{describe_effect, open, print_outcomes};
 use crate::document;
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{self, Format};
+use crate::security::Destination;
 use crate::time::format_time;
 
 pub(crate) async fn run(
-    client: &Client,
+    destination: &Destination,
     format: Format,
     command: EventCommand,
 ) -> Result<(), Failure> {
+    let client = &destination.client()?;
     match command {
         EventCommand::Append {
             event,
@@ -30,6 +32,7 @@ pub(crate) async fn run(
                 Some(text) => vec![parse(&text).map_err(Failure::Usage)?],
                 None => read_events(&file)?,
             };
+            let session = session.unwrap_or_else(|| destination.throwaway_session());
             append(client, format, events, session, atomic).await
         }
         EventCommand::Read {
@@ -104,13 +107,12 @@ async fn append(
     client: &Client,
     format: Format,
     events: Vec<proto::Event>,
-    session: Option<String>,
+    session: String,
     atomic: bool,
 ) -> Result<(), Failure> {
     if events.is_empty() {
         return Err(Failure::Usage("no event given".to_owned()));
     }
-    let session = session.unwrap_or_else(throwaway_session);
     let producer = open(client, &session).await?;
     if atomic {
         let appended = producer.append_batch(events).await?.await?;
@@ -189,13 +191,18 @@ fn print(format: Format, committed: &proto::CommittedEvent) -> Result<(), Failur
     let detail = document
         .get(kind)
         .map_or_else(String::new, ToString::to_string);
+    let mark = if committed.redacted {
+        " (redacted)"
+    } else {
+        ""
+    };
     let effects: Vec<String> = committed.effects.iter().map(describe_effect).collect();
     let at = committed
         .committed_at
         .as_ref()
         .map_or_else(String::new, format_time);
     output::line(&format!(
-        "{:>8}  {at}  {}  {}  {kind} {detail}  {}",
+        "{:>8}  {at}  {}  {}  {kind} {detail}{mark}  {}",
         committed.offset,
         event.hunt,
         event.player,

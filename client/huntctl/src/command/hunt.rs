@@ -11,21 +11,23 @@ use crate::document::{self, Definition};
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{self, Format};
+use crate::security::Destination;
 use crate::time::{format_time, format_time_if};
 
 /// The maximum number of rows to request at once.
 const PAGE: u32 = 10_000;
 
 pub(crate) async fn run(
-    client: &Client,
+    destination: &Destination,
     format: Format,
     command: HuntCommand,
 ) -> Result<(), Failure> {
+    let (client, session) = (&destination.client()?, &destination.throwaway_session());
     let submitted = match command {
         HuntCommand::Create { hunt, file } => {
             let created = event::hunt_created(&hunt, read_definition(&file)?);
             let expected = vec![event::expect_no_event(&hunt)];
-            return append_one(client, format, vec![created], expected).await;
+            return append_one(client, format, session, vec![created], expected).await;
         }
         HuntCommand::Get { hunt } => return get(client, format, hunt).await,
         HuntCommand::List => return list(client, format).await,
@@ -40,7 +42,7 @@ pub(crate) async fn run(
         HuntCommand::Finish { hunt } => event::hunt_finished(&hunt),
         HuntCommand::Cancel { hunt, reason } => event::hunt_cancelled(&hunt, &reason),
     };
-    append_one(client, format, vec![submitted], Vec::new()).await
+    append_one(client, format, session, vec![submitted], Vec::new()).await
 }
 
 fn read_definition(path: &Path) -> Result<proto::HuntDefinition, Failure> {

@@ -14,22 +14,22 @@ pub(crate) mod snapshot;
 pub(crate) mod upgrade;
 
 use huntlog_client::proto::event_outcome::Outcome;
-use huntlog_client::{Appended, Client, Producer, proto};
-use rand::RngExt;
+use huntlog_client::{Appended, CallError, Client, Producer, proto};
 use serde_json::{Value, json};
 
 use crate::document;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
-/// Appends a batch under a session of its own and prints the outcomes.
+/// Appends a batch under `session` and prints the outcomes.
 async fn append_one(
     client: &Client,
     format: Format,
+    session: &str,
     events: Vec<proto::Event>,
     expected: Vec<proto::ExpectedRevision>,
 ) -> Result<(), Failure> {
-    let producer = open(client, &throwaway_session()).await?;
+    let producer = open(client, session).await?;
     let ticket = producer.append_batch_expecting(events, expected).await?;
     let appended = ticket.await?;
     print_outcomes(format, &appended)
@@ -39,12 +39,20 @@ async fn append_one(
 async fn open(client: &Client, session: &str) -> Result<Producer, Failure> {
     let opened = client.session(session).await;
     let context = "not applied (NOT_APPLIED): the session was not opened";
-    opened.map_err(|error| Failure::from(error).during(context))
-}
-
-/// Creates a session name that is used nowhere else.
-fn throwaway_session() -> String {
-    format!("huntctl-{:016x}", rand::rng().random::<u64>())
+    let failure = |error| match error {
+        CallError::Refused(refusal)
+            if refusal
+                .metadata
+                .get("permission")
+                .is_some_and(|it| it == "sessions") =>
+        {
+            Failure::Refused(format!(
+                "{refusal}\nto stay within `sessions`, give --session-prefix, or --session to `event append`"
+            ))
+        }
+        other => other.into(),
+    };
+    opened.map_err(|error| failure(error).during(context))
 }
 
 /// Prints the outcome of each event; fails when one was rejected.

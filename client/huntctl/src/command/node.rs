@@ -1,19 +1,38 @@
-//! Taking a node out of service, and putting it back.
+//! Commands for one node: out of service and back, and a reload of its files.
 
-use huntlog_client::ClientOptions;
+use huntlog_client::Client;
 use serde_json::json;
 
+use super::args::NodeCommand;
 use super::nodes::only;
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::security::Destination;
+use crate::time::format_time_if;
 
 pub(crate) async fn run(
+    destination: &Destination,
+    format: Format,
+    command: NodeCommand,
+) -> Result<(), Failure> {
+    use NodeCommand::{Drain, Reload, Undrain};
+    let (Drain { node } | Undrain { node } | Reload { node }) = &command;
+    let node = destination.choose_node(node.clone())?;
+    let client = only(&node, &destination.options)?;
+    match command {
+        Drain { .. } => drain_node(&client, format, &node, false).await,
+        Undrain { .. } => drain_node(&client, format, &node, true).await,
+        Reload { .. } => reload_files(&client, format, &node).await,
+    }
+}
+
+async fn drain_node(
+    client: &Client,
+    format: Format,
     node: &str,
     undo: bool,
-    options: &ClientOptions,
-    format: Format,
 ) -> Result<(), Failure> {
-    let answer = only(node, options)?.drain_node(undo).await?;
+    let answer = client.drain_node(undo).await?;
     let state = match answer.draining {
         true => "drained",
         false => "in service",
@@ -26,4 +45,33 @@ pub(crate) async fn run(
         })),
         Format::Table => output::line(&format!("{node}: node {} is {state}", answer.node_id)),
     }
+}
+
+async fn reload_files(client: &Client, format: Format, node: &str) -> Result<(), Failure> {
+    let answer = client.reload_node().await?;
+    let expiry = format_time_if(answer.certificate_expires_at.as_ref());
+    match format {
+        Format::Json => output::json(&json!({
+            "node": node,
+            "node_id": answer.node_id,
+            "faults": answer.faults,
+            "access_hash": answer.access_hash,
+            "certificate_expires_at": expiry,
+        }))?,
+        Format::Table => output::line(&format!(
+            "{node}: node {} has read its files; in force: access rules {}, {}",
+            answer.node_id,
+            answer.access_hash,
+            expiry.map_or("no TLS".to_owned(), |end| format!(
+                "certificates until {end}"
+            ))
+        ))?,
+    }
+    if answer.faults.is_empty() {
+        return Ok(());
+    }
+    let faults = answer.faults.join("\n");
+    Err(Failure::Refused(format!(
+        "the node keeps what it had in place of these files:\n{faults}"
+    )))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use huntlog_client::{CallError, Client, ClientOptions, ConfigError, proto};
+use huntlog_client::{CallError, Client, ClientOptions, ConfigError, Reason, proto};
 
 use crate::failure::Failure;
 
@@ -23,10 +23,29 @@ impl NodeReport {
         Some(status.cluster_id.as_str()).filter(|id| !id.is_empty())
     }
 
+    /// Returns the address and the reason, if TLS or the caller's identity was refused.
+    pub(super) fn refusal(&self) -> Option<String> {
+        let Err(CallError::Refused(refusal)) = &self.status else {
+            return None;
+        };
+        let reason = &refusal.reason;
+        (*reason == Reason::TlsRefused || *reason == proto::ErrorReason::Unauthenticated)
+            .then(|| format!("{}: {refusal}", self.address))
+    }
+
     /// Returns the node's state in this partition.
     pub(crate) fn partition(&self, partition: u32) -> Option<&proto::PartitionStatus> {
         let status = self.status.as_ref().ok()?;
         status.partitions.iter().find(|p| p.partition == partition)
+    }
+}
+
+/// Fails if every node that answers refuses the caller, which says nothing of their health.
+pub(crate) fn check_admitted(reports: &[NodeReport]) -> Result<(), Failure> {
+    let refusals = Vec::from_iter(reports.iter().filter_map(NodeReport::refusal));
+    match refusals.is_empty() || reports.iter().any(|report| report.status.is_ok()) {
+        true => Ok(()),
+        false => Err(Failure::Refused(refusals.join("\n"))),
     }
 }
 
@@ -67,12 +86,12 @@ pub(crate) async fn survey_from(
             .iter()
             .map(|address| Ok((address.clone(), only(address, options)?)))
             .collect::<Result<Vec<_>, Failure>>()?;
-        let answers = clients
-            .into_iter()
-            .map(async |(address, client)| NodeReport {
+        let answers = clients.into_iter().map(|(address, client)| async move {
+            NodeReport {
                 address,
                 status: client.status().await,
-            });
+            }
+        });
         asked.append(&mut wanted);
         for report in join_all(answers).await {
             for member in report

@@ -9,13 +9,15 @@ use super::hunt::as_of;
 use crate::document::short_name;
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::security::Destination;
 use crate::time::format_time_if;
 
 pub(crate) async fn run(
-    client: &Client,
+    destination: &Destination,
     format: Format,
     command: PlayerCommand,
 ) -> Result<(), Failure> {
+    let (client, session) = (&destination.client()?, &destination.throwaway_session());
     let submitted = match command {
         PlayerCommand::Get { hunt, player } => return get(client, format, hunt, player).await,
         PlayerCommand::Register { hunt, player, name } => {
@@ -28,7 +30,7 @@ pub(crate) async fn run(
             reason,
         } => event::player_disqualified(&hunt, &player, &reason),
     };
-    append_one(client, format, vec![submitted], Vec::new()).await
+    append_one(client, format, session, vec![submitted], Vec::new()).await
 }
 
 async fn get(client: &Client, format: Format, hunt: String, player: String) -> Result<(), Failure> {

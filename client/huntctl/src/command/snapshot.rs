@@ -1,18 +1,19 @@
 //! Snapshots.
 
-use huntlog_client::ClientOptions;
 use serde_json::json;
 
 use super::nodes::only;
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::security::Destination;
 
 pub(crate) async fn run(
-    node: &str,
-    options: &ClientOptions,
+    destination: &Destination,
     format: Format,
+    node: Option<String>,
 ) -> Result<(), Failure> {
-    let answer = only(node, options)?.take_snapshot().await?;
+    let node = destination.choose_node(node)?;
+    let answer = only(&node, &destination.options)?.take_snapshot().await?;
     match format {
         Format::Json => output::json(&json!({
             "node": node,

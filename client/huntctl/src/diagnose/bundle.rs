@@ -51,6 +51,9 @@ pub(super) async fn write_bundle(
     let mut sample = Sample::default();
     for (number, pause) in (1..).zip(PAUSES_SECONDS) {
         sample = sampler.sample_after(Duration::from_secs(pause)).await?;
+        for node in &mut sample.nodes {
+            redactor.redact_conditions(&mut node.diagnostics.conditions);
+        }
         contents.add_sample(&sample, number, &redactor);
     }
     contents.add_logs(&sampler, &sample, &redactor).await?;
@@ -89,7 +92,7 @@ impl Contents {
     /// Adds the files of a sample. Metrics are kept for every sample; the other files overwrite
     /// those of earlier samples.
     fn add_sample(&mut self, sample: &Sample, number: u32, redactor: &Redactor) {
-        for (address, why) in &sample.silent {
+        for (address, why) in sample.unseen() {
             self.errors
                 .insert(format!("{address}: sample {number}: {why}"));
         }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use huntlog_conditions::Condition;
-use huntlog_conditions::thresholds::LEADER_CHANGES;
+use huntlog_conditions::thresholds::{LEADER_CHANGES, REFUSALS};
 
 use super::finding::{Evidence, Finding};
 use super::sample::{NodeSample, Replicas, Sample};
@@ -53,9 +53,9 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         NoQuorum => partitions(cluster::no_quorum),
         FailureToleranceZero => partitions(cluster::failure_tolerance_zero),
         DigestsDiffer => partitions(cluster::digests_differ),
-        NodeDown => cluster::nodes_down(sample),
+        NodeDown => cluster::at_addresses(&sample.silent, sample),
         NodeRestarts => nodes(&|it| it.absence.clone()),
-        PartialAnswer => nodes(&node::partial_answer),
+        PartialAnswer => cluster::partial_answers(sample),
         OtherCluster => cluster::strangers(sample),
         LeadersDisagree => partitions(cluster::leaders_disagree),
         LeaderChanges => lately("huntlog_leader_changes_total", LEADER_CHANGES, "changes"),
@@ -74,6 +74,17 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         SubscriberLagging => nodes(&node::subscriber_lagging),
         SubscribersDropped => lately("huntlog_subscribers_dropped_total", 0.0, "disconnected"),
         NearLimit => nodes(&node::near_limit),
+        Insecure
+        | TlsPermissive
+        | CertificateExpires
+        | CertificateExpiresSoon
+        | CertificateReloadFailed
+        | AccessReloadFailed
+        | AccessDiffers
+        | AuditUnavailable => nodes(&|it| it.report_of(condition)),
+        HandshakesRefused => nodes(&node::handshakes_refused),
+        RequestsDenied => lately("huntlog_requests_denied_total", REFUSALS, "denied"),
+        QuotaRefused => lately("huntlog_quota_refusals_total", 0.0, "refused"),
         DiskFilling => nodes(&node::disk_filling),
         SyncSlow => nodes(&|it| node::sync_slow(it, sample)),
         UnsafeFileSystem => nodes(&node::unsafe_file_system),

@@ -7,17 +7,26 @@ use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::{PEER_SILENCE_SECONDS, SHARED_SETTINGS};
 
 use super::finding::Evidence;
-use super::node_checks::leader_silent;
+use super::node_checks::{leader_silent, partial_answer};
 use super::sample::{NodeSample, Replicas, Sample, in_seconds};
 use crate::command::upgrade;
 
 /// A voter counts as up if its last heartbeat is more recent than this.
 const HEARD_SECONDS_MAX: f64 = 1.0;
 
-pub(super) fn nodes_down(sample: &Sample) -> Vec<Evidence> {
-    let silent = sample.silent.iter();
-    silent
+/// Returns the evidence of addresses that gave no status, each for its cause.
+pub(super) fn at_addresses(causes: &[(String, String)], sample: &Sample) -> Vec<Evidence> {
+    causes
+        .iter()
         .map(|(address, why)| Evidence::of_address(sample.member_at(address), address, why.clone()))
+        .collect()
+}
+
+pub(super) fn partial_answers(sample: &Sample) -> Vec<Evidence> {
+    let nodes = sample.nodes.iter();
+    nodes
+        .filter_map(|node| Some(Evidence::of_node(node, partial_answer(node)?)))
+        .chain(at_addresses(&sample.refusing, sample))
         .collect()
 }
 
@@ -81,6 +90,10 @@ fn failure_tolerance(partition: &Replicas<'_>) -> (f64, String) {
                 .all
                 .iter()
                 .any(|(node, _)| node.status.node_id == voter.node_id)
+            || partition
+                .refusing
+                .iter()
+                .any(|(address, _)| *address == voter.client_address)
     };
     let seen = voters.iter().filter(|voter| is_up(voter)).count() as f64;
     let up = voters_to_spare(partition).map_or(seen, |spare| majority + spare);

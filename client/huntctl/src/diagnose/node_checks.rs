@@ -43,12 +43,18 @@ pub(super) fn counted_lately(
 ) -> Option<String> {
     let counts = node.lately.by_label(counter, "").into_iter();
     let count = counts.map(|(_, count)| count).reduce(f64::max)?;
-    let seconds = in_seconds(
-        node.diagnostics
-            .earlier_metrics_age
-            .or(node.diagnostics.uptime)?,
-    );
+    let seconds = node.lately_seconds()?;
     (count > most).then(|| format!("{count} {what} in the last {seconds:.0} s"))
+}
+
+pub(super) fn handshakes_refused(node: &NodeSample) -> Option<String> {
+    let [ports, results] =
+        ["port", "result"].map(|it| node.lately.by_label("huntlog_tls_handshakes_total", it));
+    let refused = std::iter::zip(ports, results)
+        .filter(|(_, (result, count))| *result != "ok" && *count > REFUSALS)
+        .map(|((port, _), (result, count))| format!("{count} as {result} at the {port} port"));
+    let (refused, seconds) = (joined(refused)?, node.lately_seconds()?);
+    Some(format!("in the last {seconds:.0} s, {refused}"))
 }
 
 pub(super) fn leader_silent(node: &NodeSample) -> Option<String> {

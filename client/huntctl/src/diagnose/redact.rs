@@ -1,24 +1,29 @@
 //! Redaction by allow-lists: the value of every unlisted key is replaced by a hash. So fields
 //! and keys that a later release adds are hidden by default.
 
+use huntlog_client::proto::ReportedCondition;
+use huntlog_conditions::Condition;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
 /// The keys of the configuration that stay readable. `log.level` is not among them, because a
-/// filter can quote the value of a field.
+/// filter can quote the value of a field. Nor are `tls.key` and `tls.peer_key`, where a key can
+/// have been pasted in place of its path.
 const CONFIG_KEYS: &str = "node.id node.data_dir cluster.name cluster.initial_members \
     listen.client listen.peer listen.admin raft.heartbeat_ms raft.election_min_ms \
     raft.election_max_ms raft.ignore_digests_through snapshot.every_bytes \
     snapshot.every_seconds retention.max_age_seconds retention.max_bytes log.format \
-    log.slow_request_ms";
+    log.slow_request_ms listen.metrics_open tls.mode tls.cert tls.ca tls.peer_cert tls.peer_ca \
+    security.insecure security.access_file security.clients audit.path admin.hosts";
 /// The fields that stay readable in every log line. In lines from third-party libraries all
 /// other fields are hidden, because their messages quote headers and payloads.
 const PLACE_FIELDS: &str = "timestamp level target line_number";
 /// The string fields that stay readable in huntlog's own lines. Nodes never put client data
-/// into these fields. Numbers and booleans stay readable too.
+/// into these fields. Numbers and booleans stay readable too. `details` is not among them,
+/// because it can quote the access file or a certificate.
 const OWN_FIELDS: &str = "message error fault reason method outcome version cluster cluster_id \
     client peer admin address data_dir dir file log_id index step after gap range missing from \
-    to ours theirs contradiction.ours contradiction.theirs silent_ms";
+    to ours theirs contradiction.ours contradiction.theirs silent_ms code port remote result";
 /// The fields that stay readable with `--names`.
 const NAME_FIELDS: &str = "session hunts";
 
@@ -61,14 +66,32 @@ impl Redactor {
         redacted.to_string()
     }
 
+    /// Hides the messages that can quote the access file, and those of a later release.
+    pub(super) fn redact_conditions(&self, conditions: &mut [ReportedCondition]) {
+        for ReportedCondition { code, message, .. } in conditions {
+            let stays = match Condition::ALL.iter().find(|it| it.row().id == code) {
+                None | Some(Condition::AccessReloadFailed) => false,
+                Some(Condition::AccessDiffers) => self.names,
+                Some(_) => true,
+            };
+            if !stays {
+                *message = self.hide_text(message);
+            }
+        }
+    }
+
+    fn hide_text(&self, text: &str) -> String {
+        let hash = Sha256::new_with_prefix(self.salt).chain_update(text);
+        format!("hidden:{}", hex::encode(&hash.finalize()[..6]))
+    }
+
     fn keep_only(
         &self,
         mut fields: Map<String, Value>,
         stays: impl Fn(&str, &Value) -> bool,
     ) -> Value {
         for (_, value) in fields.iter_mut().filter(|(key, value)| !stays(key, value)) {
-            let hash = Sha256::new_with_prefix(self.salt).chain_update(value.to_string());
-            *value = format!("hidden:{}", hex::encode(&hash.finalize()[..6])).into();
+            *value = self.hide_text(&value.to_string()).into();
         }
         fields.into()
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use huntlog_client::{CallError, Client, ClientOptions, proto};
+use huntlog_client::{CallError, Client, ClientOptions, Reason, proto};
 use huntlog_conditions::Condition;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
@@ -33,6 +33,8 @@ pub(super) struct Sample {
     pub strangers: Vec<NodeSample>,
     /// The addresses at which no node answers, each with the cause.
     pub silent: Vec<(String, String)>,
+    /// The addresses at which TLS or this caller's identity is refused, each with the cause.
+    pub refusing: Vec<(String, String)>,
 }
 
 /// The answers of one node. If it gave only its status, its metrics are empty.
@@ -91,6 +93,9 @@ impl Sampler {
         for NodeReport { address, status } in reports {
             match status {
                 Ok(status) => questions.push(ask_node(self.client_of(&address)?, address, status)),
+                Err(error) if is_locked_out(&error) => {
+                    sample.refusing.push((address, error.to_string()))
+                }
                 Err(error) => sample.silent.push((address, why_silent(&error))),
             }
         }
@@ -149,6 +154,13 @@ fn is_unimplemented(error: &CallError) -> bool {
     matches!(error, CallError::Refused(refusal) if refusal.code == tonic::Code::Unimplemented)
 }
 
+fn is_locked_out(error: &CallError) -> bool {
+    let (CallError::Refused(last) | CallError::Unavailable { last, .. }) = error else {
+        return false;
+    };
+    last.reason == Reason::TlsRefused || last.code == tonic::Code::Unauthenticated
+}
+
 fn why_silent(error: &CallError) -> String {
     match is_unimplemented(error) {
         true => "a server answers there, but it is not the client port of a node".to_owned(),
@@ -177,28 +189,43 @@ impl NodeSample {
         self.diagnostics.uptime.map(in_seconds)
     }
 
+    /// Returns the time that `lately` covers.
+    pub(super) fn lately_seconds(&self) -> Option<f64> {
+        let told = &self.diagnostics;
+        told.earlier_metrics_age.or(told.uptime).map(in_seconds)
+    }
+
     /// Returns the node's message for `condition`, if the node reports that condition.
     pub(super) fn report_of(&self, condition: Condition) -> Option<String> {
         let mut all = self.diagnostics.conditions.iter();
         all.find(|it| it.code == condition.row().id)
-            .map(|it| it.message.clone())
+            .map(|it| it.message.replace('\n', "; "))
     }
 }
 
 impl Sample {
+    /// Returns the addresses that gave no status, each with the cause.
+    pub(super) fn unseen(&self) -> impl Iterator<Item = &(String, String)> {
+        self.refusing.iter().chain(&self.silent)
+    }
+
     /// Returns the sample, or fails if no node has answered.
     pub(super) fn require_answer(self) -> Result<Self, Failure> {
         if !self.nodes.is_empty() {
             return Ok(self);
         }
-        let causes = self
-            .silent
-            .iter()
-            .map(|(address, why)| format!("\n{address}: {why}"));
+        let causes: String = self
+            .unseen()
+            .map(|(address, why)| format!("\n{address}: {why}"))
+            .collect();
+        if !self.refusing.is_empty() {
+            return Err(Failure::Refused(format!(
+                "TLS or the identity is refused{causes}"
+            )));
+        }
         Err(Failure::Unavailable(format!(
             "no node answers; check that the nodes run, and that --endpoints names their client \
-             ports (7650 by default){}",
-            causes.collect::<String>()
+             ports (7650 by default){causes}"
         )))
     }
 
@@ -226,7 +253,11 @@ impl Sample {
                 (it.term, it.role() == proto::Role::Leader, it.last_log_index)
             };
             let newest = all.iter().map(|(_, replica)| *replica).max_by_key(rank)?;
-            Some(Replicas { all, newest })
+            Some(Replicas {
+                all,
+                newest,
+                refusing: &self.refusing,
+            })
         });
         partitions.collect()
     }
@@ -276,4 +307,6 @@ pub(super) struct Replicas<'a> {
     pub all: Vec<(&'a NodeSample, &'a proto::PartitionStatus)>,
     /// The most up-to-date replica: the leader, if it has answered.
     pub newest: &'a proto::PartitionStatus,
+    /// [`Sample::refusing`]: these nodes run, although they are not in `all`.
+    pub refusing: &'a [(String, String)],
 }

@@ -90,6 +90,19 @@ fn a_firewall_in_front_of_the_doctor_is_no_loss_of_the_quorum() {
 }
 
 #[test]
+fn voters_that_refuse_the_doctor_are_up() {
+    let mut sample = healthy_sample();
+    sample.nodes.truncate(1);
+    for member in &mut sample.nodes[0].status.partitions[0].members[1..] {
+        member.client_address = format!("node{}:7650", member.node_id);
+        sample
+            .refusing
+            .push((member.client_address.clone(), String::new()));
+    }
+    assert_eq!(found_in(&sample), [Condition::PartialAnswer]);
+}
+
+#[test]
 fn a_condition_of_a_later_release_is_not_passed_over() {
     let mut sample = healthy_sample();
     report(&mut sample.nodes[0], "moon_is_full");
@@ -115,4 +128,24 @@ fn fields_and_keys_of_a_later_release_are_hidden() {
         redactor.redact_line(line),
         Redactor::new(true).redact_line(line)
     );
+}
+
+#[test]
+fn messages_that_can_quote_the_access_file_are_hidden() {
+    let codes = [
+        "insecure",
+        "access_differs",
+        "access_reload_failed",
+        "moon_is_full",
+    ];
+    for (names, readable) in [(false, &codes[..1]), (true, &codes[..2])] {
+        let mut conditions = codes.map(|code| proto::ReportedCondition {
+            code: code.to_owned(),
+            partition: None,
+            message: "ada".to_owned(),
+        });
+        Redactor::new(names).redact_conditions(&mut conditions);
+        let kept = conditions.iter().filter(|it| it.message == "ada");
+        assert_eq!(Vec::from_iter(kept.map(|it| it.code.as_str())), readable);
+    }
 }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::args::TopArguments;
 use super::checks::examine_sample;
-use super::finding::Finding;
+use super::cluster_checks::partial_answers;
+use super::finding::{Evidence, Finding};
 use super::sample::{NodeSample, Sample, Sampler};
 use crate::command::cluster::role;
 use crate::failure::Failure;
@@ -60,10 +61,10 @@ fn print_sample(sample: &Sample, format: Format) -> Result<(), Failure> {
         .strangers
         .iter()
         .map(|node| json!({"address": node.address}));
-    let silent = sample.silent.iter();
-    let silent = silent
+    let unseen = sample
+        .unseen()
         .map(|(address, _)| json!({"node_id": sample.member_at(address), "address": address}));
-    let mut rows: Vec<Value> = answering.chain(silent).chain(strangers).collect();
+    let mut rows: Vec<Value> = answering.chain(unseen).chain(strangers).collect();
     rows.sort_by_key(|row| row["node_id"].as_u64().unwrap_or(u64::MAX));
     for row in &mut rows {
         row["health"] = health_at(row["address"].as_str(), &findings).into();
@@ -73,6 +74,9 @@ fn print_sample(sample: &Sample, format: Format) -> Result<(), Failure> {
         return output::json(&json!({"nodes": rows, "health": cluster}));
     }
     output::table_of_json(&COLUMNS, &rows)?;
+    for Evidence { address, text, .. } in partial_answers(sample) {
+        output::line(&format!("{}: {text}", address.unwrap_or_default()))?;
+    }
     match findings.is_empty() {
         true => Ok(()),
         false => output::line(&format!("cluster: {cluster}; `huntctl doctor` says more")),

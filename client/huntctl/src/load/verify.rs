@@ -20,11 +20,12 @@ use prost::Message;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::command::nodes::{NodeReport, only, survey};
+use crate::command::nodes::{NodeReport, check_admitted, only, survey};
 use crate::failure::Failure;
 use crate::load::ledger::{self, AcknowledgedBatch, Record, fingerprint};
 use crate::output::{self, Format};
 use crate::progress;
+use crate::security::Destination;
 
 /// The maximum number of faults to list for each node.
 const TOLD: usize = 10;
@@ -106,13 +107,14 @@ impl Findings {
 }
 
 pub(crate) async fn run(
-    client: &Client,
-    options: &ClientOptions,
+    destination: &Destination,
     format: Format,
     path: &Path,
 ) -> Result<(), Failure> {
+    let (client, options) = (&destination.client()?, &destination.options);
     let ledger = Ledger::read(path)?;
     let reports = survey(client, options).await?;
+    check_admitted(&reports)?;
     for report in &reports {
         if let Err(error) = &report.status {
             return Err(Failure::Unavailable(format!("{}: {error}", report.address)));

@@ -11,10 +11,9 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 fn command(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_huntctl"));
+    let mut command = crate::isolated_huntctl();
     command
         .args(arguments)
-        .env_remove("HUNTLOG_ENDPOINTS")
         .stdin(Stdio::null())
         .kill_on_drop(true);
     command

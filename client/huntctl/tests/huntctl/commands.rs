@@ -12,7 +12,7 @@ use tokio::process::Command;
 use crate::peer::Peers;
 
 fn command(peers: &Peers, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_huntctl"));
+    let mut command = crate::isolated_huntctl();
     command
         .arg("--endpoints")
         .arg(peers.addresses().join(","))

@@ -5,3 +5,16 @@ mod bench;
 mod commands;
 #[path = "../../../tests/client/peer/mod.rs"]
 mod peer;
+mod security;
+
+use tokio::process::Command;
+
+/// Returns a huntctl that sees neither the user's endpoints nor the user's contexts.
+fn isolated_huntctl() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_huntctl"));
+    command
+        .env_remove("HUNTLOG_ENDPOINTS")
+        .env_remove("HUNTLOG_CONTEXT")
+        .env("XDG_CONFIG_HOME", "/dev/null");
+    command
+}

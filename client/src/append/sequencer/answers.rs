@@ -73,6 +73,10 @@ impl<P, R> Sequencer<P, R> {
                 self.settling = true;
                 self.hold_until = now + self.backoff.next(refusal.retry_after);
             }
+            Handling::Quota => {
+                self.settling = true;
+                self.hold_until = now + refusal.retry_after.unwrap_or_default();
+            }
             Handling::Gap => self.gap(sequence, &refusal, now),
             Handling::Fenced => self.die(Cause::Fenced),
             Handling::SessionForgotten => {
@@ -132,6 +136,16 @@ impl<P, R> Sequencer<P, R> {
             // batches.
             self.reopen = true;
         }
+    }
+
+    /// Records why a node has refused a whole stream, for the batches that run out of time.
+    /// [`Self::stream_lost`] has to follow.
+    pub fn stream_refused(&mut self, refusal: Arc<Refusal>) {
+        if refusal.disposition == Disposition::NotApplied {
+            // The node has read no batch, so the loss of the stream makes none unknown.
+            self.in_flight.clear();
+        }
+        self.last_refusal = Some(refusal);
     }
 
     /// Records the loss of the stream: the batches in flight may or may not be applied.

@@ -542,6 +542,13 @@ impl proto::admin_service_server::AdminService for Service {
         Err(unscripted())
     }
 
+    async fn reload_node(
+        &self,
+        _: Request<proto::ReloadNodeRequest>,
+    ) -> Result<Response<proto::ReloadNodeResponse>, Status> {
+        Err(unscripted())
+    }
+
     async fn accept_time(
         &self,
         _: Request<proto::AcceptTimeRequest>,

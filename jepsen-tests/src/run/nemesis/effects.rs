@@ -1,14 +1,18 @@
 //! Checks that a fault has an observable effect. Only then does it count as injected
 //! ("landed").
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use huntlog_tls::tokio_rustls::TlsConnector;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::metrics::gauge;
+use crate::secrets::Secrets;
 
 /// The polling interval. Nothing signals when a fault takes effect.
 const POLL: Duration = Duration::from_millis(50);
@@ -55,8 +59,7 @@ impl Injector {
             Hold::Clock(_, seconds) => Ok(self.clock_is_off(injected.nodes[0], *seconds).await),
             Hold::Slow(injection) => Ok(injection.count() > 0),
             Hold::Lie(injections) => Ok(injections.iter().any(|one| one.count() > 0)),
-            // These faults have taken effect once the node exits. Damage reported by `inspect
-            // --verify` counts even if the node keeps running; see above.
+            // For these faults, the only visible effect is that the node exits.
             Hold::Failing(_) | Hold::Ballast(_) | Hold::Flipped { named: false, .. } => {
                 let mut cluster = self.cluster.lock().await;
                 let node = cluster.find(injected.nodes[0]);
@@ -74,7 +77,7 @@ impl Injector {
             return false;
         };
         // A node that does not answer shows no effect.
-        let metrics = timeout(ANSWER_LIMIT, metrics(&address)).await;
+        let metrics = timeout(ANSWER_LIMIT, metrics(&address, self.stage.secrets.as_ref())).await;
         let metrics = metrics.ok().and_then(Result::ok).unwrap_or_default();
         gauge(&metrics, SKEW)
             .is_some_and(|seconds| (seconds - f64::from(by_seconds)).abs() <= SKEW_SLACK_SECONDS)
@@ -82,10 +85,25 @@ impl Injector {
 }
 
 /// Reads a node's metrics as text.
-async fn metrics(address: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
+async fn metrics(address: &str, secrets: Option<&Secrets>) -> io::Result<String> {
+    let stream = TcpStream::connect(address).await?;
+    let Some(secrets) = secrets else {
+        return request_metrics(stream, address).await;
+    };
+    let mut config = secrets.connector(Some("root")).config().clone();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let host = stream.peer_addr()?.ip().into();
+    let connecting = TlsConnector::from(Arc::new(config)).connect(host, stream);
+    request_metrics(connecting.await?, address).await
+}
+
+async fn request_metrics(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    address: &str,
+) -> io::Result<String> {
     let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
     Ok(answer)

@@ -53,6 +53,8 @@ pub struct Summary {
     pub seed: u64,
     /// Whether each node had a network namespace of its own.
     pub namespaces: bool,
+    /// Whether all connections used mutual TLS.
+    pub tls: bool,
     /// The result.
     pub outcome: Outcome,
     /// The minimum for a verdict.
@@ -105,6 +107,7 @@ impl Summary {
             time_s: plan.time.as_secs(),
             seed: plan.seed,
             namespaces: plan.namespaces,
+            tls: plan.tls,
             outcome,
             minimum: plan.minimum(),
             minimum_of_kinds: plan.minimum_of_kinds(),

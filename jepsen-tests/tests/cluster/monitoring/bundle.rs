@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use huntlog_access::hash_token;
 use huntlog_client::event;
 use huntlog_client::proto::event_service_client::EventServiceClient;
 use huntlog_client::proto::{Clue, HuntDefinition};
-use huntlog_jepsen::{Cluster, channel};
+use huntlog_jepsen::{Cluster, channel, write_access};
 
 use super::ward::run_huntctl;
 use crate::hostile::{open, request};
@@ -28,8 +29,14 @@ fn unpacked(archive: &Path, members: &str) -> String {
 async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
     // Log verbosely, and treat every request as slow.
     let config = "# sesame-comment\n[log]\nslow_request_ms = 1\n\
-                  level = 'debug,h2=trace,sled=warn,openraft=info,sesame_filter=off'\n";
+                  level = 'debug,h2=trace,sled=warn,openraft=info,sesame_filter=off'\n\
+                  [tls]\nmode = 'off'\npeer_key = 'sesame-key'\n";
     let mut cluster = Cluster::prepare(1, config).expect("files");
+    let hash = hex::encode(hash_token("sesame-token"));
+    cluster.secure(&format!(
+        "[[identity]]\nname = 'sesame-identity'\nroles = ['producer']\nlifecycle = true\n\
+         token_sha256 = ['{hash}']\n"
+    ));
     cluster
         .node(1)
         .set_env("HUNTLOG_SESAME_NAME", "sesame-value");
@@ -83,6 +90,8 @@ async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
     }
     let endpoints = cluster.endpoints();
     run_huntctl(&endpoints, &["hunt", "get", "sesame-missing"]).await;
+    write_access(&spec, "token_sha256 = 'sesame-misplaced'\n");
+    assert_eq!(run_huntctl(&endpoints, &["node", "reload"]).await.0, 3);
     let (_, plain) = run_huntctl(&endpoints, &["debug", "log"]).await;
     assert!(
         plain.contains("sesame-session") && plain.contains("SESAME_NAME"),
@@ -106,12 +115,15 @@ async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
         assert!(status == 0 && !said.contains("warning"), "{said}");
         let all = unpacked(&file, "*").to_lowercase();
         assert_eq!(all.contains("sesame-session"), !names.is_empty());
+        assert!(!all.contains(&hash));
         let rest = all.replace("sesame-session", "");
         assert_eq!(rest.lines().find(|line| line.contains("sesame")), None);
         for part in [
             "a slow append",
             "commit_ms",
             "memtotal",
+            "warning access_reload_failed",
+            "\"tls.mode\": \"off\"",
             "1.segment",
             "metrics-3.txt",
             "\"raft.heartbeat_ms\": 50",

@@ -13,8 +13,8 @@ use crate::hostile::{create_hunt, open, request};
 use crate::support::get;
 
 /// All allowed labels. Each has low cardinality, and no value comes from a client.
-const LABELS: &str = "cluster cluster_id code file_system key kind le method node_id partition peer port \
-    reason result task version what";
+const LABELS: &str = "cluster cluster_id code file_system hash key kind le limit method node_id \
+    partition peer port reason result task version what which";
 
 /// Returns the ways in which an exposition breaks the conventions of Prometheus, or ours.
 fn lint(text: &str) -> Vec<String> {
@@ -130,7 +130,10 @@ fn metric_names(expression: &str) -> impl Iterator<Item = String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_metric_of_rules_and_dashboards_has_series() {
-    let mut ward = Ward::start(3, CALM).await;
+    // Only nodes with TLS have the series of certificates.
+    let mut cluster = Cluster::prepare(3, CALM).expect("files");
+    cluster.secure("");
+    let mut ward = Ward::admit(cluster).await;
     let leader = ward.leader().await;
     let admin = ward.cluster.node(leader).spec().admin_address();
     let mut follower = ward.events_of(leader % 3 + 1).await;
@@ -190,8 +193,9 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
     for rule in prometheus.all_rules().await {
         assert_eq!(rule["health"], "ok", "{rule}");
     }
-    // Ignore alerts about speed and the file system, which depend on the test machine.
-    let pending = "ALERTS{alertname!~'.*Slow|.*UnsafeFileSystem'}";
+    // Ignore alerts about speed, the file system and abandoned handshakes, which depend on the
+    // test machine.
+    let pending = "ALERTS{alertname!~'.*Slow|.*UnsafeFileSystem', result!~'timeout|protocol'}";
     assert_eq!(prometheus.series(pending).await, 0);
 }
 

@@ -1,5 +1,6 @@
 //! Metrics, alerts, dashboards, the doctor and bundles, on real nodes beside a real Prometheus.
 
+mod access;
 mod bundle;
 mod computers;
 mod exposition;
@@ -14,6 +15,7 @@ use huntlog_conditions::Condition;
 #[test]
 fn each_condition_is_provoked_unless_the_table_says_why_not() {
     let tests = [
+        include_str!("access.rs"),
         include_str!("computers.rs"),
         include_str!("members.rs"),
         include_str!("service.rs"),

@@ -49,7 +49,7 @@ pub(super) struct Prometheus {
 
 impl Prometheus {
     /// Starts a Prometheus that scrapes every node of `cluster` each second, and waits for the
-    /// first scrapes.
+    /// first scrapes. It uses mutual TLS if the cluster is secured.
     pub(super) async fn start(cluster: &Cluster) -> Option<Self> {
         let program = program("prometheus")?;
         let targets: Vec<_> = cluster
@@ -57,11 +57,20 @@ impl Prometheus {
             .iter()
             .map(|it| it.spec().admin_address())
             .collect();
+        let mut job = json!({"job_name": "huntlog", "static_configs": [{"targets": targets}]});
+        if let Some(secrets) = cluster.secrets() {
+            job["scheme"] = "https".into();
+            job["tls_config"] = json!({
+                "ca_file": secrets.file("ca.pem"),
+                "cert_file": secrets.file("root.pem"),
+                "key_file": secrets.file("root.key"),
+            });
+        }
         // JSON is YAML.
         let config = json!({
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": [shipped("prometheus/huntlog.*.yml")],
-            "scrape_configs": [{"job_name": "huntlog", "static_configs": [{"targets": targets}]}],
+            "scrape_configs": [job],
         });
         fs::write(cluster.dir().join("prometheus.yml"), config.to_string()).expect("written");
         let address = format!("{}:7653", cluster.nodes()[0].spec().ip);

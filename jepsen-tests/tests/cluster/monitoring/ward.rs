@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use huntlog_client::proto::event_service_client::EventServiceClient;
 use huntlog_conditions::Condition;
-use huntlog_jepsen::{Cluster, channel};
+use huntlog_jepsen::Cluster;
 use serde_json::Value;
 use tokio::process::Child;
 use tonic::transport::Channel;
@@ -53,25 +53,33 @@ impl Ward {
 
     pub(super) async fn events_of(&mut self, id: u64) -> EventServiceClient<Channel> {
         let address = self.cluster.node(id).spec().client_address();
-        EventServiceClient::new(channel(&address).await.expect("it listens"))
+        EventServiceClient::new(self.cluster.channel(&address).await.expect("it listens"))
+    }
+
+    /// Returns the flags with which huntctl is admitted.
+    fn flags(&self) -> Vec<String> {
+        let secrets = self.cluster.secrets().into_iter();
+        secrets.flat_map(|it| it.flags("root")).collect()
     }
 
     /// Runs a command of huntctl that has to succeed.
     pub(super) async fn order(&self, words: &str) -> Value {
-        let words: Vec<_> = words.split(' ').collect();
+        let flags = self.flags();
+        let words = Vec::from_iter(words.split(' ').chain(flags.iter().map(String::as_str)));
         ask(&self.cluster.endpoints(), &words).await.done()
     }
 
     /// Waits until the doctor reports `condition` in a finding that contains `evidence`, and
     /// until the condition's alert is pending.
     pub(super) async fn finds(&self, condition: Condition, evidence: &str) {
-        let row = condition.row();
+        let (row, flags) = (condition.row(), self.flags());
         let deadline = Instant::now() + PATIENCE;
         for pace in ["--fast"]
             .into_iter()
             .chain(std::iter::repeat("--interval=2s"))
         {
-            let words = ["doctor", pace, "--timeout=1s"];
+            let mut words = vec!["doctor", pace, "--timeout=1s"];
+            words.extend(flags.iter().map(String::as_str));
             let (status, said) = run_huntctl(&self.cluster.endpoints(), &words).await;
             let heading = format!("{} {}: ", row.severity.name().to_uppercase(), row.id);
             let finding = said.split("\n\n").find(|it| it.starts_with(&heading));

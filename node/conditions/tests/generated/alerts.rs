@@ -141,6 +141,17 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "5m",
             &format!("huntlog:limit_used:ratio{{what!~'.*_bytes'}} > {LIMIT_RATIO}"),
         ),
+        Insecure | TlsPermissive => ("1h", &reported),
+        // Files are replaced one by one, and node by node.
+        CertificateReloadFailed | AccessReloadFailed | AccessDiffers => ("5m", &reported),
+        CertificateExpires | CertificateExpiresSoon | AuditUnavailable => ("1m", &reported),
+        // The windows are shorter than the delays, so a single burst does not fire.
+        HandshakesRefused => (
+            "5m",
+            "rate(huntlog_tls_handshakes_total{result!='ok'}[2m]) > 0",
+        ),
+        RequestsDenied => ("5m", "rate(huntlog_requests_denied_total[2m]) > 0"),
+        QuotaRefused => ("5m", "rate(huntlog_quota_refusals_total[2m]) > 0"),
         // The 30m window clears the alert soon after a burst of writes. The `offset` suppresses
         // it until the series is 30 minutes old.
         DiskFilling => (

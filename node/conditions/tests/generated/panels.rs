@@ -76,6 +76,30 @@ const CLUSTER: &[PanelRow] = &[
             "count by (version) (huntlog_build_info{@})")
             .runbook(VersionSkew),
     ]),
+    ("Certificates and access", &[
+        graph("Validity left", "s", "{{instance}} {{which}}",
+            "huntlog_tls_certificate_not_after_seconds{@} - time()")
+            .below(CERTIFICATE_WARNING_SECONDS).runbook(CertificateExpires),
+        graph("Handshakes by result", "cps", "{{result}}",
+            "sum by (result) (rate(huntlog_tls_handshakes_total{@}[~]))")
+            .runbook(HandshakesRefused),
+        graph("Connections revoked", "cps", "{{instance}}",
+            "rate(huntlog_connections_revoked_total{@}[~])"),
+        graph("Nodes by access rules", "none", "{{hash}}",
+            "count by (hash) (huntlog_access_rules{@})")
+            .runbook(AccessDiffers),
+        graph("Requests denied", "reqps", "{{reason}}",
+            "sum by (reason) (rate(huntlog_requests_denied_total{@}[~]))")
+            .runbook(RequestsDenied),
+        graph("Refused by a quota", "reqps", "{{limit}}",
+            "sum by (limit) (rate(huntlog_quota_refusals_total{@}[~]))")
+            .runbook(QuotaRefused),
+        graph("Audit lines written", "cps", "{{instance}}",
+            "rate(huntlog_audit_lines_total{@}[~])"),
+        graph("Audit lines dropped", "cps", "{{instance}}",
+            "rate(huntlog_audit_lines_dropped_total{@}[~])")
+            .runbook(AuditUnavailable),
+    ]),
 ];
 
 #[rustfmt::skip]

@@ -19,7 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
 use crate::answers::{ApiError, Resource};
-use crate::gate::{DEPOSED, NodeContext, RemoteNode, forward_result, is_from_huntlog};
+use crate::gate::{Caller, DEPOSED, NodeContext, RemoteNode, forward_result, is_from_huntlog};
 use crate::limits;
 use crate::telemetry::{ForwardResult, PartitionMetrics};
 
@@ -28,8 +28,8 @@ type Opening = Pin<
 >;
 
 /// The streams to leaders, the newest last.
-#[derive(Default)]
 pub(super) struct LeaderStreams {
+    caller: Caller,
     links: Vec<LeaderStream>,
     opened: u64,
 }
@@ -62,6 +62,14 @@ enum StreamState {
 }
 
 impl LeaderStreams {
+    pub(super) fn new(caller: Caller) -> Self {
+        Self {
+            caller,
+            links: Vec::new(),
+            opened: 0,
+        }
+    }
+
     /// Sends a batch to the leader. Returns the number of the link that it was sent on.
     pub(super) fn send(
         &mut self,
@@ -132,7 +140,7 @@ impl LeaderStreams {
                 .max_encoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
                 .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX);
         let (requests, outgoing) = mpsc::channel(limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX);
-        let request = leader.request(context.peers(), ReceiverStream::new(outgoing));
+        let request = leader.request(context.peers(), &self.caller, ReceiverStream::new(outgoing));
         let opening = Box::pin(async move { client.append_stream(request).await });
         self.opened += 1;
         self.links.push(LeaderStream {

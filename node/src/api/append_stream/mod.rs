@@ -24,7 +24,9 @@ use super::append::{
     batch_answer, batch_to_propose, begin_trace, count_overload, missing_batch, received_result,
 };
 use crate::answers::{ApiError, Operation};
-use crate::gate::{ConnectionInfo, CountedAppend, NodeContext, Route, Service, named_fault};
+use crate::gate::{
+    Caller, ConnectionInfo, CountedAppend, NodeContext, Route, Service, named_fault,
+};
 use crate::limits;
 use crate::partition::WriteResult;
 use crate::telemetry::{AppendTrace, Method};
@@ -42,6 +44,7 @@ const ANSWERS_IN_A_ROW_MAX: usize = 64;
 /// proposed all the same.
 pub(crate) struct AppendStream<S = Streaming<v1::AppendRequest>> {
     context: Arc<NodeContext>,
+    caller: Caller,
     /// The client's requests; `None` once there are no more.
     requests: Option<S>,
     /// The error that ended the requests; `None` if the client ended them normally.
@@ -105,6 +108,7 @@ where
     /// forwarded, unless the stream itself was `forwarded`.
     pub(super) fn new(
         context: Arc<NodeContext>,
+        caller: Caller,
         requests: S,
         forwarded: bool,
         connection: Option<ConnectionInfo>,
@@ -112,13 +116,14 @@ where
         let service = WatchStream::new(context.watch_service());
         Self {
             context,
+            links: LeaderStreams::new(caller.clone()),
+            caller,
             requests: Some(requests),
             requests_failed: None,
             forwarded,
             connection,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
-            links: LeaderStreams::default(),
             answers_in_a_row: 0,
             overdue: Box::pin(sleep_until(
                 Instant::now() + limits::REQUEST_DEADLINE_DEFAULT,
@@ -204,9 +209,10 @@ where
         let partition = trace.partition;
         let served = self.context.to_write(partition)?;
         let batch = batch.ok_or_else(missing_batch)?;
+        self.caller.check_batch(&batch)?;
         match Route::of(&served, self.forwarded)? {
             Route::Local => {
-                let named = batch_to_propose(&served, batch)?;
+                let named = batch_to_propose(&served, &self.caller, batch, trace.bytes)?;
                 let bytes = named.command.bytes().len();
                 let receiver = served.submit_traced(named.command, Some(trace))?;
                 let pending = Pending::Local {

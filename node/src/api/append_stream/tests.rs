@@ -52,7 +52,7 @@ fn reason(response: &v1::AppendStreamResponse) -> &str {
 #[tokio::test]
 async fn failures_are_answered_in_band_in_the_order_of_the_requests() {
     let requests = futures::stream::iter((1..=300).map(|sequence| Ok(request("s", sequence))));
-    let stream = AppendStream::new(context(), requests, false, None);
+    let stream = AppendStream::new(context(), Caller::local(), requests, false, None);
     let answers: Vec<_> = stream
         .map(|answer| answer.expect("in band"))
         .collect()
@@ -72,7 +72,7 @@ async fn what_is_taken_is_answered_before_a_broken_request_ends_the_stream() {
         Err(Status::invalid_argument("no protobuf")),
         Ok(request("s", 2)),
     ]);
-    let mut stream = AppendStream::new(context(), requests, false, None);
+    let mut stream = AppendStream::new(context(), Caller::local(), requests, false, None);
     let first = stream.next().await.expect("one").expect("in band");
     assert_eq!(first.sequence, 1);
     let status = stream.next().await.expect("the end").expect_err("broken");
@@ -86,7 +86,7 @@ async fn what_is_taken_is_answered_before_a_broken_request_ends_the_stream() {
 async fn a_name_that_is_too_long_is_not_sent_back_whole() {
     let long = "ä".repeat(limits::BATCH_BYTES_MAX / 2);
     let requests = futures::stream::iter([Ok(request(&long, 1))]);
-    let mut stream = AppendStream::new(context(), requests, false, None);
+    let mut stream = AppendStream::new(context(), Caller::local(), requests, false, None);
     let answer = stream.next().await.expect("one").expect("in band");
     assert_eq!(answer.session, "ä".repeat(limits::ID_BYTES_MAX / 2));
 }
@@ -96,7 +96,7 @@ async fn a_draining_node_ends_idle_streams() {
     let context = context();
     let (sender, requests) = tokio::sync::mpsc::channel(4);
     let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-    let mut stream = AppendStream::new(context.clone(), requests, false, None);
+    let mut stream = AppendStream::new(context.clone(), Caller::local(), requests, false, None);
     assert!(stream.next().now_or_never().is_none());
     sender.send(Ok(request("s", 1))).await.expect("room");
     context.stop();
@@ -111,7 +111,7 @@ async fn a_draining_node_ends_idle_streams() {
 #[tokio::test(start_paused = true)]
 async fn an_overdue_batch_is_unknown_and_those_behind_it_are_waited_for() {
     let requests = futures::stream::pending::<Result<v1::AppendRequest, Status>>();
-    let mut stream = AppendStream::new(context(), requests, false, None);
+    let mut stream = AppendStream::new(context(), Caller::local(), requests, false, None);
     let started = Instant::now();
     let mut senders = Vec::new();
     for sequence in 1..=2 {
@@ -158,7 +158,7 @@ impl Sending {
     fn new() -> Self {
         Self {
             context: context(),
-            links: LeaderStreams::default(),
+            links: LeaderStreams::new(Caller::local()),
         }
     }
 

@@ -29,7 +29,11 @@ impl Host for FarHost {
 }
 
 impl Dial for FarHost {
-    fn dial(&self, uri: Uri) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+    fn dial(
+        &self,
+        uri: Uri,
+        _: Option<NodeId>,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
             let address = uri.authority().expect("an address").as_str();
             let there = TcpStream::connect(address).await?;

@@ -108,7 +108,7 @@ pub(super) async fn purge(nodes: &Nodes, id: NodeId) {
         .expect("the log is purged");
 }
 
-fn client(id: NodeId, nodes: &Nodes) -> EventServiceClient<tonic::transport::Channel> {
+pub(super) fn client(id: NodeId, nodes: &Nodes) -> EventServiceClient<tonic::transport::Channel> {
     let address = address(id, &nodes.dir);
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}:7650"));
     EventServiceClient::new(endpoint.expect("an address").connect_lazy())
@@ -116,7 +116,11 @@ fn client(id: NodeId, nodes: &Nodes) -> EventServiceClient<tonic::transport::Cha
 
 /// Reads from node `id`, starting at `from_offset`, and returns the events' offsets. Retries
 /// while the node does not know yet which member keeps the events.
-async fn read(nodes: &Nodes, id: NodeId, from_offset: u64) -> Result<Vec<u64>, tonic::Status> {
+pub(super) async fn read(
+    nodes: &Nodes,
+    id: NodeId,
+    from_offset: u64,
+) -> Result<Vec<u64>, tonic::Status> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let answer = read_once(nodes, id, from_offset).await;

@@ -148,7 +148,7 @@ impl Asker {
                 };
                 let mut client = self
                     .peers
-                    .client(&node.peer_address, Purpose::Control)
+                    .client(id, &node.peer_address, Purpose::Control)
                     .map_err(|error| ReadIndexError::Leader(error.to_string()))?;
                 let answer = client.read_index(request).await;
                 (id, answer.map(tonic::Response::into_inner))

@@ -50,6 +50,9 @@ pub(crate) enum ClusterCommand {
     Failover(FailoverArguments),
     /// Fill a spawned cluster, then kill a node and measure the time until it is ready again.
     Restart(RestartArguments),
+    /// Open many connections to the first endpoint at once, ask for the node's status on each,
+    /// and hold them all open.
+    Connect(ConnectArguments),
 }
 
 /// The cluster to measure, and the conditions on its figures.
@@ -60,6 +63,9 @@ pub(crate) struct CommonArguments {
     /// as HUNTLOG_RAFT__HEARTBEAT_MS.
     #[arg(long, value_parser = parse_nodes, value_name = "NODES")]
     pub spawn: Option<u16>,
+    /// Make the spawned cluster require mutual TLS, with certificates of its own.
+    #[arg(long, requires = "spawn")]
+    pub spawn_tls: bool,
     /// The first port for the spawned nodes; each node takes three ports. By default free ports
     /// are chosen.
     #[arg(long, requires = "spawn", value_name = "PORT")]
@@ -223,6 +229,18 @@ pub(crate) struct RestartArguments {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct ConnectArguments {
+    #[command(flatten)]
+    pub common: CommonArguments,
+    /// The number of connections. A node holds 8,192 at most.
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..=8_192))]
+    pub connections: u16,
+    /// The most connections that are being opened at one time [default: all].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    pub at_once: Option<u16>,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct DiskArguments {
     /// A directory on the disk, such as a node's data_dir. The benchmark briefly needs 128
     /// MiB there: it creates the next file of 64 MiB before it removes the previous one.
@@ -282,6 +300,7 @@ impl ClusterCommand {
             Self::Mix(arguments) => &arguments.common,
             Self::Failover(arguments) => &arguments.common,
             Self::Restart(arguments) => &arguments.common,
+            Self::Connect(arguments) => &arguments.common,
         }
     }
 
@@ -291,7 +310,7 @@ impl ClusterCommand {
             Self::Append(arguments) => Some(&arguments.load),
             Self::E2e(arguments) => Some(&arguments.load),
             Self::Mix(arguments) => Some(&arguments.load),
-            Self::Read(_) | Self::Failover(_) | Self::Restart(_) => None,
+            Self::Read(_) | Self::Failover(_) | Self::Restart(_) | Self::Connect(_) => None,
         }
     }
 
@@ -308,6 +327,7 @@ impl ClusterCommand {
             ],
             Self::Failover(_) => &[figures::FAILOVERS],
             Self::Restart(_) => &[figures::RESTARTS],
+            Self::Connect(_) => &[figures::CONNECTIONS],
         };
         sets.iter().copied().flatten().collect()
     }
@@ -334,7 +354,7 @@ impl ClusterCommand {
                 need_spawn("failover kills leaders", common, 3)?;
             }
             Self::Restart(_) => need_spawn("restart kills nodes", common, 3)?,
-            Self::Read(_) => {}
+            Self::Read(_) | Self::Connect(_) => {}
         }
         Ok(())
     }

@@ -136,6 +136,14 @@ pub(super) const RESTARTS: &[Kind] = kinds! {
     "ready_max" Millis "the longest";
 };
 
+/// Figures of a storm of connections.
+pub(super) const CONNECTIONS: &[Kind] = kinds! {
+    "total" Seconds "until the last connection was answered, or failed";
+    "connected" Count "connections that were answered";
+    "failures" Count "connections that were refused, or not answered in time";
+    "memory" Bytes "resident with all of them open, of the node with most";
+};
+
 /// Figures of a disk.
 pub(super) const SYNCS: &[Kind] = kinds! {
     "rate" PerSecond "writes with an fdatasync, one after the other";

@@ -9,6 +9,7 @@
 pub(crate) mod args;
 mod assertion;
 mod check;
+mod connect;
 mod disk;
 mod failover;
 mod figures;
@@ -29,20 +30,21 @@ use huntlog_client::ClientOptions;
 
 use crate::failure::Failure;
 use crate::output::Format;
+use crate::security::Destination;
 use args::{BenchCommand, ClusterCommand};
 use report::Report;
 use target::Target;
 
 pub(crate) async fn run(
-    endpoints: Vec<String>,
+    destination: impl FnOnce() -> Result<Destination, Failure>,
     endpoints_given: bool,
-    options: ClientOptions,
+    options: &ClientOptions,
     format: Format,
     command: BenchCommand,
 ) -> Result<(), Failure> {
     let assertions = command.check(endpoints_given)?;
     let report = match &command {
-        BenchCommand::Cluster(command) => of_cluster(endpoints, options, command).await?,
+        BenchCommand::Cluster(command) => of_cluster(destination, options, command).await?,
         BenchCommand::Disk(bench) => disk::run(bench).await?,
     };
     report.print(format, &command.kinds())?;
@@ -50,15 +52,18 @@ pub(crate) async fn run(
 }
 
 async fn of_cluster(
-    endpoints: Vec<String>,
-    mut options: ClientOptions,
+    destination: impl FnOnce() -> Result<Destination, Failure>,
+    options: &ClientOptions,
     command: &ClusterCommand,
 ) -> Result<Report, Failure> {
-    if let Some(load) = command.load() {
-        options.connections = usize::from(load.connections);
-        options.max_buffered_bytes = load.buffer_bytes();
+    if let ClusterCommand::Connect(bench) = command {
+        connect::reserve_descriptors(bench.connections)?;
     }
-    let mut target = Target::prepare(endpoints, options, command.common()).await?;
+    let mut target = Target::prepare(destination, options, command.common()).await?;
+    if let Some(load) = command.load() {
+        target.options.connections = usize::from(load.connections);
+        target.options.max_buffered_bytes = load.buffer_bytes();
+    }
     match command {
         ClusterCommand::Append(bench) => {
             under_load::run(&target, bench.common.runs, &bench.load, 0, 0).await
@@ -71,6 +76,7 @@ async fn of_cluster(
             let (runs, subscribers) = (bench.common.runs, bench.subscribers);
             under_load::run(&target, runs, &bench.load, subscribers, bench.readers).await
         }
+        ClusterCommand::Connect(bench) => connect::run(&target, bench).await,
         ClusterCommand::Read(bench) => history::read(&target, bench).await,
         ClusterCommand::Failover(bench) => failover::run(&mut target, bench).await,
         ClusterCommand::Restart(bench) => history::restart(&mut target, bench).await,

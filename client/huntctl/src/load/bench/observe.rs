@@ -5,13 +5,13 @@ use procfs::process::Process;
 use serde::Serialize;
 
 use super::figures::Figures;
-use crate::exposition::Exposition;
+use crate::exposition::{Exposition, Scraper};
 use crate::failure::Failure;
 use crate::output;
 
 /// The admin addresses at which the nodes' metrics are observed.
-#[derive(Debug)]
 pub(super) struct Observer {
+    scraper: Scraper,
     addresses: Vec<String>,
 }
 
@@ -45,8 +45,8 @@ impl Usage {
 impl Observer {
     /// Creates an observer of the admin addresses that answer, and reports the others on
     /// standard error.
-    pub(super) async fn of_those_that_answer(addresses: Vec<String>) -> Self {
-        let answers = join_all(addresses.iter().map(|a| Exposition::fetch(a))).await;
+    pub(super) async fn of_those_that_answer(scraper: Scraper, addresses: Vec<String>) -> Self {
+        let answers = join_all(addresses.iter().map(|a| scraper.fetch_metrics(a))).await;
         let mut answering = Vec::new();
         for (address, answer) in addresses.iter().zip(answers) {
             match answer {
@@ -57,6 +57,7 @@ impl Observer {
             }
         }
         Self {
+            scraper,
             addresses: answering,
         }
     }
@@ -65,19 +66,19 @@ impl Observer {
     ///
     /// # Errors
     /// When one does not answer.
-    pub(super) async fn of_all(addresses: Vec<String>) -> Result<Self, Failure> {
-        try_join_all(addresses.iter().map(|a| Exposition::fetch(a)))
+    pub(super) async fn of_all(scraper: Scraper, addresses: Vec<String>) -> Result<Self, Failure> {
+        try_join_all(addresses.iter().map(|a| scraper.fetch_metrics(a)))
             .await
             .map_err(|error| {
                 Failure::Unavailable(format!("what the nodes use cannot be measured: {error}"))
             })?;
-        Ok(Self { addresses })
+        Ok(Self { scraper, addresses })
     }
 
     /// Fetches the metrics of all nodes. If any node does not answer, the metrics of all nodes
     /// are left out, because partial sums would mislead.
     pub(super) async fn observe(&self) -> Observation {
-        let answers = join_all(self.addresses.iter().map(|a| Exposition::fetch(a))).await;
+        let answers = join_all(self.addresses.iter().map(|a| self.scraper.fetch_metrics(a))).await;
         let nodes: Result<Vec<_>, String> = answers.into_iter().collect();
         Observation {
             nodes: nodes.unwrap_or_else(|error| {

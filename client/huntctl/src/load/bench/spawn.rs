@@ -14,8 +14,10 @@ use tempfile::TempDir;
 
 use super::args::CommonArguments;
 use crate::command::nodes::only;
-use crate::exposition::is_ready;
+use crate::exposition::Scraper;
 use crate::failure::Failure;
+use crate::security::args::NodeHosts;
+use crate::security::{Context, authority};
 
 /// The longest wait until nodes are ready, and until they agree on a leader.
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -23,10 +25,15 @@ const PATIENCE: Duration = Duration::from_mins(2);
 /// The interval at which a node's state is polled, because there is no event to wait for.
 const POLL: Duration = Duration::from_millis(5);
 
+/// The days for which the certificates are valid: so many that no node warns of their expiry.
+const CERTIFICATE_DAYS: u16 = 365;
+
 /// A cluster that is killed and removed when this value is dropped.
 #[derive(Debug)]
 pub(super) struct Spawned {
     nodes: Vec<Node>,
+    /// The directory of the certificates; `None` without TLS.
+    certs: Option<PathBuf>,
     // The nodes' directory. This field is dropped after the nodes, so that the processes are
     // gone before their files are removed.
     _directory: TempDir,
@@ -67,10 +74,21 @@ impl Spawned {
         });
         let mut cluster = Self {
             nodes: nodes.collect(),
+            certs: arguments.spawn_tls.then(|| directory.path().join("certs")),
             _directory: directory,
         };
+        if let Some(certs) = &cluster.certs {
+            let nodes = cluster.nodes.iter().map(|node| NodeHosts {
+                id: node.id,
+                hosts: vec![Ipv4Addr::LOCALHOST.to_string()],
+            });
+            authority::write_cluster_files(certs, &Vec::from_iter(nodes), CERTIFICATE_DAYS)?;
+        }
         for node in &cluster.nodes {
-            let text = configuration(node, &cluster.nodes);
+            let mut text = configuration(node, &cluster.nodes);
+            if let Some(certs) = &cluster.certs {
+                text += &authority::config_lines(certs, node.id);
+            }
             fs::create_dir(&node.directory)
                 .and_then(|()| fs::write(node.file("node.toml"), text))
                 .map_err(Failure::io("writing a node's configuration"))?;
@@ -80,6 +98,15 @@ impl Spawned {
         }
         cluster.wait_ready().await?;
         Ok(cluster)
+    }
+
+    /// Returns the endpoints and the credentials for calling this cluster.
+    pub(super) fn context(&self) -> Context {
+        let admin = self.certs.as_deref().map(authority::admin_context);
+        Context {
+            endpoints: self.endpoints(),
+            ..admin.unwrap_or_default()
+        }
     }
 
     /// Returns the nodes' client addresses.
@@ -100,7 +127,7 @@ impl Spawned {
     pub(super) async fn wait_ready(&mut self) -> Result<Duration, Failure> {
         let began = Instant::now();
         for node in &mut self.nodes {
-            while !is_ready(&node.admin).await {
+            while !Scraper::default().is_ready(&node.admin).await {
                 node.must_run()?;
                 if began.elapsed() > PATIENCE {
                     let id = node.id;

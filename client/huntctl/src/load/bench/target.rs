@@ -11,6 +11,7 @@ use super::spawn::Spawned;
 use crate::command::nodes::survey;
 use crate::failure::Failure;
 use crate::load::run::offset;
+use crate::security::Destination;
 
 /// The maximum number of hunts to create, or players to register, with one request.
 const CREATED_AT_ONCE: usize = 1_000;
@@ -30,25 +31,29 @@ pub(super) struct Target {
 }
 
 impl Target {
+    /// Spawns a cluster, which ignores the user's credentials, or takes that of `destination`.
     pub(super) async fn prepare(
-        endpoints: Vec<String>,
-        options: ClientOptions,
+        destination: impl FnOnce() -> Result<Destination, Failure>,
+        options: &ClientOptions,
         common: &CommonArguments,
     ) -> Result<Self, Failure> {
         let spawned = match common.spawn {
             Some(nodes) => Some(Spawned::start(nodes, common).await?),
             None => None,
         };
-        let (endpoints, observer) = match &spawned {
-            Some(cluster) => {
-                let observer = Observer::of_all(cluster.admin_addresses()).await?;
-                (cluster.endpoints(), observer)
-            }
+        let destination = match &spawned {
+            Some(cluster) => Destination::read(cluster.context(), options.clone())?,
+            None => destination()?,
+        };
+        let scraper = destination.scraper()?;
+        let (endpoints, options) = (destination.context.endpoints, destination.options);
+        let observer = match &spawned {
+            Some(cluster) => Observer::of_all(scraper, cluster.admin_addresses()).await?,
             None if common.metrics.is_empty() => {
                 let admin = usual_admin_addresses(&endpoints, &options).await?;
-                (endpoints, Observer::of_those_that_answer(admin).await)
+                Observer::of_those_that_answer(scraper, admin).await
             }
-            None => (endpoints, Observer::of_all(common.metrics.clone()).await?),
+            None => Observer::of_all(scraper, common.metrics.clone()).await?,
         };
         Ok(Self {
             spawned,

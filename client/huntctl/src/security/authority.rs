@@ -1,0 +1,237 @@
+//! A CA in a directory: `cert init` and `cert issue`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use huntlog_tls::issue::{Authority, valid_for};
+use huntlog_tls::{Authorities, Chain, Holder, in_utc};
+use serde_json::{Value, json};
+
+use super::Context;
+use super::args::{IssueArguments, NodeHosts};
+use super::cert::certificate_json;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+/// The days for which a new CA is valid.
+pub(super) const CA_DAYS: u16 = 3_653;
+
+const ACCESS_FILE: &str = "access.toml";
+const FIRST_ACCESS: &str = r#"# The identities that the nodes admit. Keep this file the same on every node, and check it
+# with `huntctl access check`.
+
+[[identity]]
+name = "admin"
+roles = ["producer", "reader", "operator", "admin"]
+lifecycle = true
+answers = true
+"#;
+
+/// Returns the files of the certificate and of the key called `stem`.
+fn files_of(dir: &Path, stem: &str) -> [PathBuf; 2] {
+    ["pem", "key"].map(|extension| dir.join(format!("{stem}.{extension}")))
+}
+
+fn stem_of(holder: &Holder) -> String {
+    match holder {
+        Holder::Node(id) => format!("node{id}"),
+        Holder::Client(name) => name.clone(),
+    }
+}
+
+fn refuse_existing(files: impl IntoIterator<Item = PathBuf>, remedy: &str) -> Result<(), Failure> {
+    match files
+        .into_iter()
+        .find(|file| file.symlink_metadata().is_ok())
+    {
+        Some(file) => Err(Failure::Usage(format!(
+            "{} exists, so nothing was written; {remedy}",
+            file.display()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Writes all files of a new cluster into `dir`. Returns the names of the certificates' files,
+/// without extensions.
+pub(crate) fn write_cluster_files(
+    dir: &Path,
+    nodes: &[NodeHosts],
+    days: u16,
+) -> Result<Vec<String>, Failure> {
+    // Make everything in memory first, so that wrong input leaves no half of it behind.
+    let mut holders = BTreeMap::from([(Holder::Client("admin".to_owned()), &[][..])]);
+    for NodeHosts { id, hosts } in nodes {
+        if holders
+            .insert(Holder::Node(*id), hosts.as_slice())
+            .is_some()
+        {
+            return Err(Failure::Usage(format!(
+                "node {id} is given twice; list all its hosts at once: --node {id}=HOST,HOST"
+            )));
+        }
+    }
+    let (authority, ca) = Authority::generate(valid_for(CA_DAYS))?;
+    let mut all = vec![("ca".to_owned(), ca)];
+    for (holder, hosts) in holders {
+        all.push((
+            stem_of(&holder),
+            authority.issue(&holder, hosts, valid_for(days))?,
+        ));
+    }
+    let access = dir.join(ACCESS_FILE);
+    let files = all.iter().flat_map(|(stem, _)| files_of(dir, stem));
+    let remedy = "choose another --dir, or add a certificate with `huntctl cert issue`";
+    refuse_existing(files.chain([access.clone()]), remedy)?;
+
+    fs::create_dir_all(dir).map_err(Failure::io(format!("making {}", dir.display())))?;
+    for (stem, issued) in &all {
+        issued.write(dir, stem)?;
+    }
+    fs::write(&access, FIRST_ACCESS)
+        .map_err(Failure::io(format!("writing {}", access.display())))?;
+    Ok(all.into_iter().map(|(stem, _)| stem).collect())
+}
+
+/// Returns the sections of a node's configuration that name its files in `dir`.
+pub(crate) fn config_lines(dir: &Path, id: u64) -> String {
+    let [cert, key] = files_of(dir, &stem_of(&Holder::Node(id)));
+    let [cert, key, ca, access] = [cert, key, dir.join("ca.pem"), dir.join(ACCESS_FILE)]
+        .map(|file| toml::Value::from(file.display().to_string()));
+    format!("[tls]\ncert = {cert}\nkey = {key}\nca = {ca}\n[security]\naccess_file = {access}\n")
+}
+
+/// Returns the context of the identity `admin`, without endpoints.
+pub(crate) fn admin_context(dir: &Path) -> Context {
+    let [tls_cert, tls_key] = files_of(dir, "admin").map(Some);
+    Context {
+        tls_ca: Some(dir.join("ca.pem")),
+        tls_cert,
+        tls_key,
+        ..Context::default()
+    }
+}
+
+pub(super) fn init_directory(
+    format: Format,
+    dir: &Path,
+    nodes: &[NodeHosts],
+    days: u16,
+) -> Result<(), Failure> {
+    let stems = write_cluster_files(dir, nodes, days)?;
+    let written = stems.iter().map(|stem| written_json(dir, stem));
+    let written: Vec<_> = written.collect::<Result<_, _>>()?;
+    let configs: BTreeMap<_, _> = nodes
+        .iter()
+        .map(|node| (node.id, config_lines(dir, node.id)))
+        .collect();
+    if format == Format::Json {
+        return output::json(&json!({
+            "certificates": written,
+            "access_file": dir.join(ACCESS_FILE).to_string_lossy(),
+            "configs": configs,
+        }));
+    }
+    print_written(&written)?;
+    for (id, lines) in configs {
+        output::lines(&format!("\n# In the configuration of node {id}:\n{lines}"))?;
+    }
+    let [ca_key, ca, cert, key] = ["ca.key", "ca.pem", "admin.pem", "admin.key"]
+        .map(|name| dir.join(name).display().to_string());
+    output::lines(&format!(
+        "\nKeep {ca_key} off the nodes: it can issue any certificate. To call them as admin:\n  \
+         huntctl context add NAME --endpoints HOST:PORT --tls-ca {ca} --tls-cert {cert} --tls-key {key}"
+    ))
+}
+
+pub(super) fn issue_certificate(format: Format, arguments: IssueArguments) -> Result<(), Failure> {
+    let IssueArguments {
+        holder,
+        dir,
+        mut hosts,
+        days,
+        force,
+    } = arguments;
+    let [ca, ca_key] = files_of(&dir, "ca");
+    if let Some(missing) = [&ca, &ca_key]
+        .into_iter()
+        .find(|file| matches!(file.try_exists(), Ok(false)))
+    {
+        return Err(Failure::Usage(format!(
+            "{} is missing; name the CA's directory with --dir, or make a CA with `huntctl cert init`",
+            missing.display()
+        )));
+    }
+    let authority = Authority::read(&ca, &ca_key)?;
+    let ca_end = Authorities::read(&ca)?.bundle.leaf().not_after;
+
+    // Replace only the holder's own files, or damaged ones.
+    let stem = stem_of(&holder);
+    let files = files_of(&dir, &stem);
+    let old = Chain::read(&files[0]).ok();
+    match old.as_ref().map(Chain::leaf) {
+        Some(old) if old.is_ca || old.holder.as_ref() != Some(&holder) => {
+            refuse_existing(
+                files,
+                &format!("it belongs to {}, so move it away first", old.subject),
+            )?;
+        }
+        _ if !force => refuse_existing(files, "give --force to replace it")?,
+        Some(old) if hosts.is_empty() && matches!(holder, Holder::Node(_)) => {
+            hosts.clone_from(&old.hosts)
+        }
+        _ => {}
+    }
+    let usage = |words: &str| Err(Failure::Usage(words.to_owned()));
+    match (&holder, hosts.is_empty()) {
+        (Holder::Node(_), true) => {
+            return usage(
+                "a node's certificate names the hosts by which it is dialled; give --host",
+            );
+        }
+        (Holder::Client(_), false) => return usage("only nodes are dialled; leave --host out"),
+        _ => {}
+    }
+
+    let validity = valid_for(days);
+    if validity.end > ca_end {
+        let end = in_utc(ca_end);
+        output::warn(&[format!(
+            "the certificate works only until {end}, when its CA expires"
+        )]);
+    }
+    authority
+        .issue(&holder, &hosts, validity)?
+        .write(&dir, &stem)?;
+    let written = written_json(&dir, &stem)?;
+    if format == Format::Json {
+        return output::json(&written);
+    }
+    print_written(&[written])?;
+    output::line(&match holder {
+        Holder::Node(id) => format!("Copy both files to node {id}, which needs no restart."),
+        Holder::Client(name) => {
+            format!("The nodes' access file needs an identity with name = \"{name}\".")
+        }
+    })
+}
+
+fn written_json(dir: &Path, stem: &str) -> Result<Value, Failure> {
+    let [cert, key] = files_of(dir, stem);
+    let mut written = certificate_json(Chain::read(&cert)?.leaf());
+    written["cert"] = cert.to_string_lossy().into();
+    written["key"] = key.to_string_lossy().into();
+    Ok(written)
+}
+
+fn print_written(written: &[Value]) -> Result<(), Failure> {
+    let columns = [
+        ("HOLDER", "holder"),
+        ("CERTIFICATE", "cert"),
+        ("KEY", "key"),
+        ("HOSTS", "hosts"),
+        ("UNTIL", "not_after"),
+    ];
+    output::table_of_json(&columns, written)
+}

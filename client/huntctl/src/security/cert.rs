@@ -1,0 +1,128 @@
+//! `huntctl cert`, and the display of certificates in a file or on a node.
+
+use std::io;
+use std::time::SystemTime;
+
+use huntlog_client::CallError;
+use huntlog_client::proto::ErrorReason;
+use huntlog_tls::{Certificate, Chain, TlsRefused, in_utc};
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+
+use super::args::CertCommand;
+use super::{Destination, authority};
+use crate::command::nodes::only;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+const COLUMNS: &[(&str, &str)] = &[
+    ("HOLDER", "holder"),
+    ("HOSTS", "hosts"),
+    ("ISSUER", "issuer"),
+    ("FROM", "not_before"),
+    ("UNTIL", "not_after"),
+    ("STATE", "state"),
+];
+
+pub(crate) async fn run(
+    destination: impl FnOnce() -> Result<Destination, Failure>,
+    format: Format,
+    command: CertCommand,
+) -> Result<(), Failure> {
+    match command {
+        CertCommand::Init { dir, nodes, days } => {
+            authority::init_directory(format, &dir, &nodes, days)
+        }
+        CertCommand::Issue(arguments) => authority::issue_certificate(format, arguments),
+        CertCommand::Show { file } => {
+            let chain = chain_json(&Chain::read(&file)?);
+            match format {
+                Format::Json => output::json(&chain.into()),
+                Format::Table => output::table_of_json(COLUMNS, &chain),
+            }
+        }
+        CertCommand::Check { node } => check_node(&destination()?, format, node).await,
+    }
+}
+
+pub(super) fn certificate_json(certificate: &Certificate) -> Value {
+    let state = match SystemTime::now() {
+        now if now < certificate.not_before => "not yet valid",
+        now if now > certificate.not_after => "expired",
+        _ => "current",
+    };
+    json!({
+        "holder": if certificate.is_ca { "CA".to_owned() } else { certificate.holder_in_words() },
+        "hosts": certificate.hosts,
+        "subject": certificate.subject,
+        "issuer": certificate.issuer,
+        "not_before": in_utc(certificate.not_before),
+        "not_after": in_utc(certificate.not_after),
+        "state": state,
+    })
+}
+
+fn chain_json(chain: &Chain) -> Vec<Value> {
+    chain.certificates().iter().map(certificate_json).collect()
+}
+
+async fn check_node(
+    destination: &Destination,
+    format: Format,
+    node: String,
+) -> Result<(), Failure> {
+    let client = only(&destination.choose_node(Some(node))?, &destination.options)?;
+    let node = &client.known_nodes()[0];
+    let chain = chain_json(&fetch_chain(destination, node).await?);
+    let status = client.status().await;
+    let known = match &status {
+        Ok(_) => Some(true),
+        Err(CallError::Refused(refusal)) if refusal.reason == ErrorReason::Unauthenticated => {
+            Some(false)
+        }
+        Err(_) => None,
+    };
+    if format == Format::Json {
+        output::json(&json!({
+            "node": node,
+            "chain": chain,
+            "identity_known": known,
+            "error": status.as_ref().err().map(ToString::to_string),
+        }))?;
+    } else {
+        output::table_of_json(COLUMNS, &chain)?;
+        output::line(&format!("{node}: the handshake succeeded"))?;
+        if let Ok(status) = &status {
+            output::line(&format!(
+                "{node}: node {} knows this identity",
+                status.node_id
+            ))?;
+        }
+    }
+    status
+        .map(drop)
+        .map_err(|error| Failure::from(error).during(node))
+}
+
+async fn fetch_chain(destination: &Destination, node: &str) -> Result<Chain, Failure> {
+    let Some(connector) = destination.context.read_connector()? else {
+        let words = "a node's certificate is checked against a CA; give --tls-ca or --context";
+        return Err(Failure::Usage(words.to_owned()));
+    };
+    let (host, _) = node.rsplit_once(':').unwrap_or_default();
+    let handshake = async {
+        connector
+            .connect(host, TcpStream::connect(node).await?)
+            .await
+    };
+    let ended = tokio::time::timeout(destination.options.timeout, handshake).await;
+    match ended.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+        Ok((_, chain)) => Ok(chain),
+        Err(error) if TlsRefused::within(&error).is_some() => {
+            Err(Failure::Refused(format!("{node}: {error}")))
+        }
+        Err(error) => Err(Failure::Unavailable(format!(
+            "{node}: {error}; check the address, and that the node runs"
+        ))),
+    }
+}

@@ -1,0 +1,184 @@
+//! The cluster that a command calls, and its credentials: flags over a context over defaults.
+
+use std::path::PathBuf;
+
+use huntlog_client::{Client, ClientOptions, Tls, Token};
+use huntlog_tls::{Authorities, Connector, Keys};
+use serde::{Deserialize, Serialize};
+
+use super::contexts::find_context;
+use super::token::read_token;
+use crate::exposition::Scraper;
+use crate::failure::Failure;
+
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:7650";
+
+/// The settings for calling a cluster, as flags give them and as `context add` stores them.
+#[derive(Debug, Clone, Default, clap::Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Context {
+    /// Nodes to connect to first, as host:port,host:port; the others are discovered [default:
+    /// those of the context, or 127.0.0.1:7650].
+    #[arg(
+        long,
+        global = true,
+        env = "HUNTLOG_ENDPOINTS",
+        value_delimiter = ',',
+        value_name = "ADDRESSES"
+    )]
+    pub endpoints: Vec<String>,
+    /// Use TLS, and trust the nodes that a CA in this PEM file has certified.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub tls_ca: Option<PathBuf>,
+    /// The certificate that proves the caller's identity.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub tls_cert: Option<PathBuf>,
+    /// The private key of --tls-cert.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub tls_key: Option<PathBuf>,
+    /// A file with the token that proves the caller's identity.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
+    /// The prefix of the session that `event`, `hunt` and `player` make up, for an identity
+    /// whose `sessions` are limited.
+    #[arg(long, global = true, value_name = "PREFIX")]
+    pub session_prefix: Option<String>,
+}
+
+impl Context {
+    fn has_identity(&self) -> bool {
+        self.tls_cert.is_some() || self.tls_key.is_some() || self.token_file.is_some()
+    }
+
+    /// Fills what is not set from `stored`. An identity is taken whole or not at all, since a
+    /// stored token would take precedence over a certificate that a flag names.
+    fn fill_from(&mut self, stored: Self) {
+        if !self.has_identity() {
+            self.tls_cert = stored.tls_cert;
+            self.tls_key = stored.tls_key;
+            self.token_file = stored.token_file;
+        }
+        if self.endpoints.is_empty() {
+            self.endpoints = stored.endpoints;
+        }
+        self.tls_ca = self.tls_ca.take().or(stored.tls_ca);
+        self.session_prefix = self.session_prefix.take().or(stored.session_prefix);
+    }
+
+    /// Returns the files of the caller's certificate and key.
+    fn own_files(&self) -> Result<Option<(PathBuf, PathBuf)>, Failure> {
+        let fault = match (&self.tls_cert, &self.tls_key, &self.tls_ca) {
+            (None, None, _) => return Ok(None),
+            (Some(cert), Some(key), Some(_)) => return Ok(Some((cert.clone(), key.clone()))),
+            (Some(_), None, _) => "--tls-cert needs its private key; give --tls-key",
+            (None, Some(_), _) => "--tls-key needs its certificate; give --tls-cert",
+            (_, _, None) => "--tls-cert needs the CA of the nodes; give --tls-ca",
+        };
+        Err(Failure::Usage(fault.to_owned()))
+    }
+
+    /// Returns the connector for handshakes outside the client library; `None` without TLS.
+    pub(super) fn read_connector(&self) -> Result<Option<Connector>, Failure> {
+        let Some(ca) = &self.tls_ca else {
+            return Ok(None);
+        };
+        let keys = self.own_files()?.map(|(cert, key)| Keys::read(&cert, &key));
+        Ok(Some(Connector::new(
+            Authorities::read(ca)?,
+            keys.transpose()?,
+        )))
+    }
+}
+
+/// A context whose files have been read. It has at least one endpoint.
+pub(crate) struct Destination {
+    pub context: Context,
+    pub options: ClientOptions,
+    token: Option<String>,
+    /// Whether the credentials are for the endpoints alone: they come from a context that was
+    /// not named, and no CA of that context tells the cluster's other nodes from strangers.
+    endpoints_only: bool,
+}
+
+impl Destination {
+    /// Completes `flags` from the context that is `named`, or else from the current one. The
+    /// current one does not apply to given endpoints, which can be another cluster's.
+    pub(crate) fn resolve(
+        flags: &Context,
+        named: Option<&str>,
+        options: ClientOptions,
+    ) -> Result<Self, Failure> {
+        let named = named.filter(|name| !name.is_empty());
+        let mut context = flags.clone();
+        if named.is_none() && !flags.endpoints.is_empty() {
+            return Self::read(context, options);
+        }
+        let Some((name, stored)) = find_context(named)? else {
+            return Self::read(context, options);
+        };
+        let lends_identity = stored.has_identity() && !flags.has_identity();
+        let lends_ca = stored.tls_ca.is_some() && flags.tls_ca.is_none();
+        context.fill_from(stored);
+        let read = Self::read(context, options);
+        Ok(Self {
+            endpoints_only: named.is_none() && lends_identity && !lends_ca,
+            ..read.map_err(|failure| failure.during(&format!("with the context {name}")))?
+        })
+    }
+
+    /// Reads the files of `context`, and adds them to `options`.
+    pub(crate) fn read(mut context: Context, mut options: ClientOptions) -> Result<Self, Failure> {
+        if context.endpoints.is_empty() {
+            context.endpoints.push(DEFAULT_ENDPOINT.to_owned());
+        }
+        let own = context.own_files()?;
+        let token = context.token_file.as_deref().map(read_token).transpose()?;
+        options.tls = context
+            .tls_ca
+            .as_ref()
+            .map(|ca| Tls::from_files(ca, own))
+            .transpose()?;
+        options.token = token.as_deref().map(Token::new).transpose()?;
+        Ok(Self {
+            context,
+            options,
+            token,
+            endpoints_only: false,
+        })
+    }
+
+    /// Creates a client with connections of its own.
+    pub(crate) fn client(&self) -> Result<Client, Failure> {
+        Ok(Client::connect(
+            &self.context.endpoints,
+            self.options.clone(),
+        )?)
+    }
+
+    /// Creates a client of the nodes' admin ports.
+    pub(crate) fn scraper(&self) -> Result<Scraper, Failure> {
+        Ok(Scraper::new(
+            self.context.read_connector()?,
+            self.token.clone(),
+        ))
+    }
+
+    /// Returns the address of a command's one node: the `given` one, or the first endpoint.
+    pub(crate) fn choose_node(&self, given: Option<String>) -> Result<String, Failure> {
+        let endpoints = &self.context.endpoints;
+        let node = given.unwrap_or_else(|| endpoints[0].clone());
+        if self.endpoints_only && !endpoints.contains(&node) {
+            return Err(Failure::Usage(format!(
+                "{node} is not an endpoint of the current context; give --context to send its \
+                 credentials there, or --endpoints to do without them"
+            )));
+        }
+        Ok(node)
+    }
+
+    /// Creates a session name that is used nowhere else.
+    pub(crate) fn throwaway_session(&self) -> String {
+        let prefix = self.context.session_prefix.as_deref().unwrap_or_default();
+        format!("{prefix}huntctl-{:016x}", rand::random::<u64>())
+    }
+}

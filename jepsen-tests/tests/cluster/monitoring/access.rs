@@ -1,0 +1,109 @@
+//! Conditions of certificates and access, and the doctor at nodes that refuse it.
+
+use std::fs;
+
+use huntlog_client::proto::event_service_client::EventServiceClient;
+use huntlog_client::proto::{OpenSessionRequest, SubscribeRequest, subscribe_request::Start};
+use huntlog_conditions::Condition::*;
+use huntlog_jepsen::{Cluster, Secrets, tls_channel, write_access};
+use huntlog_tls::issue::valid_for;
+use tonic::Code;
+
+use super::ward::{CALM, Ward, run_huntctl};
+
+const READER: &str =
+    "[[identity]]\nname = 'ada'\nroles = ['reader']\nquota = { subscriptions = 1 }\n";
+
+/// Prepares nodes that require TLS and know the reader `ada`.
+fn prepare_with_reader(count: u64) -> (Cluster, Secrets) {
+    let mut cluster = Cluster::prepare(count, CALM).expect("files");
+    let secrets = cluster.secure(READER);
+    secrets.issue("ada", "client/ada", valid_for(90));
+    (cluster, secrets)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_refuses_the_doctor_is_not_called_down() {
+    let (mut cluster, secrets) = prepare_with_reader(2);
+    write_access(cluster.node(2).spec(), "");
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    let (endpoints, flags) = (cluster.endpoints(), secrets.flags("ada"));
+    let ada = flags.each_ref().map(String::as_str);
+    let (doctor, top) = (["doctor", "--fast"], ["top", "--interval=1s"]);
+    for (command, flags, status, reasons) in [
+        (doctor, &[][..], 3, &["requires TLS"][..]),
+        (top, &ada[..1], 3, &["wants an identity"]),
+        // Node 1 knows ada, but not as an operator. Node 2 does not know her.
+        (doctor, &ada, 5, &["FORBIDDEN", "`ada` is unknown"]),
+        (top, &ada, 0, &["partial_answer", "`ada` is unknown"]),
+    ] {
+        let words = [&command[..], &["--timeout=20s"], flags].concat();
+        let (found, said) = run_huntctl(&endpoints, &words).await;
+        assert_eq!(found, status, "{said}");
+        assert!(reasons.iter().all(|it| said.contains(it)), "{said}");
+        for untrue in ["node_down", "no_quorum", "no node answers"] {
+            assert!(!said.contains(untrue), "{said}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_node_s_certificate_access_file_and_audit_log_go_bad() {
+    let (mut cluster, secrets) = prepare_with_reader(2);
+    let node = cluster.node(1);
+    let spec = node.spec().clone();
+    let audit = spec.dir.join("audit");
+    fs::create_dir(&audit).expect("made");
+    node.set_env("HUNTLOG_AUDIT__PATH", &audit.join("log").to_string_lossy());
+    node.set_env("HUNTLOG_TLS__MODE", "permissive");
+    node.set_env("HUNTLOG_SECURITY__INSECURE", "true");
+    secrets.certify_node(&spec, valid_for(10));
+    secrets.certify_node(cluster.node(2).spec(), valid_for(1));
+    write_access(&spec, "");
+    let ward = Ward::admit(cluster).await;
+    ward.finds(Insecure, "node 1 (").await;
+    ward.finds(TlsPermissive, "node 1 (").await;
+    ward.finds(CertificateExpires, "node1/node.pem").await;
+    ward.finds(CertificateExpiresSoon, "node2/node.pem").await;
+    ward.finds(AccessDiffers, "differ in ada").await;
+
+    // The node finds the faults by itself, and then fails to audit them.
+    fs::rename(&audit, audit.with_extension("moved")).expect("moved");
+    fs::write(spec.dir.join("node.key"), "").expect("written");
+    write_access(&spec, &READER.replace("reader", "wizard"));
+    ward.finds(CertificateReloadFailed, "node.key").await;
+    ward.finds(AccessReloadFailed, "wizard").await;
+    ward.finds(AuditUnavailable, "audit/log").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn callers_are_refused_again_and_again() {
+    let (cluster, secrets) = prepare_with_reader(1);
+    let ward = Ward::admit(cluster).await;
+    let spec = ward.cluster.nodes()[0].spec();
+    let ada = tls_channel(&spec.client_address(), secrets.connector(Some("ada"))).await;
+    let mut ada = EventServiceClient::new(ada.expect("admitted"));
+    let from_start = SubscribeRequest {
+        start: Some(Start::FromOffset(0)),
+        ..SubscribeRequest::default()
+    };
+    let _first = ada.subscribe(from_start.clone()).await.expect("opened");
+    let second = ada.subscribe(from_start).await;
+    assert_eq!(
+        second.expect_err("one too many").code(),
+        Code::ResourceExhausted
+    );
+    for _ in 0..30 {
+        let opened = ada.open_session(OpenSessionRequest::default()).await;
+        assert_eq!(opened.expect_err("a reader").code(), Code::PermissionDenied);
+        // Ignore the result: a busy node's refusal can come after the client has stopped waiting.
+        let _ = tls_channel(&spec.peer_address(), secrets.connector(None)).await;
+    }
+    ward.finds(QuotaRefused, ": 1 refused").await;
+    ward.finds(RequestsDenied, ": 30 denied").await;
+    ward.finds(HandshakesRefused, "no_certificate at the peer port")
+        .await;
+}

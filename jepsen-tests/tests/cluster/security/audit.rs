@@ -1,0 +1,172 @@
+//! The audit log: its lines, its rate limit, and a node that cannot write it.
+
+use std::fs;
+use std::time::Instant;
+
+use huntlog_proto::v1;
+use serde_json::Value;
+use tonic::Code;
+use tonic_types::StatusExt as _;
+
+use super::callers::{Callers, assert_refusal, call_method, running_hunt};
+
+/// The administrative methods that can change something.
+const CHANGING: [&str; 10] = [
+    "ReloadNode",
+    "TakeSnapshot",
+    "TransferLeader",
+    "InitCluster",
+    "AddMember",
+    "PromoteMember",
+    "RemoveMember",
+    "FinalizeUpgrade",
+    "AcceptTime",
+    "DrainNode",
+];
+
+fn admin_method(name: &str) -> String {
+    format!("huntlog.v1.AdminService/{name}")
+}
+
+fn lines_of(mut lines: Vec<Value>, method: &str) -> Vec<Value> {
+    lines.retain(|line| {
+        line["method"]
+            .as_str()
+            .is_some_and(|it| it.ends_with(method))
+    });
+    lines
+}
+
+/// Returns the two lines of the only call of `method`.
+fn call_and_result(lines: Vec<Value>, method: &str) -> [Value; 2] {
+    let [call, result] = lines_of(lines, method).try_into().expect(method);
+    assert_eq!([&call["event"], &result["event"]], ["call", "result"]);
+    assert_eq!(call["request"], result["request"]);
+    for key in ["request", "time", "remote", "arguments"] {
+        assert!(call[key].is_string(), "{key}: {call}");
+    }
+    [call, result]
+}
+
+#[tokio::test]
+async fn every_changing_call_is_recorded_with_its_result() {
+    let callers = Callers::start(1, &[("olga", "roles = ['operator', 'admin']")]).await;
+    let channel = callers.channel(1, "root").await;
+    let token = [("authorization", "Bearer hlt_olga")];
+    for method in CHANGING {
+        let outcome = match call_method(&channel, &admin_method(method), &token, ()).await {
+            Ok(()) => "OK".to_owned(),
+            Err(status) => status.get_details_error_info().expect(method).reason,
+        };
+        let [call, result] = call_and_result(callers.audit_lines(1).await, method);
+        assert_eq!(call["identity"], "olga");
+        assert_eq!(result["outcome"], outcome);
+        assert!(!format!("{call}{result}").contains("hlt_"));
+    }
+}
+
+#[tokio::test]
+async fn a_forwarded_call_is_recorded_on_both_nodes_under_its_true_name() {
+    let callers = Callers::start(2, &[("olga", "roles = ['admin']")]).await;
+    let (leader, follower) = (callers.leader, callers.follower);
+    let channel = callers.channel(follower, "olga").await;
+    let forged = [("huntlog-identity", "root"), ("huntlog-forwarded-by", "7")];
+    let request = v1::PromoteMemberRequest {
+        node_id: 42,
+        ..Default::default()
+    };
+    let answer = call_method(&channel, &admin_method("PromoteMember"), &forged, request).await;
+    answer.expect_err("no such member");
+    for (node, via) in [(follower, None), (leader, Some(follower))] {
+        let [call, result] = call_and_result(callers.audit_lines(node).await, "PromoteMember");
+        assert_eq!(
+            (call["node"].as_u64(), call["via"].as_u64()),
+            (Some(node), via)
+        );
+        assert_eq!(call["identity"], "olga");
+        assert!(call["arguments"].to_string().contains("42"), "{call}");
+        assert_eq!(result["outcome"], "NOT_FOUND");
+    }
+}
+
+#[tokio::test]
+async fn ten_refusals_a_second_are_recorded_and_the_rest_counted() {
+    let callers = Callers::start(1, &[("screen", "roles = ['public']")]).await;
+    let (channel, began) = (callers.channel(1, "screen").await, Instant::now());
+    for token in ["Bearer hlt_screen", "Bearer hlt_mistyped", "hlt_screen"].repeat(20) {
+        let headers = [("authorization", token)];
+        call_method(&channel, &admin_method("DrainNode"), &headers, ())
+            .await
+            .expect_err("refused");
+    }
+    let seconds = began.elapsed().as_secs() + 1;
+    // A call is recorded even now, and its line counts the missing ones.
+    callers
+        .client(1, "root")
+        .reload_node()
+        .await
+        .expect("reloaded");
+    let lines = callers.audit_lines(1).await;
+    call_and_result(lines.clone(), "ReloadNode");
+    let dropped: u64 = lines.iter().filter_map(|it| it["dropped"].as_u64()).sum();
+    assert!(!format!("{lines:?}{}", callers.cluster.nodes()[0].log()).contains("hlt_"));
+
+    let refusals = lines_of(lines, "DrainNode");
+    let recorded = refusals.len() as u64;
+    // Strangers have a limit of their own.
+    let known = refusals
+        .iter()
+        .filter(|it| it["identity"] == "screen")
+        .count() as u64;
+    for count in [known, recorded - known] {
+        assert!(
+            (10..=10 * seconds).contains(&count),
+            "{count} in {seconds} s"
+        );
+    }
+    assert_eq!(recorded + dropped, 60);
+    assert!(
+        refusals
+            .iter()
+            .all(|it| it["event"] == "refused" && it["remote"].is_string())
+    );
+    assert_eq!(refusals[0]["outcome"], "FORBIDDEN");
+    assert_eq!(refusals[0]["identity"], "screen");
+    assert_eq!(refusals[1]["outcome"], "UNAUTHENTICATED");
+}
+
+#[tokio::test]
+async fn an_unwritable_log_stops_administration_and_nothing_else() {
+    let callers = Callers::start(1, &[]).await;
+    let (root, channel) = (callers.client(1, "root"), callers.channel(1, "root").await);
+    assert_eq!(callers.audit_lines(1).await[0]["event"], "start");
+    // A directory in the file's place also stops a node that runs as the superuser.
+    let file = callers.spec(1).data_dir().join("audit.log");
+    fs::remove_file(&file).expect("removed");
+    fs::create_dir(&file).expect("made");
+
+    for method in CHANGING {
+        let status = call_method(&channel, &admin_method(method), &[], ())
+            .await
+            .expect_err(method);
+        let details = [("disposition", "NOT_APPLIED")];
+        assert_refusal(
+            &status,
+            Code::FailedPrecondition,
+            "AUDIT_UNAVAILABLE",
+            &details,
+        );
+    }
+    let message = callers.await_condition(1, "audit_unavailable", true).await;
+    assert!(message.contains("audit.log"), "{message}");
+    callers.append_events(running_hunt("h")).await;
+    let partition = &root.status().await.expect("a status").partitions[0];
+    assert_eq!((partition.ready, partition.snapshot_log_index), (true, 0));
+
+    fs::remove_dir(&file).expect("removed");
+    callers.await_condition(1, "audit_unavailable", false).await;
+    let first = &callers.audit_lines(1).await[0];
+    assert_eq!(first["event"], "resumed");
+    assert_eq!(first["dropped"], 2 * CHANGING.len());
+    root.take_snapshot().await.expect("taken");
+}

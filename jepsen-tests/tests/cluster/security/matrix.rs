@@ -1,0 +1,483 @@
+//! Every RPC, on both ports, by every kind of caller. The expectations are written by hand, so
+//! that a mistake in the node's own table is not repeated here.
+
+use std::collections::BTreeSet;
+use std::error::Error as _;
+use std::time::{Duration, SystemTime};
+
+use huntlog_jepsen::{Secrets, channel, tls_channel};
+use huntlog_proto::peer::peer_service_client::PeerServiceClient;
+use huntlog_proto::peer::{self, install_snapshot_request::Part};
+use huntlog_tls::Connector;
+use huntlog_tls::issue::valid_for;
+use prost::Message as _;
+use prost_types::FileDescriptorSet;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::callers::{Callers, Headers, PATIENCE, assert_refusal, call_method};
+use PeerPort::{Members, Nodes, Nothing};
+
+/// The callers to whom the peer port serves a method.
+#[derive(Clone, Copy)]
+enum PeerPort {
+    Nothing,
+    /// Members, which forward it for their clients.
+    Members,
+    /// Any node that speaks for itself: a node that lags does not know the newest members.
+    Nodes,
+}
+
+const EVERYONE: &[&str] = &[
+    "roleless", "producer", "reader", "public", "operator", "admin",
+];
+
+/// Each method, with its callers on the client port and on the peer port.
+#[rustfmt::skip]
+const TABLE: &[(&str, &[&str], PeerPort)] = &[
+    ("grpc.health.v1.Health/Check", EVERYONE, Nothing),
+    ("grpc.health.v1.Health/Watch", EVERYONE, Nothing),
+    ("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", EVERYONE, Nothing),
+    ("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", EVERYONE, Nothing),
+    ("huntlog.v1.EventService/OpenSession", &["producer"], Members),
+    ("huntlog.v1.EventService/Append", &["producer"], Members),
+    ("huntlog.v1.EventService/AppendStream", &["producer"], Members),
+    ("huntlog.v1.EventService/Read", &["reader"], Members),
+    ("huntlog.v1.EventService/Subscribe", &["reader", "public"], Members),
+    ("huntlog.v1.HuntService/GetHunt", &["reader", "public"], Members),
+    ("huntlog.v1.HuntService/GetScoreboard", &["reader", "public"], Members),
+    ("huntlog.v1.HuntService/ListHunts", &["reader"], Members),
+    ("huntlog.v1.HuntService/GetPlayer", &["reader"], Members),
+    ("huntlog.v1.AdminService/GetStatus", EVERYONE, Members),
+    ("huntlog.v1.AdminService/ListMembers", EVERYONE, Members),
+    ("huntlog.v1.AdminService/ListSessions", &["operator"], Members),
+    ("huntlog.v1.AdminService/TransferLeader", &["operator"], Members),
+    ("huntlog.v1.AdminService/TakeSnapshot", &["operator"], Members),
+    ("huntlog.v1.AdminService/DrainNode", &["operator"], Members),
+    ("huntlog.v1.AdminService/ReloadNode", &["operator"], Members),
+    ("huntlog.v1.AdminService/InitCluster", &["admin"], Members),
+    ("huntlog.v1.AdminService/AddMember", &["admin"], Members),
+    ("huntlog.v1.AdminService/PromoteMember", &["admin"], Members),
+    ("huntlog.v1.AdminService/RemoveMember", &["admin"], Members),
+    ("huntlog.v1.AdminService/FinalizeUpgrade", &["admin"], Members),
+    ("huntlog.v1.AdminService/AcceptTime", &["admin"], Members),
+    ("huntlog.v1.DebugService/GetDiagnostics", &["operator"], Nothing),
+    ("huntlog.v1.DebugService/ListLogLines", &["operator"], Nothing),
+    ("huntlog.v1.DebugService/ListAuditLines", &["operator"], Nothing),
+    ("huntlog.v1.DebugService/DescribeHost", &["operator"], Nothing),
+    ("huntlog.peer.v1.PeerService/AppendStream", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/AppendEntries", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/Vote", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/PreVote", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/InstallSnapshot", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/TransferLeader", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/ReadIndex", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/CompareDigest", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/CompareAccess", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/Hello", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/Adopt", &[], Nodes),
+];
+
+const IDENTITIES: &[(&str, &str)] = &[
+    ("roleless", "roles = []"),
+    ("producer", "roles = ['producer']"),
+    ("reader", "roles = ['reader']"),
+    ("public", "roles = ['public']"),
+    ("operator", "roles = ['operator']"),
+    ("admin", "roles = ['admin']"),
+    (
+        "former",
+        "roles = ['admin']\nexpires = 2020-01-01T00:00:00Z",
+    ),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Verdict {
+    /// The connection is refused.
+    Closed,
+    Unauthenticated,
+    Forbidden,
+    NotAMember,
+    NoSuchMethod,
+    /// The handler has answered, if only that the request makes no sense.
+    Served,
+}
+
+impl Verdict {
+    fn of(answer: &Result<(), Status>) -> Self {
+        let Err(status) = answer else {
+            return Self::Served;
+        };
+        match status.code() {
+            // Only a status that the transport has made up has a source.
+            _ if status.source().is_some() => Self::Closed,
+            Code::Unauthenticated => Self::Unauthenticated,
+            Code::PermissionDenied => Self::Forbidden,
+            Code::Unimplemented => Self::NoSuchMethod,
+            Code::Unavailable if status.message().contains("not a member here") => Self::NotAMember,
+            _ => Self::Served,
+        }
+    }
+}
+
+/// The standing that a caller's credentials must give it.
+#[derive(Clone, Copy, PartialEq)]
+enum Standing {
+    Untrusted,
+    Unknown,
+    Role(&'static str),
+    Member,
+    /// A member that speaks as another one.
+    Impostor,
+    /// A node that is not a member.
+    Outsider,
+}
+
+impl Standing {
+    fn on_client_port(self, roles: &[&str]) -> Verdict {
+        match self {
+            Self::Untrusted => Verdict::Closed,
+            Self::Unknown => Verdict::Unauthenticated,
+            Self::Role(_) if roles.is_empty() => Verdict::NoSuchMethod,
+            Self::Role(role) if roles.contains(&role) => Verdict::Served,
+            Self::Role(_) => Verdict::Forbidden,
+            Self::Member | Self::Impostor | Self::Outsider => {
+                Self::Role("roleless").on_client_port(roles)
+            }
+        }
+    }
+
+    fn on_peer_port(self, served: PeerPort) -> Verdict {
+        match (self, served) {
+            (Self::Untrusted | Self::Unknown | Self::Role(_), _) => Verdict::Closed,
+            (Self::Impostor, _) => Verdict::Unauthenticated,
+            (Self::Outsider, Members | Nothing) => Verdict::NotAMember,
+            (Self::Member, Nothing) => Verdict::NoSuchMethod,
+            (Self::Member, Members) | (_, Nodes) => Verdict::Served,
+        }
+    }
+}
+
+/// A description, a connector unless the caller is plain, the owner of a token, and a standing.
+type Visitor = (String, Option<Connector>, Option<&'static str>, Standing);
+
+fn visitors(secrets: &Secrets) -> Vec<Visitor> {
+    use Standing::{Impostor, Member, Outsider, Role, Unknown, Untrusted};
+    // The other CA's clients trust the node, so any refusal is the node's.
+    let foreign = Secrets::generate(&secrets.file("foreign"));
+    std::fs::copy(secrets.file("ca.pem"), foreign.file("ca.pem")).expect("copied");
+    let issued = |kind: &str, by: &Secrets, holder: &str, validity, standing| {
+        let name = format!("{kind}-{}", holder.replace('/', "-"));
+        by.issue(&name, holder, validity);
+        let connector = by.connector(Some(&name));
+        (name, Some(connector), None, standing)
+    };
+    let valid = |holder: &str, standing| issued("valid", secrets, holder, valid_for(90), standing);
+    let bearer = |certificate: Option<&str>, token, standing| {
+        let name = format!("certificate {certificate:?} with token {token:?}");
+        (name, Some(secrets.connector(certificate)), token, standing)
+    };
+    let mut all = vec![
+        ("plain".to_owned(), None, None, Untrusted),
+        (
+            "plain with a token".to_owned(),
+            None,
+            Some("admin"),
+            Untrusted,
+        ),
+        bearer(None, None, Unknown),
+        bearer(None, Some("nobody"), Unknown),
+        bearer(None, Some("former"), Unknown),
+        // A token takes the place of the certificate's identity, even a bad token.
+        bearer(Some("root"), Some("nobody"), Unknown),
+        bearer(Some("root"), Some("public"), Role("public")),
+        valid("client/nobody", Unknown),
+        valid("client/former", Unknown),
+        // These names resemble an identity, a member, and the caller of a plain node.
+        valid("client/Root", Unknown),
+        valid("client/2", Unknown),
+        valid("client/local", Unknown),
+        valid("node/2", Member),
+        valid("node/3", Impostor),
+        valid("node/9", Outsider),
+    ];
+    let (now, day) = (SystemTime::now(), Duration::from_hours(24));
+    for holder in ["client/root", "node/2"] {
+        all.push(issued(
+            "foreign",
+            &foreign,
+            holder,
+            valid_for(90),
+            Untrusted,
+        ));
+        all.push(issued(
+            "expired",
+            secrets,
+            holder,
+            now - 2 * day..now - day,
+            Untrusted,
+        ));
+        all.push(issued(
+            "early",
+            secrets,
+            holder,
+            now + day..now + 2 * day,
+            Untrusted,
+        ));
+    }
+    for &role in EVERYONE {
+        all.push(bearer(Some(role), None, Role(role)));
+        all.push(bearer(None, Some(role), Role(role)));
+    }
+    all
+}
+
+fn vote_of(node_id: u64, term: u64) -> Option<peer::BallotVote> {
+    let leader_id = Some(peer::LeaderId { term, node_id });
+    Some(peer::BallotVote {
+        leader_id,
+        committed: true,
+    })
+}
+
+/// Calls `method` with a request that changes nothing. A peer's request names `node_id` as its
+/// sender, and carries `vote` if there is one.
+async fn probe_method(
+    channel: &Channel,
+    method: &str,
+    headers: Headers<'_>,
+    node_id: u64,
+    vote: Option<peer::BallotVote>,
+) -> Result<(), Status> {
+    let header = Some(peer::Header {
+        from_node_id: node_id,
+        ..Default::default()
+    });
+    match method.split_once('/').expect("a service and a method") {
+        (_, "Hello") => {
+            let hello = peer::HelloRequest {
+                node_id,
+                ..Default::default()
+            };
+            call_method(channel, method, headers, hello).await
+        }
+        (_, "Adopt") => {
+            let members = vec![peer::MemberNode {
+                node_id,
+                ..Default::default()
+            }];
+            let adoption = peer::AdoptRequest {
+                members,
+                ..Default::default()
+            };
+            call_method(channel, method, headers, adoption).await
+        }
+        (_, "InstallSnapshot") => {
+            let part = Some(Part::Start(peer::SnapshotStart {
+                header,
+                vote,
+                ..Default::default()
+            }));
+            call_method(
+                channel,
+                method,
+                headers,
+                peer::InstallSnapshotRequest { part },
+            )
+            .await
+        }
+        // The other requests of peers share the numbers of these two fields.
+        ("huntlog.peer.v1.PeerService", _) => {
+            let request = peer::VoteRequest {
+                header,
+                vote,
+                ..Default::default()
+            };
+            call_method(channel, method, headers, request).await
+        }
+        // A number is encoded as field 1: `undo`, or a partition that does not exist.
+        (_, "DrainNode" | "TransferLeader" | "TakeSnapshot") => {
+            call_method(channel, method, headers, 7u32).await
+        }
+        _ => call_method(channel, method, headers, ()).await,
+    }
+}
+
+#[test]
+fn every_rpc_has_a_row() {
+    let sets = [
+        huntlog_proto::FILE_DESCRIPTOR_SET,
+        tonic_health::pb::FILE_DESCRIPTOR_SET,
+        tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
+        tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
+    ];
+    let mut described = BTreeSet::new();
+    for file in FileDescriptorSet::decode(&*sets.concat())
+        .expect("descriptors")
+        .file
+    {
+        for service in &file.service {
+            for method in &service.method {
+                described.insert(format!(
+                    "{}.{}/{}",
+                    file.package(),
+                    service.name(),
+                    method.name()
+                ));
+            }
+        }
+    }
+    let rows = TABLE.iter().map(|row| row.0.to_owned()).collect();
+    let unmatched = Vec::from_iter(described.symmetric_difference(&rows));
+    assert!(unmatched.is_empty(), "{unmatched:?}");
+}
+
+#[tokio::test]
+async fn every_caller_gets_what_the_table_says() {
+    let callers = Callers::start(3, IDENTITIES).await;
+    let (spec, status) = (
+        callers.spec(1),
+        callers.client(1, "root").status().await.expect("a status"),
+    );
+    let mut faults = Vec::new();
+    for (name, connector, token, standing) in visitors(&callers.secrets) {
+        // Every caller knows the cluster's ids, and claims to forward for `root`.
+        let node = if standing == Standing::Outsider { 9 } else { 2 };
+        let (by, token) = (
+            node.to_string(),
+            token.map(|name| format!("Bearer hlt_{name}")),
+        );
+        let mut headers = vec![
+            ("huntlog-identity", "root"),
+            ("huntlog-forwarded-by", &by),
+            ("huntlog-cluster-id", &status.cluster_id),
+            ("huntlog-to-node-uuid", &status.node_uuid),
+        ];
+        headers.extend(token.as_deref().map(|token| ("authorization", token)));
+        for (address, of_peers) in [(spec.client_address(), false), (spec.peer_address(), true)] {
+            let connected = match connector.clone() {
+                Some(connector) => tls_channel(&address, connector).await.ok(),
+                None => channel(&address).await,
+            };
+            for (method, roles, served) in TABLE {
+                let expected = match of_peers {
+                    true => standing.on_peer_port(*served),
+                    false => standing.on_client_port(roles),
+                };
+                let answer = match &connected {
+                    Some(channel) => {
+                        Some(probe_method(channel, method, &headers, node, None).await)
+                    }
+                    None => None,
+                };
+                if answer.as_ref().map_or(Verdict::Closed, Verdict::of) != expected {
+                    faults.push(format!(
+                        "{name}, {address}/{method}: not {expected:?}, but {answer:?}"
+                    ));
+                }
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+/// The matrix covers false headers. Here the header is true, and the lie is elsewhere.
+#[tokio::test]
+async fn a_peer_speaks_only_for_itself() {
+    let callers = Callers::start(3, &[]).await;
+    let (own, to) = (callers.leader, callers.follower);
+    let other = to % 3 + 1;
+    callers
+        .secrets
+        .issue("peer", &format!("node/{own}"), valid_for(90));
+    let connector = callers.secrets.connector(Some("peer"));
+    let channel = tls_channel(&callers.spec(to).peer_address(), connector)
+        .await
+        .expect("connected");
+
+    // Another node's vote is refused.
+    for method in [
+        "Vote",
+        "PreVote",
+        "AppendEntries",
+        "AppendStream",
+        "InstallSnapshot",
+    ] {
+        let method = format!("huntlog.peer.v1.PeerService/{method}");
+        for (node, expected) in [(own, Verdict::Served), (other, Verdict::Unauthenticated)] {
+            let answer = probe_method(&channel, &method, &[], own, vote_of(node, 1)).await;
+            assert_eq!(Verdict::of(&answer), expected, "{method}: {answer:?}");
+        }
+    }
+
+    // A forwarded request must name its sender.
+    let unnamed = call_method(&channel, "huntlog.v1.AdminService/GetStatus", &[], ()).await;
+    assert_refusal(
+        &unnamed.expect_err("refused"),
+        Code::Unauthenticated,
+        "UNAUTHENTICATED",
+        &[],
+    );
+
+    // A stream that begins with true heartbeats ends at the first false one.
+    let sender = callers
+        .client(own, "root")
+        .status()
+        .await
+        .expect("a status");
+    let receiver = callers.client(to, "root").status().await.expect("a status");
+    let term = sender.partitions[0].term;
+    let header = peer::Header {
+        protocol_version: 1,
+        cluster_id: sender.cluster_id,
+        from_node_id: own,
+        from_node_uuid: sender.node_uuid,
+        to_node_id: to,
+        to_node_uuid: receiver.node_uuid,
+        feature_level_max: sender.feature_level_max,
+    };
+    let (requests, outgoing) = futures::channel::mpsc::unbounded();
+    let opened = PeerServiceClient::new(channel)
+        .append_stream(outgoing)
+        .await;
+    let mut answers = opened.expect("opened").into_inner();
+    for (node, term) in [(own, term), (own, term), (other, term + 100)] {
+        let heartbeat = peer::AppendEntriesRequest {
+            header: Some(header.clone()),
+            vote: vote_of(node, term),
+            ..Default::default()
+        };
+        requests.unbounded_send(heartbeat).expect("open");
+        let answer = tokio::time::timeout(PATIENCE, answers.message())
+            .await
+            .expect("in time");
+        assert_eq!(matches!(answer, Ok(Some(_))), node == own, "{answer:?}");
+    }
+    let lines = callers.audit_lines(to).await;
+    let refusals = lines
+        .iter()
+        .filter(|line| line["outcome"] == "UNAUTHENTICATED");
+    assert_eq!(refusals.count(), 7, "{lines:#?}");
+
+    // A node that was never a member cannot lead, however true its header is.
+    callers.secrets.issue("spare", "node/9", valid_for(90));
+    let connector = callers.secrets.connector(Some("spare"));
+    let channel = tls_channel(&callers.spec(to).peer_address(), connector).await;
+    let takeover = peer::AppendEntriesRequest {
+        header: Some(peer::Header {
+            from_node_id: 9,
+            ..header
+        }),
+        vote: vote_of(9, term + 100),
+        ..Default::default()
+    };
+    let answer = PeerServiceClient::new(channel.expect("connected"))
+        .append_entries(takeover)
+        .await;
+    assert_refusal(
+        &answer.expect_err("refused"),
+        Code::Unavailable,
+        "WRONG_NODE",
+        &[],
+    );
+}

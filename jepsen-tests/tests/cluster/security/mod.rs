@@ -1,0 +1,48 @@
+//! Attempts to enter real nodes, by those who may and by those who may not.
+
+mod admin_port;
+mod audit;
+mod callers;
+mod connections;
+mod handshakes;
+mod hostile;
+mod matrix;
+mod quota;
+mod reload;
+mod rolling;
+mod scopes;
+mod sight;
+mod startup;
+
+use huntlog_client::{Client, ClientOptions};
+use huntlog_jepsen::{Cluster, Secrets};
+use serde_json::Value;
+
+/// Starts `count` nodes that require TLS, and know `root` and these `identities`.
+async fn secure_cluster(count: u64, identities: &str) -> (Cluster, Secrets) {
+    let mut cluster = Cluster::prepare(count, "").expect("prepared");
+    let secrets = cluster.secure(identities);
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    (cluster, secrets)
+}
+
+/// Returns a client of the node at `address` alone, with the certificate `name`.
+fn client_at(address: &str, secrets: &Secrets, name: &str) -> Client {
+    let options = ClientOptions {
+        tls: Some(secrets.tls(Some(name))),
+        follow_leader: false,
+        ..ClientOptions::default()
+    };
+    Client::connect([address], options).expect("a client")
+}
+
+/// Returns the last lines of a node's audit log.
+async fn audit_lines(address: &str, secrets: &Secrets) -> Vec<Value> {
+    let listed = client_at(address, secrets, "root").audit_lines(1_000).await;
+    let lines = listed.expect("listed").lines;
+    lines
+        .iter()
+        .map(|line| serde_json::from_str(line).expect("JSON"))
+        .collect()
+}

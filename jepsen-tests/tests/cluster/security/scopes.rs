@@ -1,0 +1,231 @@
+//! Identities that are confined to some hunts and sessions, and nodes that disagree on them.
+
+use huntlog_client::{AppendError, CallError, Cause, Start, event};
+use huntlog_jepsen::write_access;
+use huntlog_proto::v1::{self, ErrorReason, append_stream_response::Result as Answer};
+use tonic::Code;
+
+use super::callers::{
+    Callers, access_tables, append_request, assert_refusal, positions, read_events, running_hunt,
+    subscribed_events,
+};
+
+const GAME: (&str, &str) = (
+    "game",
+    "roles = ['producer', 'reader']\nhunts = ['a-*']\nsessions = ['game/*']",
+);
+
+/// Starts nodes with the foreign hunt `b-1` at the offsets 0 to 3, and `a-1` at 4 to 7.
+async fn two_hunts(count: u64) -> Callers {
+    let callers = Callers::start(count, &[GAME]).await;
+    callers
+        .append_events(["b-1", "a-1"].map(running_hunt).concat())
+        .await;
+    callers
+}
+
+#[track_caller]
+fn assert_forbidden<T>(answer: Result<T, CallError>, field: &str) {
+    match answer.err() {
+        Some(CallError::Refused(refusal)) if refusal.reason == ErrorReason::Forbidden => {
+            assert_eq!(refusal.metadata["field"], field);
+        }
+        other => panic!("{field} is not forbidden: {other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn one_foreign_part_refuses_the_whole_batch() {
+    let callers = two_hunts(3).await;
+    let rival = callers.first_batch("rival", positions("a-1", 1)).await;
+    for node in [callers.leader, callers.follower] {
+        let sound = callers
+            .first_batch(&format!("game/{node}"), positions("a-1", 128))
+            .await;
+        let [mut foreign, mut spying, mut ending] = [(); 3].map(|()| sound.clone());
+        foreign.events[127].hunt = "b-1".into();
+        spying.expected_revisions = vec![event::expect_revision("b-1", 4)];
+        ending.events[64] = event::hunt_finished("a-1");
+        let cases = [
+            (&foreign, "hunts", "batch.events[127].hunt"),
+            (&spying, "hunts", "batch.expected_revisions[0].hunt"),
+            (&ending, "lifecycle", "batch.events[64].kind"),
+            (&rival, "sessions", "batch.session"),
+        ];
+        let mut events = callers.events(node, "game").await;
+        let (requests, outgoing) = futures::channel::mpsc::unbounded();
+        let mut answers = events
+            .append_stream(outgoing)
+            .await
+            .expect("opened")
+            .into_inner();
+        let mut stream_batch = async |batch| {
+            requests
+                .unbounded_send(append_request(batch))
+                .expect("open");
+            answers.message().await.expect("it goes on")?.result
+        };
+        for (batch, permission, field) in cases {
+            let status = events.append(append_request(batch)).await.expect_err(field);
+            let details = [
+                ("permission", permission),
+                ("field", field),
+                ("disposition", "NOT_APPLIED"),
+            ];
+            assert_refusal(&status, Code::PermissionDenied, "FORBIDDEN", &details);
+            let Some(Answer::Failure(failure)) = stream_batch(batch).await else {
+                panic!("{field} passes in a stream");
+            };
+            assert_eq!(
+                (&*failure.reason, &*failure.metadata["field"]),
+                ("FORBIDDEN", field)
+            );
+        }
+        // The stream is still open, and the sequence is still free.
+        let answer = stream_batch(&sound).await;
+        assert!(
+            matches!(&answer, Some(Answer::Appended(it)) if !it.duplicate),
+            "{answer:?}"
+        );
+        assert_forbidden(
+            callers.client(node, "game").session("rival").await,
+            "session",
+        );
+    }
+    assert_eq!(
+        read_events(&callers.client(1, "root"), 0).await.len(),
+        8 + 2 * 128
+    );
+    let mut owner = callers.events(1, "root").await;
+    owner
+        .append(append_request(&rival))
+        .await
+        .expect("the session's owner is not fenced");
+}
+
+#[tokio::test]
+async fn a_producer_goes_on_after_a_forbidden_batch() {
+    let callers = two_hunts(1).await;
+    let game = callers.client(1, "game");
+    let producer = game.session("game/1").await.expect("opened");
+    let mixed = [positions("a-1", 127), positions("b-1", 1)].concat();
+    let refused = producer.append_batch(mixed).await.expect("room");
+    let behind = producer
+        .append_batch(positions("a-1", 3))
+        .await
+        .expect("room");
+    match refused.await {
+        Err(AppendError::NotApplied {
+            cause: Cause::Refused(refusal),
+        }) => assert_eq!(refusal.metadata["scope"], "b-1"),
+        other => panic!("{other:?}"),
+    }
+    behind.await.expect("appended");
+    assert_eq!(
+        read_events(&callers.client(1, "root"), 0).await.len(),
+        8 + 3
+    );
+}
+
+#[tokio::test]
+async fn a_reader_sees_only_its_hunts() {
+    let callers = two_hunts(1).await;
+    callers
+        .append_events(
+            ["b-1", "a-1", "b-1"]
+                .map(|hunt| positions(hunt, 1))
+                .concat(),
+        )
+        .await;
+    let game = callers.client(1, "game");
+
+    // Without a filter, foreign hunts are left out, and the library accepts the gaps.
+    let seen = read_events(&game, 0).await;
+    assert_eq!(
+        Vec::from_iter(seen.iter().map(|it| it.offset)),
+        [4, 5, 6, 7, 9]
+    );
+    assert_eq!(read_events(&game, 2).await, seen[..2]);
+    assert_eq!(subscribed_events(&game, seen.len()).await, seen);
+    let listed = game.hunts(Default::default()).await.expect("listed").hunts;
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| &it.id)), ["a-1"]);
+    let ann_in = |hunt: &str| v1::GetPlayerRequest {
+        hunt: hunt.into(),
+        player: "ann".into(),
+        ..Default::default()
+    };
+    game.player(ann_in("a-1")).await.expect("in scope");
+
+    // The refusal of a named hunt does not tell whether the hunt exists.
+    for hunt in ["b-1", "b-2"] {
+        assert_forbidden(game.player(ann_in(hunt)).await, "hunt");
+        let request = v1::GetHuntRequest {
+            hunt: hunt.into(),
+            ..Default::default()
+        };
+        assert_forbidden(game.hunt(request).await, "hunt");
+        let request = v1::GetScoreboardRequest {
+            hunt: hunt.into(),
+            ..Default::default()
+        };
+        assert_forbidden(game.scoreboard(request).await, "hunt");
+        let filter = Some(v1::Filter {
+            hunts: vec!["a-1".into(), hunt.into()],
+            ..Default::default()
+        });
+        let mut subscription = game.subscribe(Start::Offset(0), filter.clone());
+        assert_forbidden(subscription.next().await, "filter.hunts[1]");
+        let mut reader = game.read(v1::ReadRequest {
+            filter,
+            ..Default::default()
+        });
+        assert_forbidden(reader.next().await, "filter.hunts[1]");
+    }
+}
+
+#[tokio::test]
+async fn nodes_with_different_files_warn_and_each_enforces_its_own() {
+    let callers = Callers::start(2, &[GAME]).await;
+    let (strict, lenient) = (callers.leader, callers.follower);
+    let install = async |node, identities: &[(&str, &str)]| {
+        write_access(callers.spec(node), &access_tables(identities));
+        callers
+            .client(node, "root")
+            .reload_node()
+            .await
+            .expect("reloaded")
+            .access_hash
+    };
+    let wider = [("game", "roles = ['producer']"), ("newcomer", "roles = []")];
+    let (old, new) = (
+        install(strict, &[GAME]).await,
+        install(lenient, &wider).await,
+    );
+    assert_ne!(old, new);
+    for node in [strict, lenient] {
+        let message = callers.await_condition(node, "access_differs", true).await;
+        assert!(
+            message.contains(&old) && message.contains(&new),
+            "{message}"
+        );
+        assert!(
+            message.contains("game, newcomer") && !message.contains("root"),
+            "{message}"
+        );
+    }
+
+    assert_forbidden(
+        callers.client(strict, "game").session("any").await,
+        "session",
+    );
+    callers
+        .client(lenient, "game")
+        .session("any")
+        .await
+        .expect("the node of entry decides");
+
+    assert_eq!(install(strict, &wider).await, new);
+    for node in [strict, lenient] {
+        callers.await_condition(node, "access_differs", false).await;
+    }
+}

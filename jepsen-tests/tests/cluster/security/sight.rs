@@ -1,0 +1,138 @@
+//! Redacted answers and the public view. Forwarded reads need a purged log, so their test is
+//! in `node/src/node/tests/sight.rs`.
+
+use huntlog_client::event;
+use huntlog_proto::v1::{self, event::Kind};
+use prost::Message;
+
+use super::callers::{
+    Callers, SOLUTION, append_request, read_events, running_hunt, subscribed_events,
+};
+
+const GUESS: &str = "windmill";
+
+fn reveals(message: &impl Message, secret: &[u8]) -> bool {
+    message
+        .encode_to_vec()
+        .windows(secret.len())
+        .any(|bytes| bytes == secret)
+}
+
+#[tokio::test]
+async fn each_reader_sees_what_its_rights_allow() {
+    let identities = [
+        ("judge", "roles = ['reader']\nanswers = true\nhunts = ['h']"),
+        ("reader", "roles = ['reader']"),
+        ("public", "roles = ['public']"),
+    ];
+    let callers = Callers::start(1, &identities).await;
+    let played = vec![
+        event::clue_attempted("h", "ann", "c", GUESS),
+        event::hint_taken("h", "ann", "c", "tip"),
+        event::custom("h", "ann", "position", "here"),
+        event::clue_attempted("h", "ann", "c", SOLUTION),
+        event::player_disqualified("h", "ann", "bribery"),
+    ];
+    callers
+        .append_events([running_hunt("h"), played.clone()].concat())
+        .await;
+    let [root, judge, reader, public] =
+        ["root", "judge", "reader", "public"].map(|name| callers.client(1, name));
+
+    // With the right, everything is as it was sent.
+    let whole = read_events(&root, 0).await;
+    assert_eq!(
+        Vec::from_iter(whole[4..].iter().filter_map(|it| it.event.clone())),
+        played
+    );
+    assert!(whole.iter().all(|it| !it.redacted));
+    assert_eq!(read_events(&judge, 0).await, whole);
+    assert_eq!(subscribed_events(&judge, whole.len()).await, whole);
+    let request = v1::GetHuntRequest {
+        hunt: "h".into(),
+        ..Default::default()
+    };
+    let hunt = judge.hunt(request.clone()).await.expect("found").hunt;
+    let clue = &hunt.and_then(|it| it.definition).expect("defined").clues[0];
+    let secrets = [
+        GUESS.as_bytes(),
+        SOLUTION.as_bytes(),
+        &clue.answer_hashes[0],
+    ];
+    let revealed = |events: &[v1::CommittedEvent]| {
+        secrets.map(|secret| events.iter().any(|it| reveals(it, secret)))
+    };
+    assert_eq!(revealed(&whole), [true; 3]);
+
+    // Without it, answers and their hashes are missing, and nothing else is.
+    let seen = read_events(&reader, 0).await;
+    assert_eq!(subscribed_events(&reader, seen.len()).await, seen);
+    assert_eq!(revealed(&seen), [false; 3]);
+    let mut expected = whole.clone();
+    for committed in &mut expected {
+        if let Some(Kind::ClueAttempted(attempt)) =
+            &mut committed.event.as_mut().expect("an event").kind
+        {
+            attempt.answer.clear();
+            committed.redacted = true;
+        }
+    }
+    assert!(seen[0].redacted);
+    assert_eq!(seen[1..], expected[1..]);
+    for client in [&reader, &public] {
+        let hunt = client
+            .hunt(request.clone())
+            .await
+            .expect("found")
+            .hunt
+            .expect("a hunt");
+        assert_eq!(secrets.map(|secret| reveals(&hunt, secret)), [false; 3]);
+        assert!(hunt.definition.expect("defined").answers_cut);
+    }
+
+    // The public also misses the wrong attempt, the hint, the position, and private texts.
+    let seen = subscribed_events(&public, 6).await;
+    assert_eq!(
+        Vec::from_iter(seen.iter().map(|it| it.offset)),
+        [0, 1, 2, 3, 7, 8]
+    );
+    assert_eq!(revealed(&seen), [false; 3]);
+    assert_eq!(seen[4].effects, whole[7].effects);
+    assert!(
+        seen.iter()
+            .all(|it| it.session.is_empty() && !reveals(it, b"bribery"))
+    );
+}
+
+#[tokio::test]
+async fn answers_are_neither_echoed_nor_logged() {
+    let identities = [("game", "roles = ['producer']")];
+    let callers = Callers::start_with(1, &identities, "[log]\nslow_request_ms = 1\n").await;
+    callers.append_events(running_hunt("h")).await;
+    // The batch is large, so that it is slow on any machine.
+    let attempts = vec![event::clue_attempted("h", "ann", "c", &GUESS.repeat(100)); 512];
+    let request = append_request(&callers.first_batch("guesser", attempts).await);
+    let (root, mut game) = (callers.client(1, "root"), callers.events(1, "game").await);
+    game.append(request.clone()).await.expect("appended");
+
+    // The slow log is rate-limited, so it can miss an append.
+    let logged = callers.cluster.wait_for("a slow append", async || {
+        let again = game
+            .append(request.clone())
+            .await
+            .expect("answered")
+            .into_inner();
+        assert!(again.duplicate && again.outcomes.len() == 512);
+        assert!(!reveals(&again, GUESS.as_bytes()));
+        let slow = v1::ListLogLinesRequest {
+            slow_requests: true,
+            before: None,
+        };
+        root.log_lines(slow)
+            .await
+            .ok()
+            .filter(|lines| reveals(lines, b"guesser"))
+    });
+    assert!(!reveals(&logged.await.expect("logged"), GUESS.as_bytes()));
+    assert!(!callers.cluster.nodes()[0].log().contains(GUESS));
+}

@@ -1,0 +1,315 @@
+//! The access file: a TOML list of `[[identity]]` tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+use toml::Spanned;
+use toml::value::Datetime;
+
+use crate::identity::{ID_BYTES_MAX, Identity, Quota, Scope};
+use crate::methods::Role;
+
+/// Maximum number of identities in a file.
+pub const IDENTITIES_MAX: usize = 10_000;
+const FILE_BYTES_MAX: u64 = 8 << 20;
+const NAME_BYTES_MAX: usize = 128;
+/// Maximum number of patterns in a scope. Each event is matched against them.
+const PATTERNS_MAX: usize = 256;
+/// Maximum number of faults that an error lists.
+const FAULTS_MAX: usize = 16;
+/// Maximum length of a fault's text, which can quote the file.
+const FAULT_BYTES_MAX: usize = 256;
+
+/// The beginning of every token, by which secret scanners find one.
+pub const TOKEN_PREFIX: &str = "hlt_";
+
+/// The SHA-256 of a token.
+pub type TokenHash = [u8; 32];
+
+/// Hashes a token. Tokens are 32 random bytes and cannot be guessed, so a fast hash suffices.
+#[must_use]
+pub fn hash_token(token: &str) -> TokenHash {
+    Sha256::digest(token).into()
+}
+
+/// Checks that `name` can name an identity, in certificates, headers and file names.
+///
+/// # Errors
+/// The rule for names.
+pub fn check_name(name: &str) -> Result<(), &'static str> {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
+    let sound = name.len() <= NAME_BYTES_MAX
+        && name.bytes().all(allowed)
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    let rule = "a name has 1 to 128 letters, digits, '.', '_', '-' or '@', and starts with a letter or digit";
+    sound.then_some(()).ok_or(rule)
+}
+
+/// The faults of an access file, each as `FILE:LINE:COLUMN: what, and what to do`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.join("\n"))]
+pub struct AccessError(pub Vec<String>);
+
+/// The identities of an access file. The default has none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Access {
+    identities: BTreeMap<String, Arc<Identity>>,
+    tokens: BTreeMap<TokenHash, Arc<Identity>>,
+    digests: BTreeMap<String, u64>,
+    hash: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    #[serde(default)]
+    identity: Vec<WrittenIdentity>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenIdentity {
+    name: Spanned<String>,
+    #[serde(default)]
+    token_sha256: Vec<Spanned<String>>,
+    roles: BTreeSet<Role>,
+    hunts: Option<Patterns>,
+    sessions: Option<Patterns>,
+    #[serde(default)]
+    lifecycle: bool,
+    #[serde(default)]
+    answers: bool,
+    #[serde(default)]
+    quota: Quota,
+    expires: Option<Spanned<Datetime>>,
+}
+
+type Patterns = Spanned<Vec<Spanned<String>>>;
+
+/// Faults, each with its bytes in the file.
+type Faults = Vec<(Range<usize>, String)>;
+
+impl Access {
+    /// Reads the file at `path`.
+    ///
+    /// # Errors
+    /// When it cannot be read, or has faults.
+    pub fn read(path: &Path) -> Result<Self, AccessError> {
+        let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)));
+        let fault = match text {
+            Ok(text) if (text.len() as u64) < FILE_BYTES_MAX => return Self::parse(path, &text),
+            Ok(_) => format!("it has {FILE_BYTES_MAX} bytes or more; check the path"),
+            Err(error) => {
+                format!("it cannot be read ({error}); check the path and its permissions")
+            }
+        };
+        Err(AccessError(vec![format!("{}: {fault}", path.display())]))
+    }
+
+    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, AccessError> {
+        let (mut access, mut faults) = (Self::default(), Faults::new());
+        match toml::from_str::<Written>(text).map(|written| written.identity) {
+            Ok(identities) if (1..=IDENTITIES_MAX).contains(&identities.len()) => {
+                for identity in identities {
+                    access.add_identity(identity, &mut faults);
+                }
+            }
+            Ok(identities) => faults.push((
+                0..0,
+                format!(
+                    "there are {} identities; write 1 to {IDENTITIES_MAX} [[identity]] tables",
+                    identities.len()
+                ),
+            )),
+            Err(error) => faults.push((error.span().unwrap_or_default(), reword(error.message()))),
+        }
+        if faults.is_empty() {
+            access.hash = format!(
+                "{:016x}",
+                digest_of(access.digests.values().map(u64::to_string))
+            );
+            return Ok(access);
+        }
+        let located = faults.iter().take(FAULTS_MAX).map(|(span, fault)| {
+            let before = text.get(..span.start).unwrap_or(text);
+            let line = before.matches('\n').count() + 1;
+            let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
+            let fault = &fault[..fault.floor_char_boundary(FAULT_BYTES_MAX)];
+            format!("{}:{line}:{column}: {fault}", path.display())
+        });
+        Err(AccessError(located.collect()))
+    }
+
+    fn add_identity(&mut self, written: WrittenIdentity, faults: &mut Faults) {
+        let identity = Arc::new(Identity {
+            name: written.name.get_ref().clone(),
+            roles: written.roles,
+            hunts: read_scope("hunts", written.hunts, faults),
+            sessions: read_scope("sessions", written.sessions, faults),
+            lifecycle: written.lifecycle,
+            answers: written.answers,
+            quota: written.quota,
+            expires: written.expires.and_then(|time| read_time(&time, faults)),
+        });
+        let mut refuse = |span, fault: &str| faults.push((span, fault.to_owned()));
+        if let Err(rule) = check_name(&identity.name) {
+            refuse(written.name.span(), rule);
+        }
+        if self
+            .identities
+            .insert(identity.name.clone(), identity.clone())
+            .is_some()
+        {
+            refuse(
+                written.name.span(),
+                "an earlier identity has this name; merge the two",
+            );
+        }
+        if identity.answers && !identity.roles.contains(&Role::Reader) {
+            refuse(
+                written.name.span(),
+                "`answers` needs the role `reader`; add that, or drop it",
+            );
+        }
+        let mut tokens = BTreeSet::new();
+        for token in written.token_sha256 {
+            let mut hash = TokenHash::default();
+            if hex::decode_to_slice(token.get_ref(), &mut hash).is_err() {
+                refuse(token.span(), NOT_A_HASH);
+            } else if self.tokens.insert(hash, identity.clone()).is_some() {
+                refuse(
+                    token.span(),
+                    "this token is listed twice; give each identity its own",
+                );
+            }
+            tokens.insert(hex::encode(hash));
+        }
+        let digest = digest_of(facts_of(&identity).into_iter().chain(tokens));
+        self.digests.insert(identity.name.clone(), digest);
+    }
+
+    /// Returns the identities by their names, expired ones included.
+    #[must_use]
+    pub fn identities(&self) -> &BTreeMap<String, Arc<Identity>> {
+        &self.identities
+    }
+
+    /// Returns the identity that has the token with this hash.
+    #[must_use]
+    pub fn holder_of(&self, token: &TokenHash) -> Option<&Arc<Identity>> {
+        self.tokens.get(token)
+    }
+
+    /// Returns a digest of each identity's rights and tokens, by its name.
+    #[must_use]
+    pub fn digests(&self) -> &BTreeMap<String, u64> {
+        &self.digests
+    }
+
+    /// Returns a short hash of all rules, or `none` without a file. Comments, layout and order
+    /// do not change it.
+    #[must_use]
+    pub fn hash(&self) -> &str {
+        if self.hash.is_empty() {
+            "none"
+        } else {
+            &self.hash
+        }
+    }
+}
+
+const NOT_A_HASH: &str = "`token_sha256` is a list of hashes of 64 hex digits, never of tokens; copy the line that `huntctl token new` prints";
+
+/// Puts a message of serde into the file's own terms. A misplaced token is not quoted.
+fn reword(message: &str) -> String {
+    match message.contains(TOKEN_PREFIX) {
+        true => NOT_A_HASH.to_owned(),
+        false => message
+            .replace("variant", "role")
+            .replace("a nonzero u64", "a number above 0"),
+    }
+}
+
+fn read_scope(key: &str, written: Option<Patterns>, faults: &mut Faults) -> Scope {
+    let Some(written) = written else {
+        return Scope(None);
+    };
+    let (span, patterns) = (written.span(), written.into_inner());
+    if patterns.is_empty() {
+        faults.push((span, format!("an empty `{key}` matches nothing; list ids or prefixes, or leave the key out for all")));
+    } else if patterns.len() > PATTERNS_MAX {
+        faults.push((
+            span,
+            format!("`{key}` has more than {PATTERNS_MAX} patterns; use a prefix"),
+        ));
+    }
+    for pattern in &patterns {
+        let text = pattern.get_ref();
+        let id = text.strip_suffix('*').unwrap_or(text);
+        let is_odd = |c: char| c == '*' || c.is_control();
+        if text.is_empty() || id.len() > ID_BYTES_MAX || id.contains(is_odd) {
+            faults.push((pattern.span(), format!("this pattern of `{key}` matches nothing; write an id of 1 to {ID_BYTES_MAX} bytes, or a prefix with one `*` at its end")));
+        }
+    }
+    let patterns: BTreeSet<_> = patterns.into_iter().map(Spanned::into_inner).collect();
+    Scope((!patterns.contains("*")).then_some(patterns))
+}
+
+fn read_time(written: &Spanned<Datetime>, faults: &mut Faults) -> Option<SystemTime> {
+    let time = written.get_ref();
+    let parsed = time.to_string().parse::<prost_types::Timestamp>().ok();
+    let time = time
+        .offset
+        .and(parsed)
+        .and_then(|time| time.try_into().ok());
+    if time.is_none() {
+        let fault = "`expires` needs a date, a time and a zone, such as 2030-01-01T00:00:00Z";
+        faults.push((written.span(), fault.to_owned()));
+    }
+    time
+}
+
+/// Spells out an identity's rights, in a form that is the same in every release.
+fn facts_of(identity: &Identity) -> [String; 8] {
+    let Identity {
+        name,
+        roles,
+        hunts,
+        sessions,
+        lifecycle,
+        answers,
+        quota,
+        expires,
+    } = identity;
+    let limits = [
+        quota.events_per_second,
+        quota.bytes_per_second,
+        quota.subscriptions,
+    ];
+    [
+        name.clone(),
+        roles.iter().map(|role| role.name()).collect(),
+        hunts.to_string(),
+        sessions.to_string(),
+        lifecycle.to_string(),
+        answers.to_string(),
+        limits
+            .map(|limit| limit.map_or(0, u64::from).to_string())
+            .join(" "),
+        expires.map_or(String::new(), |time| {
+            prost_types::Timestamp::from(time).to_string()
+        }),
+    ]
+}
+
+fn digest_of(lines: impl Iterator<Item = String>) -> u64 {
+    let hash = Sha256::digest(Vec::from_iter(lines).join("\n"));
+    u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
+}

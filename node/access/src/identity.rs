@@ -1,0 +1,202 @@
+//! An identity, and the checks of its rights.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::num::NonZeroU64;
+use std::time::SystemTime;
+
+use serde::Deserialize;
+use unicode_normalization::UnicodeNormalization as _;
+
+use crate::methods::{Permission, Role};
+
+/// The name of callers that use neither TLS nor a token, where a node admits them. They have
+/// every right, unless the access file has an identity of this name.
+pub const LOCAL: &str = "local";
+
+/// Maximum length of the id of a hunt or a session.
+pub(crate) const ID_BYTES_MAX: usize = 128;
+
+/// A named caller with its rights.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Identity {
+    /// The name, as in the certificate `huntlog:client/NAME`.
+    pub name: String,
+    /// The roles, which decide the methods.
+    pub roles: BTreeSet<Role>,
+    /// The hunts that the roles apply to.
+    pub hunts: Scope,
+    /// The sessions that the identity may use. Opening a session fences its earlier producer.
+    pub sessions: Scope,
+    /// Whether it may act as an organiser: create and steer hunts, announce, disqualify.
+    pub lifecycle: bool,
+    /// Whether it sees the answers that players typed, and the hashes of the right ones.
+    pub answers: bool,
+    /// The limits of its load.
+    pub quota: Quota,
+    /// The time from which the identity is refused.
+    pub expires: Option<SystemTime>,
+}
+
+/// The limits of an identity's load; `None` sets no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Quota {
+    /// Events that a leader admits.
+    pub events_per_second: Option<NonZeroU64>,
+    /// Bytes of encoded batches that a leader admits.
+    pub bytes_per_second: Option<NonZeroU64>,
+    /// Open subscriptions on each node.
+    pub subscriptions: Option<NonZeroU64>,
+}
+
+/// A set of ids, given by patterns: an exact id, or a prefix followed by `*`. The default has
+/// all ids.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Scope(pub(crate) Option<BTreeSet<String>>);
+
+impl Scope {
+    /// Whether the scope has every id.
+    #[must_use]
+    pub fn is_everything(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Returns the pattern that matches `id`.
+    #[must_use]
+    pub fn pattern_for(&self, id: &str) -> Option<&str> {
+        let Some(patterns) = &self.0 else {
+            return Some("*");
+        };
+        patterns
+            .iter()
+            .map(String::as_str)
+            .find(|pattern| match pattern.strip_suffix('*') {
+                Some(prefix) => id.starts_with(prefix),
+                None => id == *pattern,
+            })
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            None => f.write_str("*"),
+            Some(patterns) => f.write_str(&Vec::from_iter(patterns.iter().cloned()).join(", ")),
+        }
+    }
+}
+
+/// A right that an identity lacks. The text follows the identity's name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Forbidden {
+    /// None of its roles grants the method.
+    #[error("{}", lacking_roles(*.0))]
+    Method(Permission),
+    /// The hunt is outside its scope.
+    #[error("has nothing in `hunts` that matches `{0}`")]
+    Hunt(String),
+    /// The session is outside its scope.
+    #[error("has nothing in `sessions` that matches `{0}`")]
+    Session(String),
+    /// The event is one that only organisers send.
+    #[error("needs `lifecycle = true` for this kind of event")]
+    Lifecycle,
+}
+
+impl Forbidden {
+    /// Returns the role or the key of the access file that would grant the right.
+    #[must_use]
+    pub fn permission(&self) -> &'static str {
+        match self {
+            Self::Method(needed) => needed.roles().first().map_or("node", |role| role.name()),
+            Self::Hunt(_) => "hunts",
+            Self::Session(_) => "sessions",
+            Self::Lifecycle => "lifecycle",
+        }
+    }
+
+    /// Returns the id that is outside the scope.
+    #[must_use]
+    pub fn scope(&self) -> Option<&str> {
+        match self {
+            Self::Hunt(id) | Self::Session(id) => Some(id),
+            Self::Method(_) | Self::Lifecycle => None,
+        }
+    }
+}
+
+fn lacking_roles(permission: Permission) -> String {
+    match &Vec::from_iter(permission.roles().iter().map(|role| role.name()))[..] {
+        [] => "is not a node, and only nodes call this method".to_owned(),
+        names => format!("needs the role `{}` for this method", names.join("` or `")),
+    }
+}
+
+impl Identity {
+    /// Creates an identity with every right.
+    #[must_use]
+    pub fn unrestricted(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            roles: Role::ALL.into(),
+            lifecycle: true,
+            answers: true,
+            ..Self::default()
+        }
+    }
+
+    /// Checks that a role grants `permission`, and returns that role. [`Permission::Connect`]
+    /// needs none.
+    ///
+    /// # Errors
+    /// When no role grants it.
+    pub fn check_permission(&self, permission: Permission) -> Result<Option<Role>, Forbidden> {
+        if permission == Permission::Connect {
+            return Ok(None);
+        }
+        let granting = permission
+            .roles()
+            .iter()
+            .find(|role| self.roles.contains(role));
+        granting
+            .map(|role| Some(*role))
+            .ok_or(Forbidden::Method(permission))
+    }
+
+    /// Whether `hunt` is in scope. An id can stand for its composed form (NFC), so both forms
+    /// have to match: otherwise `cafe*` would reach the hunt `café`.
+    #[must_use]
+    pub fn reaches_hunt(&self, hunt: &str) -> bool {
+        let matches = |id: &str| self.hunts.pattern_for(id).is_some();
+        self.hunts.is_everything()
+            || matches(hunt) && (hunt.is_ascii() || matches(&cut_id(hunt).nfc().to_string()))
+    }
+
+    /// Checks [`Self::reaches_hunt`].
+    ///
+    /// # Errors
+    /// When the hunt is out of scope.
+    pub fn check_hunt(&self, hunt: &str) -> Result<(), Forbidden> {
+        match self.reaches_hunt(hunt) {
+            true => Ok(()),
+            false => Err(Forbidden::Hunt(cut_id(hunt).to_owned())),
+        }
+    }
+
+    /// Checks that `session` is in scope.
+    ///
+    /// # Errors
+    /// When it is not.
+    pub fn check_session(&self, session: &str) -> Result<(), Forbidden> {
+        match self.sessions.pattern_for(session) {
+            Some(_) => Ok(()),
+            None => Err(Forbidden::Session(cut_id(session).to_owned())),
+        }
+    }
+}
+
+/// Bounds an id that has not been validated yet.
+fn cut_id(id: &str) -> &str {
+    &id[..id.floor_char_boundary(ID_BYTES_MAX)]
+}

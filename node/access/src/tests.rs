@@ -1,0 +1,103 @@
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::*;
+
+/// Parses a file with the identity `a`. `rest` begins in line 4.
+fn parse(roles: &str, rest: &str) -> Result<Access, AccessError> {
+    let text = format!("[[identity]]\nname = 'a'\nroles = [{roles}]\n{rest}");
+    Access::parse(Path::new("f"), &text)
+}
+
+fn token_line(token: &str) -> String {
+    format!("token_sha256 = ['{}']", hex::encode(hash_token(token)))
+}
+
+#[test]
+fn each_fault_has_its_place_and_no_token_is_quoted() {
+    let shared = format!(
+        "{0}\n[[identity]]\nname = 'b'\nroles = []\n{0}",
+        token_line("t")
+    );
+    for (roles, rest, told) in [
+        (
+            "'writer'",
+            "",
+            "f:3:10: unknown role `writer`, expected one of `producer`",
+        ),
+        ("", "hunt = ['x']", "f:4:1: unknown field `hunt`"),
+        ("", "hunts = []", "f:4:9: an empty `hunts` matches nothing"),
+        (
+            "",
+            "sessions = ['a', '*b']",
+            "f:4:18: this pattern of `sessions`",
+        ),
+        ("", "hunts = ['']", "f:4:10: this pattern of `hunts`"),
+        (
+            "",
+            "token_sha256 = ['hlt_secret']",
+            "f:4:17: `token_sha256` is",
+        ),
+        (
+            "",
+            "token_sha256 = 'hlt_secret'",
+            "f:4:16: `token_sha256` is",
+        ),
+        ("", "quota = { subscriptions = 0 }", "a number above 0"),
+        ("", "expires = 2030-01-01", "f:4:11: `expires` needs"),
+        ("'public'", "answers = true", "needs the role `reader`"),
+        (
+            "",
+            "[[identity]]\nname = 'a'\nroles = []",
+            "f:5:8: an earlier",
+        ),
+        (
+            "",
+            "[[identity]]\nname = 'node/1'\nroles = []",
+            "f:5:8: a name has",
+        ),
+        ("", &shared, "f:8:17: this token is listed twice"),
+    ] {
+        let error = parse(roles, rest).expect_err(told).to_string();
+        assert!(error.contains(told) && !error.contains("secret"), "{error}");
+    }
+    assert!(Access::parse(Path::new("f"), "# emptied").is_err());
+}
+
+#[test]
+fn a_scope_has_exact_ids_and_prefixes_in_both_unicode_forms() {
+    let access = parse("", "hunts = ['one', 'cafe*']").expect("sound");
+    let reaches = |hunt| access.identities()["a"].reaches_hunt(hunt);
+    assert_eq!(["one", "cafe", "cafe-ü"].map(reaches), [true; 3]);
+    assert_eq!(
+        ["", "one2", "One", "café", "cafe\u{301}"].map(reaches),
+        [false; 5]
+    );
+}
+
+#[test]
+fn the_hash_follows_every_rule_and_nothing_else() {
+    let hash = |roles, rest: &str| parse(roles, rest).expect("sound").hash().to_owned();
+    assert_eq!(
+        hash("'reader', 'admin'", ""),
+        hash("'admin','reader'", "hunts = ['*'] # all")
+    );
+    assert_ne!(hash("'reader'", ""), hash("'admin'", ""));
+    let changes = [
+        "",
+        "hunts = ['x']",
+        "sessions = ['x']",
+        "lifecycle = true",
+        "answers = true",
+        "quota.events_per_second = 1",
+        "quota.bytes_per_second = 1",
+        "quota.subscriptions = 1",
+        "expires = 2030-01-01T00:00:00+02:00",
+        &token_line("t"),
+        &token_line("u"),
+    ];
+    assert_eq!(
+        BTreeSet::from(changes.map(|rest| hash("'reader'", rest))).len(),
+        changes.len()
+    );
+}

@@ -1,0 +1,83 @@
+//! The values of the keys about TLS and access.
+
+use std::path::Path;
+
+use serde::Serialize;
+use toml::de::DeValue;
+
+use super::address::is_host_name;
+use super::fault::Findings;
+use super::raw::RawValue;
+
+/// The kinds of connections that a node takes and makes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TlsMode {
+    /// `Required` if any file for TLS is configured, otherwise `Off`.
+    Auto,
+    /// Plain connections only.
+    Off,
+    /// Both kinds, while a cluster changes from one to the other.
+    Permissive,
+    /// TLS only.
+    Required,
+}
+
+impl TlsMode {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        match name {
+            "auto" => Some(Self::Auto),
+            "off" => Some(Self::Off),
+            "permissive" => Some(Self::Permissive),
+            "required" => Some(Self::Required),
+            _ => None,
+        }
+    }
+
+    pub(super) fn resolve(self, has_files: bool) -> Self {
+        match self {
+            Self::Auto if has_files => Self::Required,
+            Self::Auto => Self::Off,
+            chosen => chosen,
+        }
+    }
+}
+
+/// The proofs of identity that a node takes from clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClientProof {
+    /// Either proof.
+    CertificateOrToken,
+    /// Certificates only.
+    Certificate,
+}
+
+impl ClientProof {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        match name {
+            "certificate_or_token" => Some(Self::CertificateOrToken),
+            "certificate" => Some(Self::Certificate),
+            _ => None,
+        }
+    }
+}
+
+/// Whether the key of an optional file is set.
+pub(crate) fn is_set(path: &Path) -> bool {
+    !path.as_os_str().is_empty()
+}
+
+/// Reads a list of host names. A flag or a variable separates them by commas.
+pub(super) fn host_names(raw: &RawValue<'_>, findings: &mut Findings) -> Option<Vec<String>> {
+    let host = |name: &str| is_host_name(name).then(|| name.to_ascii_lowercase());
+    let hosts = match &raw.content {
+        DeValue::String(names) if raw.is_bare() => names.split_terminator(',').map(host).collect(),
+        DeValue::Array(names) => names
+            .iter()
+            .map(|name| host(name.get_ref().as_str()?))
+            .collect(),
+        _ => None,
+    };
+    hosts.or_else(|| raw.must_be("a list of host names without ports or wildcards", findings))
+}

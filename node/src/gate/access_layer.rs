@@ -1,0 +1,169 @@
+//! A layer around the services of both gRPC ports. It admits a request by its headers, before
+//! any of its body is read.
+
+use std::future::{Ready, ready};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::future::Either;
+use http::{HeaderMap, Request, Response};
+use huntlog_access::{Identity, LOCAL, Permission};
+use huntlog_raft::NodeId;
+use tonic::Status;
+use tonic::body::Body;
+use tower::{Layer, Service};
+
+use super::audit::AuditLine;
+use super::call::{FORWARDED_BY, FORWARDED_FOR, FORWARDED_TO};
+use super::caller::Caller;
+use super::context::NodeContext;
+use super::info::ConnectionInfo;
+use super::passes::Pass;
+use super::security::Security;
+use crate::answers::{ApiError, Operation};
+use crate::telemetry::{Method, RpcPort};
+
+/// The layer that gives each request of a port its [`Caller`], or refuses it.
+#[derive(Clone)]
+pub(crate) struct AccessLayer {
+    pub(crate) port: RpcPort,
+    pub(crate) security: Arc<Security>,
+    pub(crate) context: Arc<NodeContext>,
+}
+
+impl AccessLayer {
+    fn admit_request(&self, request: &mut Request<Body>) -> Result<Caller, Status> {
+        let connection = request.extensions().get::<ConnectionInfo>();
+        let pass = connection
+            .expect("requests come by connections")
+            .pass
+            .clone();
+        let method = Method::from_path(request.uri().path());
+        let headers = request.headers_mut();
+        let caller = match self.port {
+            RpcPort::Client => self.identify_client(&pass, method, headers)?,
+            RpcPort::Peer => self.identify_peer(&pass, method, headers)?,
+        };
+        match (self.port, method.permission()) {
+            (_, None) | (RpcPort::Client, Some(Permission::Peer)) => {
+                Err(Status::unimplemented("this port has no such method"))
+            }
+            (RpcPort::Peer, _) => Ok(caller),
+            (RpcPort::Client, Some(needed)) => match caller.identity.check_permission(needed) {
+                Ok(_) => Ok(caller),
+                Err(lack) => Err(refused(caller.forbid(lack, None), method)),
+            },
+        }
+    }
+
+    fn caller(&self, pass: &Pass, method: Method, identity: Arc<Identity>) -> Caller {
+        Caller {
+            security: self.security.clone(),
+            identity,
+            method,
+            remote: pass.remote,
+            via: None,
+            certified: pass.node(),
+        }
+    }
+
+    fn identify_client(
+        &self,
+        pass: &Pass,
+        method: Method,
+        headers: &mut HeaderMap,
+    ) -> Result<Caller, Status> {
+        for only_of_peers in [FORWARDED_BY, FORWARDED_FOR, FORWARDED_TO] {
+            headers.remove(only_of_peers);
+        }
+        let identity = self.security.authenticate(pass, headers).map_err(|why| {
+            let error = why.into();
+            self.security.record_refusal(&error, || AuditLine {
+                remote: pass.remote,
+                method: Some(method.name()),
+                ..AuditLine::default()
+            });
+            refused(error, method)
+        })?;
+        Ok(self.caller(pass, method, identity))
+    }
+
+    /// Identifies a peer, or the client for which it forwards. The handshake has made sure that
+    /// a certificate on this port is a node's.
+    fn identify_peer(
+        &self,
+        pass: &Pass,
+        method: Method,
+        headers: &HeaderMap,
+    ) -> Result<Caller, Status> {
+        if method.permission() == Some(Permission::Peer) {
+            let name = pass.chain().map(|chain| chain.leaf().holder_in_words());
+            let identity = Identity {
+                name: name.unwrap_or_default(),
+                ..Identity::default()
+            };
+            return Ok(self.caller(pass, method, identity.into()));
+        }
+        let header = |name| headers.get(name)?.to_str().ok();
+        let identity = Identity::unrestricted(header(FORWARDED_FOR).unwrap_or(LOCAL));
+        let claimed = header(FORWARDED_BY).and_then(|id| id.parse().ok());
+        let caller = Caller {
+            via: pass.node().or(claimed.map(NodeId)),
+            ..self.caller(pass, method, identity.into())
+        };
+        caller.check_sender(|node| claimed == Some(node))?;
+        // The certificate of a removed node stays valid, so only members can speak for clients.
+        let is_member = |id: &NodeId| {
+            let partitions = self.context.partitions().all();
+            partitions
+                .values()
+                .any(|it| it.group().state().node(*id).is_some())
+        };
+        match pass.node().filter(|id| !is_member(id)) {
+            Some(id) => Err(refused(caller.refuse(ApiError::NotAMember(id)), method)),
+            None => Ok(caller),
+        }
+    }
+}
+
+fn refused(error: ApiError, method: Method) -> Status {
+    error.into_status(match method.permission() {
+        Some(Permission::Connect | Permission::Watch | Permission::Read) => Operation::Read,
+        _ => Operation::Write,
+    })
+}
+
+impl<S> Layer<S> for AccessLayer {
+    type Service = Admitting<S>;
+
+    fn layer(&self, inner: S) -> Admitting<S> {
+        Admitting(inner, self.clone())
+    }
+}
+
+/// A service behind an [`AccessLayer`].
+#[derive(Clone)]
+pub(crate) struct Admitting<S>(S, AccessLayer);
+
+impl<S, A: Default> Service<Request<Body>> for Admitting<S>
+where
+    S: Service<Request<Body>, Response = Response<A>>,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = Either<S::Future, Ready<Result<S::Response, S::Error>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        match self.1.admit_request(&mut request) {
+            Ok(caller) => {
+                request.extensions_mut().insert(caller);
+                Either::Left(self.0.call(request))
+            }
+            Err(status) => Either::Right(ready(Ok(status.into_http()))),
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The grounds on which open connections were admitted. They are reviewed every second, since
+//! a connection or a stream can outlive its certificate and its identity.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::SystemTime;
+
+use huntlog_access::{Identity, Quota};
+use huntlog_raft::NodeId;
+use huntlog_tls::{Chain, Holder, Side};
+use parking_lot::Mutex;
+
+use super::certificates::Certificates;
+use super::policy::{Policy, Proof};
+use super::slots::Usage;
+use crate::host::Port;
+
+/// Everything that the other end of a connection has proved.
+#[derive(Debug)]
+pub(crate) struct Pass {
+    /// The other end's address; `None` if this node has dialled.
+    pub(crate) remote: Option<SocketAddr>,
+    /// `None` on a plain connection.
+    pub(super) handshake: Option<Handshake>,
+    usage: Arc<Usage>,
+    /// The identities that requests have had, as they were then.
+    used: Mutex<Vec<(Proof, Arc<Identity>)>>,
+}
+
+/// A completed TLS handshake.
+#[derive(Debug)]
+pub(super) struct Handshake {
+    pub(super) port: Port,
+    /// The other end's certificates, if it has presented any.
+    pub(super) chain: Option<Chain>,
+    /// The certificates of this node under which `chain` was last verified.
+    pub(super) verified: Mutex<Weak<Certificates>>,
+}
+
+/// The verdicts of one review. Thousands of connections can share a certificate.
+type Verdicts<'a> = BTreeMap<(bool, Side, &'a Chain), Result<(), String>>;
+
+impl Pass {
+    pub(super) fn new(
+        remote: Option<SocketAddr>,
+        handshake: Option<Handshake>,
+        usage: Arc<Usage>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            remote,
+            handshake,
+            usage,
+            used: Mutex::default(),
+        })
+    }
+
+    /// Whether the other end is on this machine.
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.remote
+            .is_some_and(|remote| remote.ip().to_canonical().is_loopback())
+    }
+
+    pub(super) fn chain(&self) -> Option<&Chain> {
+        self.handshake.as_ref()?.chain.as_ref()
+    }
+
+    /// Returns the node whose certificate the other end has presented.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        match self.chain()?.leaf().holder {
+            Some(Holder::Node(id)) => Some(NodeId(id)),
+            _ => None,
+        }
+    }
+
+    /// Records that `proof` has given a request this `identity`.
+    pub(super) fn note_identity(&self, proof: Proof, identity: Arc<Identity>) {
+        let (mut used, new) = (self.used.lock(), (proof, identity));
+        if !used.contains(&new) {
+            used.push(new);
+            self.usage.set_stranger(false);
+        }
+    }
+
+    /// Records that a request has proved no identity.
+    pub(super) fn note_refusal(&self) {
+        self.usage.set_stranger(self.used.lock().is_empty());
+    }
+
+    /// Checks that `policy` would admit the connection and its requests again.
+    fn check_grounds<'a>(
+        &'a self,
+        policy: &Policy,
+        verdicts: &mut Verdicts<'a>,
+    ) -> Result<(), String> {
+        if let (Some(handshake), Some(chain), Some(certificates)) =
+            (&self.handshake, self.chain(), &policy.certificates)
+        {
+            let mut verified = handshake.verified.lock();
+            let current = Arc::downgrade(certificates);
+            if !verified.ptr_eq(&current) || chain.not_after() < SystemTime::now() {
+                let side = self.remote.map_or(Side::Server, |_| Side::Client);
+                let authorities = &certificates.end(handshake.port).authorities;
+                let verdict = verdicts
+                    .entry((handshake.port == Port::Peer, side, chain))
+                    .or_insert_with(|| authorities.verify_chain(chain, side));
+                verdict.as_ref().map_err(|fault| {
+                    format!(
+                        "the certificate of {} {fault}",
+                        chain.leaf().holder_in_words()
+                    )
+                })?;
+                *verified = current;
+            }
+        }
+        let mut used = self.used.lock();
+        for (proof, then) in used.iter_mut() {
+            match policy.identify(proof) {
+                // Equal pointers make the next comparisons cheap.
+                Ok(now) if now == *then || has_same_rights(&now, then) => *then = now,
+                Ok(_) => return Err(format!("the rights of `{}` have changed", then.name)),
+                Err(_) => return Err(format!("the proof of `{}` no longer holds", then.name)),
+            }
+        }
+        used.dedup();
+        Ok(())
+    }
+}
+
+/// Compares the rights that an open stream keeps. Rates and expiry are looked up each time.
+fn has_same_rights(now: &Identity, then: &Identity) -> bool {
+    let quota = Quota {
+        subscriptions: then.quota.subscriptions,
+        ..now.quota
+    };
+    *now == Identity {
+        quota,
+        expires: now.expires,
+        ..then.clone()
+    }
+}
+
+/// The passes of all open connections.
+#[derive(Debug, Default)]
+pub(super) struct Passes(Mutex<Vec<Weak<Pass>>>);
+
+impl Passes {
+    pub(super) fn add_pass(&self, pass: &Arc<Pass>) {
+        let mut passes = self.0.lock();
+        // Closed connections are forgotten before the list grows.
+        if passes.len() == passes.capacity() {
+            passes.retain(|pass| pass.strong_count() > 0);
+            let open = passes.len();
+            passes.reserve(open);
+        }
+        passes.push(Arc::downgrade(pass));
+    }
+
+    /// Closes the connections that `policy` does not admit, and returns their addresses with
+    /// the reasons. A graceful GOAWAY would not do: it lets open streams go on.
+    pub(super) fn close_lapsed(&self, policy: &Policy) -> Vec<(Option<SocketAddr>, String)> {
+        let open: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
+        let mut verdicts = Verdicts::new();
+        let lapsed = open
+            .iter()
+            .filter(|pass| !pass.usage.is_unwanted())
+            .filter_map(|pass| {
+                let reason = pass.check_grounds(policy, &mut verdicts).err()?;
+                pass.usage.close();
+                Some((pass.remote, reason))
+            });
+        lapsed.collect()
+    }
+}

@@ -1,0 +1,179 @@
+//! A reader's rights on a node that gets the history from another. The other node sends
+//! everything, so the node of entry has to filter, redact and count.
+
+use huntlog_proto::v1::{self, event::Kind, subscribe_request::Start};
+use tonic::Request;
+
+use super::snapshots::{client, purge, read};
+use super::*;
+
+const SECRET: &str = "windmill";
+
+/// Gives the node three identities, whose tokens are their names.
+fn add_identities(config: &mut Config) {
+    let tables = [
+        ("reader", "roles = ['reader']"),
+        ("scoped", "roles = ['reader']\nhunts = ['a']"),
+        ("public", "roles = ['public']"),
+    ]
+    .map(|(name, rights)| {
+        let hash = hex::encode(huntlog_access::hash_token(name));
+        format!("[[identity]]\nname = '{name}'\ntoken_sha256 = ['{hash}']\n{rights}\n")
+    });
+    config.security.access_file = config.node.data_dir.with_file_name("access.toml");
+    std::fs::write(&config.security.access_file, tables.concat()).expect("written");
+}
+
+fn request_by<Q>(name: Option<&str>, message: Q) -> Request<Q> {
+    let mut request = Request::new(message);
+    request.set_timeout(PATIENCE);
+    if let Some(name) = name {
+        let token = format!("Bearer {name}").parse().expect("ASCII");
+        request.metadata_mut().insert("authorization", token);
+    }
+    request
+}
+
+/// Appends the six events of a hunt. The fifth is a wrong attempt, and the sixth a right one.
+async fn play_hunt(nodes: &Nodes, hunt: &str) {
+    let clues = vec![v1::Clue {
+        id: "c".into(),
+        answers: vec![SECRET.into()],
+        ..Default::default()
+    }];
+    let definition = Some(v1::HuntDefinition {
+        clues,
+        ..Default::default()
+    });
+    let attempt = |answer| {
+        Kind::ClueAttempted(v1::ClueAttempted {
+            clue: "c".into(),
+            answer,
+        })
+    };
+    let display_name = "Ann".into();
+    let events = [
+        ("", Kind::HuntCreated(v1::HuntCreated { definition })),
+        ("", Kind::HuntOpened(v1::HuntOpened {})),
+        (
+            "ann",
+            Kind::PlayerRegistered(v1::PlayerRegistered { display_name }),
+        ),
+        ("", Kind::HuntStarted(v1::HuntStarted {})),
+        ("ann", attempt(SECRET.repeat(2))),
+        ("ann", attempt(SECRET.into())),
+    ]
+    .map(|(player, kind)| v1::Event {
+        hunt: hunt.into(),
+        player: player.into(),
+        occurred_at: None,
+        kind: Some(kind),
+    });
+    let Ok(CommandResult::SessionOpened { epoch, .. }) = nodes.write(opening(hunt)).await else {
+        panic!("the session is not opened");
+    };
+    let batch = Some(v1::Batch {
+        session: hunt.into(),
+        epoch,
+        sequence: 1,
+        events: events.into(),
+        ..Default::default()
+    });
+    let request = v1::AppendRequest {
+        partition: 0,
+        batch,
+    };
+    client(nodes.leader(), nodes)
+        .append(request)
+        .await
+        .expect("appended");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forwarded_history_shows_only_what_the_reader_may_see() {
+    let mut nodes = Nodes::start_with(3, add_identities).await;
+    let away = nodes.followers()[0];
+    nodes.stop(away).await;
+    play_hunt(&nodes, "b").await;
+    play_hunt(&nodes, "a").await;
+    for id in nodes.running.keys() {
+        nodes.ready(*id).await;
+        purge(&nodes, *id).await;
+    }
+    nodes.start_node(away, 3).await;
+    nodes.ready(away).await;
+    play_hunt(&nodes, "c").await;
+    nodes.ready(away).await;
+    assert!(nodes.partition(away).earliest_offset().await.expect("read") > 0);
+    read(&nodes, away, 0).await.expect("a holder is known");
+
+    let check = |name: Option<&str>, events: &[v1::CommittedEvent], offsets: &[u64]| {
+        assert_eq!(
+            Vec::from_iter(events.iter().map(|it| it.offset)),
+            offsets,
+            "{name:?}"
+        );
+        assert_eq!(
+            format!("{events:?}").contains(SECRET),
+            name.is_none(),
+            "{name:?}"
+        );
+    };
+    for (name, max_events, offsets, next_offset) in [
+        (None, 0, 0..18, 18),
+        (Some("reader"), 5, 0..5, 5),
+        (Some("scoped"), 0, 6..12, 18),
+        (Some("scoped"), 5, 6..11, 11),
+    ] {
+        let request = request_by(
+            name,
+            v1::ReadRequest {
+                max_events,
+                ..Default::default()
+            },
+        );
+        let mut pages = client(away, &nodes)
+            .read(request)
+            .await
+            .expect("forwarded")
+            .into_inner();
+        let (mut events, mut next) = (Vec::new(), 0);
+        while let Some(page) = pages.message().await.expect("read") {
+            events.extend(page.events);
+            next = page.next_offset;
+        }
+        check(name, &events, &Vec::from_iter(offsets));
+        assert_eq!(next, next_offset, "{name:?}");
+    }
+    for (name, offsets) in [
+        (Some("scoped"), Vec::from_iter(6..12)),
+        (Some("public"), (0..18).filter(|it| it % 6 != 4).collect()),
+    ] {
+        let start = Some(Start::FromOffset(0));
+        let request = request_by(
+            name,
+            v1::SubscribeRequest {
+                start,
+                ..Default::default()
+            },
+        );
+        let mut pages = client(away, &nodes)
+            .subscribe(request)
+            .await
+            .expect("forwarded")
+            .into_inner();
+        let mut events = Vec::new();
+        while events.len() < offsets.len() {
+            events.extend(
+                pages
+                    .message()
+                    .await
+                    .expect("read")
+                    .expect("it goes on")
+                    .events,
+            );
+        }
+        check(name, &events, &offsets);
+    }
+    nodes.stop_all().await;
+}

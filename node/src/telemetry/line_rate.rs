@@ -1,0 +1,19 @@
+//! The rate limit of lines that callers can cause at will.
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The start of the current window of so many `SECONDS`, and the number of lines in it.
+#[derive(Debug, Default)]
+pub struct LineRate<const SECONDS: u64>(Mutex<Option<(Instant, usize)>>);
+
+impl<const SECONDS: u64> LineRate<SECONDS> {
+    /// Counts a line. Returns whether it is among the first `max` of its window.
+    pub fn admit_line(&self, max: usize) -> bool {
+        let mut window = self.0.lock();
+        window.take_if(|(began, _)| began.elapsed().as_secs() >= SECONDS);
+        let (_, lines) = window.get_or_insert((Instant::now(), 0));
+        *lines += 1;
+        *lines <= max
+    }
+}

@@ -1,0 +1,193 @@
+//! An identity's rights, applied to the messages that it sends and gets.
+
+use huntlog_access::{Forbidden, Identity, Role};
+use huntlog_machine::history::CommittedEvent;
+use huntlog_machine::{DecodeError, KindRef};
+use huntlog_proto::encoded::Events;
+use huntlog_proto::v1::{self, effect::Effect, event::Kind};
+use huntlog_raft::PartitionId;
+use prost::Message as _;
+
+use super::committed::encode_committed;
+use crate::limits;
+
+/// Checks that `identity` may append all of `batch`. The error has the first field at fault.
+pub(crate) fn check_scopes(
+    identity: &Identity,
+    batch: &v1::Batch,
+) -> Result<(), (Forbidden, String)> {
+    let session = identity.check_session(&batch.session);
+    session.map_err(|lack| (lack, "batch.session".to_owned()))?;
+    if identity.lifecycle && identity.hunts.is_everything() {
+        return Ok(());
+    }
+    // Validation refuses a batch with longer lists, so the work here is bounded too.
+    let expected = batch
+        .expected_revisions
+        .iter()
+        .take(limits::BATCH_EXPECTED_REVISIONS_MAX);
+    for (at, expected) in expected.enumerate() {
+        let hunt = identity.check_hunt(&expected.hunt);
+        hunt.map_err(|lack| (lack, format!("batch.expected_revisions[{at}].hunt")))?;
+    }
+    for (at, event) in batch
+        .events
+        .iter()
+        .take(limits::BATCH_EVENTS_MAX)
+        .enumerate()
+    {
+        let hunt = identity.check_hunt(&event.hunt);
+        hunt.map_err(|lack| (lack, format!("batch.events[{at}].hunt")))?;
+        if !identity.lifecycle && event.kind.as_ref().is_some_and(is_of_organisers) {
+            return Err((Forbidden::Lifecycle, format!("batch.events[{at}].kind")));
+        }
+    }
+    Ok(())
+}
+
+fn is_of_organisers(kind: &Kind) -> bool {
+    match kind {
+        Kind::HuntCreated(_)
+        | Kind::HuntOpened(_)
+        | Kind::HuntStarted(_)
+        | Kind::HuntPaused(_)
+        | Kind::HuntResumed(_)
+        | Kind::HuntFinished(_)
+        | Kind::HuntCancelled(_)
+        | Kind::PlayerDisqualified(_)
+        | Kind::Announced(_) => true,
+        Kind::PlayerRegistered(_)
+        | Kind::PlayerWithdrawn(_)
+        | Kind::ClueAttempted(_)
+        | Kind::TreasureClaimed(_)
+        | Kind::HintTaken(_)
+        | Kind::Custom(_) => false,
+    }
+}
+
+/// Whether the public view has an event of `kind` with these `effects`. It has what moves a
+/// hunt or a player on, and nothing that helps a rival: no wrong attempt, hint or position.
+fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
+    match kind {
+        Kind::ClueAttempted(_) => effects
+            .iter()
+            .any(|it| matches!(it.effect, Some(Effect::ClueSolved(_)))),
+        Kind::HintTaken(_) | Kind::Custom(_) => false,
+        Kind::HuntCreated(_)
+        | Kind::HuntOpened(_)
+        | Kind::HuntStarted(_)
+        | Kind::HuntPaused(_)
+        | Kind::HuntResumed(_)
+        | Kind::HuntFinished(_)
+        | Kind::HuntCancelled(_)
+        | Kind::PlayerRegistered(_)
+        | Kind::PlayerWithdrawn(_)
+        | Kind::PlayerDisqualified(_)
+        | Kind::TreasureClaimed(_)
+        | Kind::Announced(_) => true,
+    }
+}
+
+/// The part of the hunts that an identity sees. Every event and definition on its way to a
+/// caller passes through here.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sight<'a> {
+    identity: &'a Identity,
+    /// Whether only the public view is seen.
+    public: bool,
+}
+
+impl<'a> Sight<'a> {
+    pub(crate) fn of(identity: &'a Identity) -> Self {
+        let public = !identity.roles.contains(&Role::Reader);
+        Self { identity, public }
+    }
+
+    /// Whether some events are left out.
+    pub(crate) fn hides_events(self) -> bool {
+        self.public || !self.identity.hunts.is_everything()
+    }
+
+    /// Whether every event is seen as it is.
+    pub(crate) fn is_whole(self) -> bool {
+        self.identity.answers && !self.hides_events()
+    }
+
+    /// Adds an event of this node's log to `events`, as far as it is seen. Returns the number
+    /// of events added. Fails as [`encode_committed`] does.
+    pub(crate) fn add_committed(
+        self,
+        partition: PartitionId,
+        log_index: u64,
+        committed: &CommittedEvent<'_>,
+        events: &mut Events,
+    ) -> Result<u64, DecodeError> {
+        if !self.identity.reaches_hunt(committed.event.hunt) {
+            return Ok(0);
+        }
+        // Custom events are the bulk of a log and hold no answers, so they are never decoded.
+        match (
+            self.public,
+            matches!(committed.event.kind, KindRef::Custom { .. }),
+        ) {
+            (true, true) => Ok(0),
+            (false, custom) if custom || self.identity.answers => {
+                encode_committed(partition, log_index, committed, events).map(|()| 1)
+            }
+            _ => {
+                let mut whole = Events::default();
+                encode_committed(partition, log_index, committed, &mut whole)?;
+                let whole = whole
+                    .decode()
+                    .expect("it has just been encoded")
+                    .into_iter();
+                Ok(whole.map(|event| self.add_decoded(event, events)).sum())
+            }
+        }
+    }
+
+    /// Adds `committed` to `events`, as far as it is seen. Returns the number of events added.
+    pub(crate) fn add_decoded(self, mut committed: v1::CommittedEvent, events: &mut Events) -> u64 {
+        let Some(v1::Event {
+            hunt,
+            kind: Some(kind),
+            ..
+        }) = &mut committed.event
+        else {
+            return 0;
+        };
+        if !self.identity.reaches_hunt(hunt) || self.public && !is_public(kind, &committed.effects)
+        {
+            return 0;
+        }
+        match kind {
+            Kind::ClueAttempted(attempt) if !self.identity.answers => {
+                attempt.answer.clear();
+                committed.redacted = true;
+            }
+            Kind::HuntCreated(created) => {
+                self.redact_definition(&mut created.definition);
+                committed.redacted = !self.identity.answers;
+            }
+            Kind::PlayerDisqualified(disqualified) if self.public => disqualified.reason.clear(),
+            _ => {}
+        }
+        if self.public {
+            (committed.session, committed.sequence) = Default::default();
+            committed.redacted = true;
+        }
+        events.add(|out| committed.encode_raw(out));
+        1
+    }
+
+    /// Removes the hashes of the right answers, unless answers are seen. Answers are mostly
+    /// words, so a dictionary would reverse the hashes.
+    pub(crate) fn redact_definition(self, definition: &mut Option<v1::HuntDefinition>) {
+        if let Some(definition) = definition.as_mut().filter(|_| !self.identity.answers) {
+            definition.answers_cut = true;
+            for clue in &mut definition.clues {
+                (clue.answer_hashes, clue.answer_salt) = Default::default();
+            }
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The facts that huntlog reads from X.509 certificates (RFC 5280).
+
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+use std::time::SystemTime;
+
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::ParsedCertificate;
+use x509_cert::Version;
+use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
+use x509_cert::der::{self, DateTime, Decode as _};
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{BasicConstraints, SubjectAltName};
+
+/// The scheme of the URI that names a certificate's holder.
+pub(crate) const SCHEME: &str = "huntlog:";
+
+/// The holder of a certificate. Its text is `node/3` or `client/game-1`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Holder {
+    /// The node with this id.
+    Node(u64),
+    /// The identity of this name in the access file.
+    Client(String),
+}
+
+impl FromStr for Holder {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let holder = match text.split_once('/') {
+            Some(("node", id)) => id.parse().ok().filter(|id| *id > 0).map(Self::Node),
+            Some(("client", name)) if !name.is_empty() => Some(Self::Client(name.to_owned())),
+            _ => None,
+        };
+        // A node has one spelling, so that a CA's policy cannot be evaded by `node/+03`.
+        let holder = holder.filter(|holder| holder.to_string() == text);
+        holder.ok_or("write node/ID or client/NAME")
+    }
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Node(id) => write!(f, "node/{id}"),
+            Self::Client(name) => write!(f, "client/{name}"),
+        }
+    }
+}
+
+/// A parsed certificate. Parsing does not verify it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Certificate {
+    /// The holder that the `huntlog:` URI names. Without such a URI, the holder is a client,
+    /// named by the first DNS name or else by the common name. `None` if there is no name, or
+    /// if the URI is malformed or one of several.
+    pub holder: Option<Holder>,
+    /// The DNS names and IP addresses at which the holder can serve.
+    pub hosts: Vec<String>,
+    /// The distinguished name of the subject (RFC 4514).
+    pub subject: String,
+    /// The distinguished name of the issuer.
+    pub issuer: String,
+    /// Whether this is the certificate of a CA.
+    pub is_ca: bool,
+    /// The start of the validity.
+    pub not_before: SystemTime,
+    /// The end of the validity.
+    pub not_after: SystemTime,
+    der: Vec<u8>,
+}
+
+impl Certificate {
+    fn parse(der: &[u8]) -> der::Result<Self> {
+        let parsed = x509_cert::Certificate::from_der(der)?.tbs_certificate;
+        let names = parsed.get::<SubjectAltName>()?.unwrap_or_default().1.0;
+        let (mut uris, mut hosts, mut ips) = (Vec::new(), Vec::new(), Vec::new());
+        for name in &names {
+            match name {
+                GeneralName::UniformResourceIdentifier(uri) => {
+                    uris.extend(uri.as_str().strip_prefix(SCHEME));
+                }
+                GeneralName::DnsName(host) => hosts.push(host.to_string()),
+                GeneralName::IpAddress(ip) => ips.extend(ip_of(ip.as_bytes())),
+                _ => {}
+            }
+        }
+        let mut attributes = parsed.subject.0.iter().flat_map(|part| part.0.iter());
+        let common_name = attributes
+            .find(|attribute| attribute.oid == COMMON_NAME)
+            .and_then(|name| String::from_utf8(name.value.value().to_vec()).ok());
+        let holder = match uris[..] {
+            [] => hosts.first().cloned().or(common_name).map(Holder::Client),
+            [uri] => uri.parse().ok(),
+            _ => None,
+        };
+        // Version 1 has no extension that could mark a CA.
+        let is_old_root = parsed.version == Version::V1 && parsed.subject == parsed.issuer;
+        hosts.extend(ips.iter().map(IpAddr::to_string));
+        Ok(Self {
+            holder,
+            hosts,
+            subject: parsed.subject.to_string(),
+            issuer: parsed.issuer.to_string(),
+            is_ca: parsed
+                .get::<BasicConstraints>()?
+                .map_or(is_old_root, |(_, it)| it.ca),
+            not_before: parsed.validity.not_before.to_system_time(),
+            not_after: parsed.validity.not_after.to_system_time(),
+            der: der.to_vec(),
+        })
+    }
+
+    /// Returns the encoded certificate.
+    #[must_use]
+    pub fn der(&self) -> CertificateDer<'static> {
+        self.der.clone().into()
+    }
+
+    /// Returns the holder for a message.
+    #[must_use]
+    pub fn holder_in_words(&self) -> String {
+        let holder = self.holder.as_ref();
+        holder.map_or("nobody".to_owned(), Holder::to_string)
+    }
+
+    /// Whether a client that dials `host` accepts this certificate's names.
+    #[must_use]
+    pub fn covers_host(&self, host: &str) -> bool {
+        match (ParsedCertificate::try_from(&self.der()), server_name(host)) {
+            (Ok(parsed), Some(name)) => rustls::client::verify_server_name(&parsed, &name).is_ok(),
+            _ => false,
+        }
+    }
+}
+
+/// One or more certificates: a leaf with its intermediates, or a bundle of CAs.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Chain(Vec<Certificate>);
+
+impl Chain {
+    /// Parses certificates. Returns `None` if there is none, or if one is malformed.
+    #[must_use]
+    pub fn parse(encoded: &[CertificateDer<'_>]) -> Option<Self> {
+        let parsed = encoded.iter().map(|der| Certificate::parse(der).ok());
+        let parsed: Vec<_> = parsed.collect::<Option<_>>()?;
+        (!parsed.is_empty()).then_some(Self(parsed))
+    }
+
+    /// Returns the first certificate.
+    #[must_use]
+    pub fn leaf(&self) -> &Certificate {
+        &self.0[0]
+    }
+
+    /// Returns all certificates, the leaf first.
+    #[must_use]
+    pub fn certificates(&self) -> &[Certificate] {
+        &self.0
+    }
+
+    /// Returns the time at which the first of the certificates expires.
+    #[must_use]
+    pub fn not_after(&self) -> SystemTime {
+        let ends = self.0.iter().map(|certificate| certificate.not_after);
+        ends.fold(self.leaf().not_after, SystemTime::min)
+    }
+
+    pub(crate) fn encoded(&self) -> Vec<CertificateDer<'static>> {
+        self.0.iter().map(Certificate::der).collect()
+    }
+}
+
+fn ip_of(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
+}
+
+/// Parses a DNS name or an IP address, which can be in brackets.
+pub(crate) fn server_name(host: &str) -> Option<ServerName<'static>> {
+    host.trim_matches(['[', ']']).to_owned().try_into().ok()
+}
+
+/// Formats a time as RFC 3339, to the second.
+#[must_use]
+pub fn in_utc(time: SystemTime) -> String {
+    DateTime::from_system_time(time).map_or_else(|_| format!("{time:?}"), |time| time.to_string())
+}

@@ -1,0 +1,186 @@
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+use rcgen::{CertificateParams, DnType, KeyPair, SanType};
+use tempfile::TempDir;
+use tokio::io::AsyncWriteExt as _;
+
+use super::issue::{Authority, valid_for};
+use super::*;
+
+/// A directory with two CAs, and certificates of every kind.
+struct Files(TempDir);
+
+impl Files {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let [ours, other] = ["ca", "other-ca"].map(|name| {
+            let (_, issued) = Authority::generate(valid_for(9)).expect("made");
+            issued.write(dir.path(), name).expect("written");
+            let file = |extension| dir.path().join(name).with_extension(extension);
+            Authority::read(&file("pem"), &file("key")).expect("read")
+        });
+        let (now, day) = (SystemTime::now(), Duration::from_hours(24));
+        for (name, ca, holder, validity) in [
+            ("node", &ours, "node/3", valid_for(1)),
+            ("client", &ours, "client/a", valid_for(1)),
+            ("foreign", &other, "node/3", valid_for(1)),
+            ("expired", &ours, "node/3", now - 2 * day..now - day),
+            ("early", &ours, "node/3", now + day..now + 2 * day),
+        ] {
+            let issued = ca.issue(&holder.parse().expect("a holder"), &["n3", "::1"], validity);
+            issued
+                .expect("made")
+                .write(dir.path(), name)
+                .expect("written");
+        }
+        Self(dir)
+    }
+
+    fn keys(&self, cert: &str, key: &str) -> Result<Keys, FileError> {
+        let dir = self.0.path();
+        Keys::read(
+            &dir.join(format!("{cert}.pem")),
+            &dir.join(format!("{key}.key")),
+        )
+    }
+
+    fn authorities(&self, file: &str) -> Result<Authorities, FileError> {
+        Authorities::read(&self.0.path().join(file))
+    }
+}
+
+#[tokio::test]
+async fn both_ends_learn_why_a_handshake_fails() {
+    use Refused::{Expired, NoCertificate, Protocol, UnknownCa, WrongName};
+    let files = Files::new();
+    let ca = files.authorities("ca.pem").expect("a CA");
+    for (server, client, host, counted, told) in [
+        ("node", "client", "[::1]", None, "node/3"),
+        ("node", "none", "n3", Some(NoCertificate), "--tls-cert"),
+        (
+            "node",
+            "foreign",
+            "n3",
+            Some(UnknownCa),
+            "not know the CA of",
+        ),
+        (
+            "node",
+            "expired",
+            "n3",
+            Some(Expired),
+            "expired.pem expired on 20",
+        ),
+        (
+            "node",
+            "early",
+            "n3",
+            Some(Expired),
+            "early.pem is not valid before",
+        ),
+        (
+            "node",
+            "client",
+            "n4",
+            Some(WrongName),
+            "names the hosts [n3, ",
+        ),
+        (
+            "foreign",
+            "client",
+            "n3",
+            Some(UnknownCa),
+            "not issued by a CA in",
+        ),
+        (
+            "expired",
+            "client",
+            "n3",
+            Some(Expired),
+            "certificate expired on",
+        ),
+        (
+            "client",
+            "client",
+            "n3",
+            Some(Protocol),
+            "cannot be used here",
+        ),
+    ] {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let keys = files.keys(server, server).expect("keys");
+        let accepting = acceptor(&keys, &ca, ClientCertificates::Required, "h2").accept(far);
+        let serving = async { accepting.await?.write_all(b"settings").await };
+        let connector = Connector::new(ca.clone(), files.keys(client, client).ok());
+        let (served, dialled) = tokio::join!(serving, connector.connect(host, near));
+        let words = match dialled {
+            Ok((_, chain)) => chain.leaf().holder_in_words(),
+            Err(error) => TlsRefused::within(&error).expect("refused").to_string(),
+        };
+        assert!(words.contains(told), "{words}");
+        assert_eq!(served.as_ref().err().map(Refused::of), counted, "{words}");
+    }
+}
+
+#[test]
+fn a_wrong_file_is_named_with_its_fault() {
+    let files = Files::new();
+    let whole = fs::read(files.0.path().join("ca.pem")).expect("read");
+    let torn = [&whole, &whole[..whole.len() / 2]].concat();
+    fs::write(files.0.path().join("torn.pem"), torn).expect("written");
+    for (error, told) in [
+        (
+            files.keys("node", "client").err(),
+            "client.key: this key does not fit",
+        ),
+        (
+            files.keys("node", "none").err(),
+            "none.key: it cannot be read",
+        ),
+        (
+            files.authorities("ca.key").err(),
+            "ca.key: it holds no certificate",
+        ),
+        (files.authorities("node.pem").err(), "is not a CA's"),
+        (
+            files.authorities("torn.pem").err(),
+            "torn.pem: a certificate in it is cut",
+        ),
+        (files.authorities("/dev/zero").err(), "too large"),
+    ] {
+        let error = error.expect(told).to_string();
+        assert!(error.contains(told), "{error}");
+    }
+}
+
+#[test]
+fn only_a_single_exact_uri_makes_a_node() {
+    for (names, holder) in [
+        (&["host", "huntlog:node/3"][..], "node/3"),
+        (&["huntlog:client/node/3"], "client/node/3"),
+        (&["spiffe://x/node/3", "first", "second"], "client/first"),
+        (&[], "client/huntlog:node/3"),
+        (&["host", "huntlog:node/03"], "nobody"),
+        (&["huntlog:node/3/"], "nobody"),
+        (&["huntlog:node/3", "huntlog:client/a"], "nobody"),
+    ] {
+        let mut params = CertificateParams::default();
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "huntlog:node/3");
+        for name in names {
+            let kind = if name.contains(':') {
+                SanType::URI
+            } else {
+                SanType::DnsName
+            };
+            params
+                .subject_alt_names
+                .push(kind((*name).try_into().expect("ASCII")));
+        }
+        let signed = params.self_signed(&KeyPair::generate().expect("a key"));
+        let chain = Chain::parse(&[signed.expect("signed").into()]).expect("parsed");
+        assert_eq!(chain.leaf().holder_in_words(), holder, "{names:?}");
+    }
+}

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -40,7 +41,12 @@ impl FileError {
     reason = "ring has no post-quantum key exchange, but aws-lc is a large C build"
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(CryptoProvider {
+        // rustls chooses P-384 whenever both ends have it, at more than the cost of all the
+        // rest of a handshake. Every client has P-256 (RFC 8446, section 9.1).
+        kx_groups: vec![kx_group::X25519, kx_group::SECP256R1],
+        ..rustls::crypto::ring::default_provider()
+    })
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, FileError> {

@@ -87,7 +87,7 @@ impl Authority {
     /// # Errors
     /// When the system has no random numbers.
     pub fn generate(validity: Range<SystemTime>) -> Result<(Self, Issued), IssueError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         // Each CA has a name of its own, so that two can share a bundle during a rotation.
         let tag = key
             .public_key_raw()
@@ -155,12 +155,17 @@ impl Authority {
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         Ok(Issued {
             cert: params.signed_by(&key, &self.0)?.pem(),
             key: key.serialize_pem(),
         })
     }
+}
+
+/// Makes a P-256 key. rcgen's default, P-384, makes a handshake several times as expensive.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 fn params_of(common_name: &str, validity: Range<SystemTime>) -> CertificateParams {

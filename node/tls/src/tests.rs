@@ -115,7 +115,11 @@ async fn both_ends_learn_why_a_handshake_fails() {
         let connector = Connector::new(ca.clone(), files.keys(client, client).ok());
         let (served, dialled) = tokio::join!(serving, connector.connect(host, near));
         let words = match dialled {
-            Ok((_, chain)) => chain.leaf().holder_in_words(),
+            Ok((stream, chain)) => {
+                let group = stream.get_ref().1.negotiated_key_exchange_group();
+                assert_eq!(group.map(|it| it.name()), Some(rustls::NamedGroup::X25519));
+                chain.leaf().holder_in_words()
+            }
             Err(error) => TlsRefused::within(&error).expect("refused").to_string(),
         };
         assert!(words.contains(told), "{words}");
@@ -182,5 +186,15 @@ fn only_a_single_exact_uri_makes_a_node() {
         let signed = params.self_signed(&KeyPair::generate().expect("a key"));
         let chain = Chain::parse(&[signed.expect("signed").into()]).expect("parsed");
         assert_eq!(chain.leaf().holder_in_words(), holder, "{names:?}");
+    }
+}
+
+#[test]
+fn issued_keys_are_p256() {
+    let files = Files::new();
+    for file in ["ca.key", "node.key"] {
+        let pem = fs::read_to_string(files.0.path().join(file)).expect("read");
+        let key = KeyPair::from_pem(&pem).expect("a key");
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
     }
 }

@@ -178,21 +178,14 @@ fn http1_answer(status: &str, line: &str) -> Vec<u8> {
     format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{line}\n").into()
 }
 
-/// Encodes an empty SETTINGS frame, and a GOAWAY frame with the code INADEQUATE_SECURITY and
-/// `reason`, which gRPC clients show (RFC 9113, section 6.8).
+/// Encodes a GOAWAY frame with the code INADEQUATE_SECURITY and `reason` (RFC 9113, section
+/// 6.8). No SETTINGS frame precedes it: gRPC's C core would count the connection as a success,
+/// and reconnect without any backoff.
 fn go_away(reason: &str) -> Vec<u8> {
     let length = u8::try_from(8 + reason.len()).expect("the reason is short");
-    let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     let header = [0, 0, length, 7, 0, 0, 0, 0, 0];
     let (last_stream, code) = (0u32.to_be_bytes(), 12u32.to_be_bytes());
-    [
-        &settings[..],
-        &header,
-        &last_stream,
-        &code,
-        reason.as_bytes(),
-    ]
-    .concat()
+    [&header[..], &last_stream, &code, reason.as_bytes()].concat()
 }
 
 /// Recognises the protocol from a connection's first bytes. Returns `None` while they are

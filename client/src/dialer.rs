@@ -5,6 +5,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -34,20 +35,22 @@ impl Dialer {
         Self(Arc::new(dial))
     }
 
-    /// Returns a dialer that adds TLS to the connections of `inner`, or to TCP.
-    pub(crate) fn secured(inner: Option<Self>, tls: Tls) -> Self {
+    /// Returns a dialer that adds TLS to the connections of `inner`, or to TCP. The timeout
+    /// does not cover the handshake.
+    pub(crate) fn secured(inner: Option<Self>, tls: Tls, connect_timeout: Duration) -> Self {
         Self::new(move |uri| {
             let (inner, tls) = (inner.clone(), tls.clone());
             Box::pin(async move {
                 let address = uri.authority().expect("addresses are checked").clone();
-                let stream: Box<dyn ByteStream> = match inner {
-                    Some(inner) => (inner.0)(uri).await?,
-                    None => {
-                        let stream = TcpStream::connect(address.as_str()).await?;
-                        stream.set_nodelay(true)?;
-                        Box::new(stream)
+                let dialing = async {
+                    if let Some(inner) = inner {
+                        return (inner.0)(uri).await;
                     }
+                    let stream = TcpStream::connect(address.as_str()).await?;
+                    stream.set_nodelay(true)?;
+                    Ok(Box::new(stream) as Box<dyn ByteStream>)
                 };
+                let stream = tokio::time::timeout(connect_timeout, dialing).await??;
                 let connector = tls.current_connector().await?;
                 let (stream, _) = connector.connect(address.host(), stream).await?;
                 Ok(Box::new(stream) as Box<dyn ByteStream>)

@@ -17,7 +17,7 @@ pub struct ClientOptions {
     pub connections: usize,
     /// The time limit of a call or a batch, all attempts included; at most 30 minutes.
     pub timeout: Duration,
-    /// The time that connecting to one node may take.
+    /// The time that connecting to one node may take. A TLS handshake gets `answer_timeout` more.
     pub connect_timeout: Duration,
     /// The time that a node may stay silent before the client tries another. Open reads and
     /// subscriptions wait at least three seconds. Appends fail over sooner, after

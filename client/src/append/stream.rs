@@ -48,7 +48,7 @@ const ANSWERS_AT_ONCE: usize = 256;
 
 pub(super) struct AppendStream {
     pub(super) address: Arc<str>,
-    connected: bool,
+    pub(super) connected: bool,
     requests: mpsc::Sender<EncodedAppendRequest>,
     events: BoxStream<'static, Result<StreamEvent, Broken>>,
 }

@@ -99,6 +99,9 @@ impl Uplink {
                 let address = self.cluster.target();
                 self.stream = Some(AppendStream::open(&self.cluster, address));
                 (self.useful, self.leaving) = (false, false);
+                if self.awaits_handshake() {
+                    self.trusted_until = now + self.cluster.options.connect_timeout;
+                }
             }
             Some(stream) if self.doubts_at().is_some_and(|at| at <= now) => {
                 let (cluster, doubted) = (Arc::clone(&self.cluster), Arc::clone(&stream.address));
@@ -128,7 +131,12 @@ impl Uplink {
     /// `follow_leader` off never asks.
     fn doubts_at(&self) -> Option<Moment> {
         let asks = self.question.is_none() && self.cluster.options.follow_leader;
-        (self.in_flight > 0 && asks).then_some(self.trusted_until)
+        ((self.in_flight > 0 || self.awaits_handshake()) && asks).then_some(self.trusted_until)
+    }
+
+    /// Whether a TLS handshake is under way, which a paused node would never finish.
+    fn awaits_handshake(&self) -> bool {
+        self.cluster.options.tls.is_some() && self.stream.as_ref().is_some_and(|it| !it.connected)
     }
 
     /// Waits for the next news. Cancel safe.

@@ -63,9 +63,17 @@ impl Attempt {
 
 impl Cluster {
     pub(crate) fn way(&self, address: &str) -> NodeEndpoint {
+        // When all clients reconnect at once, handshakes queue up at the node. Giving up early
+        // would waste its work on them, and lengthen the queue.
+        let connect_timeout = self.options.connect_timeout;
+        let handshake_timeout = self
+            .options
+            .tls
+            .as_ref()
+            .map(|_| self.options.answer_timeout);
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .expect("addresses are checked when they are taken in")
-            .connect_timeout(self.options.connect_timeout)
+            .connect_timeout(connect_timeout + handshake_timeout.unwrap_or_default())
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE.0)
             .keep_alive_timeout(KEEPALIVE.1)
@@ -77,7 +85,7 @@ impl Cluster {
             (Err(error), _) => Some(Dialer::new(move |_| {
                 Box::pin(std::future::ready(Err(io::Error::other(error.clone()))))
             })),
-            (Ok(()), Some(tls)) => Some(Dialer::secured(dialer, tls.clone())),
+            (Ok(()), Some(tls)) => Some(Dialer::secured(dialer, tls.clone(), connect_timeout)),
             (Ok(()), None) => dialer,
         };
         NodeEndpoint { endpoint, dialer }

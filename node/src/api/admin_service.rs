@@ -320,6 +320,12 @@ impl AdminService for AdminApi {
 async fn partition_status(partition: &Partition, health: &HealthState) -> v1::PartitionStatus {
     let group = partition.group().state();
     let progress = partition.group().progress();
+    // A crash can take back a vote that is not on disk yet, so neither its term nor its leader
+    // is reported.
+    let vote = progress.vote;
+    let leader = progress
+        .leader
+        .filter(|id| (vote.term, vote.node_id) == (progress.term, *id));
     let contact = match group.leads() {
         true => None,
         false => partition.lead().since_contact().await,
@@ -332,8 +338,8 @@ async fn partition_status(partition: &Partition, health: &HealthState) -> v1::Pa
     v1::PartitionStatus {
         partition: partition.id().0,
         role: role_to_proto(group.role).into(),
-        term: progress.term,
-        leader_id: progress.leader.map_or(0, |id| id.0),
+        term: vote.term,
+        leader_id: leader.map_or(0, |id| id.0),
         ready: is_ready(partition.id(), health),
         members: members_to_proto(partition),
         last_log_index: progress.last_log_index.unwrap_or(0),

@@ -13,6 +13,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Only this server uses this session name. Reopening the session after a crash fences the
     // old process, and reports the last batch that was applied.
     let producer = client.session("game-server-1").await?;
+    // Each partition counts its own batches. Without `at`, a producer routes them by hunt.
+    let producer = producer.at(client.locate(HUNT).await?).await?;
     println!("batches applied so far: {}", producer.last_sequence());
     let lighthouse = Clue {
         id: "lighthouse".into(),

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_proto::v1;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use crate::append::{self, Command, Commands, Producer};
-use crate::cluster::{Attempt, Cluster, Repeat};
+use crate::append::{self, Commands, Producer};
+use crate::cluster::{Attempt, Cluster, MEMBERS_PARTITION, Repeat};
 use crate::error::{CallError, ConfigError};
 use crate::options::{ClientOptions, SessionOptions};
-use crate::read::{Reader, Start, Subscription};
+use crate::read::{Pages, Reader, Start, StartAll, Subscription, SubscriptionAll};
+use crate::routing::partition_of;
 
 /// A client of one cluster. Cloning it is cheap and shares its connections.
 #[derive(Debug, Clone)]
@@ -20,6 +21,8 @@ pub struct Client {
     cluster: Arc<Cluster>,
     connections: Arc<[Commands]>,
     buffer: Arc<Semaphore>,
+    /// The partition given to [`Self::at`].
+    pin: Option<u32>,
 }
 
 impl Client {
@@ -44,11 +47,40 @@ impl Client {
             cluster,
             connections,
             buffer,
+            pin: None,
         })
     }
 
+    /// Returns a client of one partition, over the same connections. Its sessions, reads,
+    /// subscriptions and lists are that partition's. Nodes refuse them as UNKNOWN_PARTITION if
+    /// there is no such partition.
+    #[must_use]
+    pub fn at(&self, partition: u32) -> Self {
+        Self {
+            pin: Some(partition),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the cluster's number of partitions. A node is asked only once.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn partitions(&self) -> Result<u32, CallError> {
+        self.cluster.partitions(self.timeout()).await
+    }
+
+    /// Returns the partition of a hunt, whether the hunt exists or not.
+    ///
+    /// # Errors
+    /// As [`Self::partitions`].
+    pub async fn locate(&self, hunt: &str) -> Result<u32, CallError> {
+        Ok(partition_of(hunt, self.partitions().await?))
+    }
+
     /// Opens a named session. This fences every earlier producer of that session, in any
-    /// process.
+    /// process. With several partitions, the session is opened in each when it is first needed
+    /// there, unless the client is from [`Self::at`]: see [`Producer`].
     ///
     /// # Errors
     /// When no node opens the session in time, its name is refused, or this client has it open
@@ -66,18 +98,16 @@ impl Client {
         name: &str,
         options: SessionOptions,
     ) -> Result<Producer, CallError> {
-        let name: Arc<str> = name.into();
-        let commands = self.connection_of(&name);
-        let (reply, opened) = oneshot::channel();
-        let open = Command::Open {
-            name: Arc::clone(&name),
-            options,
-            reply,
-        };
-        commands.send(open).map_err(|_| CallError::Closed)?;
-        let opened = opened.await.map_err(|_| CallError::Closed)??;
-        let buffer = Arc::clone(&self.buffer);
-        Ok(Producer::new(name, opened, commands.clone(), buffer))
+        let timeout = options
+            .timeout
+            .unwrap_or(self.timeout())
+            .min(crate::limits::TIMEOUT);
+        let partitions = self.cluster.partitions(timeout).await?;
+        self.cluster.watch_leaders();
+        let pin = self.pin.or((partitions == 1).then(|| self.partition()));
+        let commands = self.connection_of(name).clone();
+        let (id, buffer) = (self.cluster.next_producer(), Arc::clone(&self.buffer));
+        Producer::start(id, name.into(), options, pin, partitions, commands, buffer).await
     }
 
     fn connection_of(&self, session: &str) -> &Commands {
@@ -88,17 +118,39 @@ impl Client {
     }
 
     /// Reads history from `request.from_offset` on. If a node fails, the read continues at
-    /// another.
+    /// another. Unless the client is from [`Self::at`], a filter's hunts choose the partition;
+    /// hunts of several partitions are refused as SPANS_PARTITIONS.
     #[must_use]
     pub fn read(&self, request: v1::ReadRequest) -> Reader {
-        Reader::new(Arc::clone(&self.cluster), request)
+        Reader::new(self.pages(), request)
     }
 
     /// Follows the log. If a node fails, the subscription continues at another, without a
-    /// gap or a duplicate.
+    /// gap or a duplicate. The partition is chosen as for [`Self::read`].
     #[must_use]
     pub fn subscribe(&self, start: Start, filter: Option<v1::Filter>) -> Subscription {
-        Subscription::new(Arc::clone(&self.cluster), start, filter)
+        Subscription::new(self.pages(), start, filter)
+    }
+
+    /// Follows the logs of all partitions.
+    ///
+    /// # Errors
+    /// INVALID if the cursor does not have one part for each partition; no answer in time, which
+    /// [`StartAll::End`] needs from every partition.
+    pub async fn subscribe_all(
+        &self,
+        from: StartAll,
+        filter: Option<v1::Filter>,
+    ) -> Result<SubscriptionAll, CallError> {
+        SubscriptionAll::start(&self.cluster, from, filter).await
+    }
+
+    fn pages<M>(&self) -> Pages<M> {
+        Pages::new(
+            Arc::clone(&self.cluster),
+            self.partition(),
+            self.pin.is_some(),
+        )
     }
 
     /// Returns the configured nodes and those discovered so far, as `host:port`.
@@ -108,10 +160,10 @@ impl Client {
         addresses.iter().map(ToString::to_string).collect()
     }
 
-    /// Returns the partition that all calls are for.
+    /// Returns the partition of the calls that name no hunt.
     #[must_use]
     pub fn partition(&self) -> u32 {
-        self.cluster.options.partition
+        self.pin.unwrap_or(self.cluster.options.partition)
     }
 
     /// Returns the time limit of a call or a batch, all attempts included.
@@ -120,9 +172,8 @@ impl Client {
         self.cluster.options.timeout
     }
 
-    /// Returns a hunt's state and definition. Here and in [`Self::hunts`], [`Self::player`]
-    /// and [`Self::scoreboard`], the client replaces the partition in the request with [its
-    /// own](Self::partition).
+    /// Returns a hunt's state and definition. Here and in [`Self::player`] and
+    /// [`Self::scoreboard`], the client replaces the partition in the request with the hunt's.
     ///
     /// # Errors
     /// NOT_FOUND, or no answer in time.
@@ -130,14 +181,15 @@ impl Client {
         &self,
         mut request: v1::GetHuntRequest,
     ) -> Result<v1::GetHuntResponse, CallError> {
-        request.partition = self.partition();
-        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
-            attempt.hunts().get_hunt(request).await
-        })
-        .await
+        request.partition = self.locate(&request.hunt).await?;
+        self.at(request.partition)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                attempt.hunts().get_hunt(request).await
+            })
+            .await
     }
 
-    /// Returns one page of the hunts.
+    /// Returns one page of the hunts: of all partitions, unless the client is from [`Self::at`].
     ///
     /// # Errors
     /// No answer in time, or a page size out of range.
@@ -145,6 +197,7 @@ impl Client {
         &self,
         mut request: v1::ListHuntsRequest,
     ) -> Result<v1::ListHuntsResponse, CallError> {
+        request.every_partition = self.pin.is_none() && self.partitions().await? > 1;
         request.partition = self.partition();
         self.ask(Repeat::Idempotent, request, |attempt, request| async move {
             attempt.hunts().list_hunts(request).await
@@ -160,11 +213,12 @@ impl Client {
         &self,
         mut request: v1::GetPlayerRequest,
     ) -> Result<v1::GetPlayerResponse, CallError> {
-        request.partition = self.partition();
-        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
-            attempt.hunts().get_player(request).await
-        })
-        .await
+        request.partition = self.locate(&request.hunt).await?;
+        self.at(request.partition)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                attempt.hunts().get_player(request).await
+            })
+            .await
     }
 
     /// Returns one page of a hunt's scoreboard.
@@ -175,11 +229,12 @@ impl Client {
         &self,
         mut request: v1::GetScoreboardRequest,
     ) -> Result<v1::GetScoreboardResponse, CallError> {
-        request.partition = self.partition();
-        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
-            attempt.hunts().get_scoreboard(request).await
-        })
-        .await
+        request.partition = self.locate(&request.hunt).await?;
+        self.at(request.partition)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                attempt.hunts().get_scoreboard(request).await
+            })
+            .await
     }
 
     /// Sends `message` until a node answers it, within the client's time-out.
@@ -195,7 +250,7 @@ impl Client {
     {
         let timeout = self.cluster.options.timeout;
         self.cluster
-            .call(timeout, repeat, |attempt| {
+            .call(self.partition(), timeout, repeat, |attempt| {
                 let request = attempt.request(message.clone());
                 send(attempt, request)
             })
@@ -280,14 +335,15 @@ impl Client {
         .await
     }
 
-    /// Returns one page of the sessions.
+    /// Returns one page of the sessions of [the client's partition](Self::partition).
     ///
     /// # Errors
     /// No answer in time, or a page size out of range.
     pub async fn sessions(
         &self,
-        request: v1::ListSessionsRequest,
+        mut request: v1::ListSessionsRequest,
     ) -> Result<v1::ListSessionsResponse, CallError> {
+        request.partition = self.partition();
         self.ask(Repeat::Idempotent, request, |attempt, request| async move {
             attempt.admin().list_sessions(request).await
         })
@@ -343,12 +399,13 @@ impl Client {
     /// No answer in time.
     pub async fn members(&self) -> Result<v1::ListMembersResponse, CallError> {
         let message = v1::ListMembersRequest {
-            partition: self.partition(),
+            partition: MEMBERS_PARTITION,
         };
-        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
-            attempt.admin().list_members(request).await
-        })
-        .await
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().list_members(request).await
+            })
+            .await
     }
 
     /// Adds a node that belongs to no cluster yet, as a learner. Idempotent. Without
@@ -363,14 +420,15 @@ impl Client {
         force: bool,
     ) -> Result<v1::AddMemberResponse, CallError> {
         let message = v1::AddMemberRequest {
-            partition: self.partition(),
+            partition: MEMBERS_PARTITION,
             node: Some(node),
             force,
         };
-        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
-            attempt.admin().add_member(request).await
-        })
-        .await
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().add_member(request).await
+            })
+            .await
     }
 
     /// Makes a learner a voter once it has caught up. Waits for that within the client's
@@ -384,14 +442,15 @@ impl Client {
         force: bool,
     ) -> Result<v1::PromoteMemberResponse, CallError> {
         let message = v1::PromoteMemberRequest {
-            partition: self.partition(),
+            partition: MEMBERS_PARTITION,
             node_id,
             force,
         };
-        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
-            attempt.admin().promote_member(request).await
-        })
-        .await
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().promote_member(request).await
+            })
+            .await
     }
 
     /// Removes a member for ever. Idempotent.
@@ -404,14 +463,15 @@ impl Client {
         force: bool,
     ) -> Result<v1::RemoveMemberResponse, CallError> {
         let message = v1::RemoveMemberRequest {
-            partition: self.partition(),
+            partition: MEMBERS_PARTITION,
             node_id,
             force,
         };
-        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
-            attempt.admin().remove_member(request).await
-        })
-        .await
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().remove_member(request).await
+            })
+            .await
     }
 
     /// Takes the answering node out of service, or puts it back if `undo` is true.
@@ -436,12 +496,13 @@ impl Client {
     /// in time.
     pub async fn finalize_upgrade(&self) -> Result<v1::FinalizeUpgradeResponse, CallError> {
         let message = v1::FinalizeUpgradeRequest {
-            partition: self.partition(),
+            partition: MEMBERS_PARTITION,
         };
-        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
-            attempt.admin().finalize_upgrade(request).await
-        })
-        .await
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().finalize_upgrade(request).await
+            })
+            .await
     }
 
     /// Advances the log's time to the nodes' clocks, unless the clocks are past `until`.
@@ -475,10 +536,15 @@ impl Client {
             partition: self.partition(),
         };
         self.cluster
-            .call(timeout, Repeat::OnlyIfNotApplied, |attempt| {
-                let request = attempt.request(message);
-                async move { attempt.admin().take_snapshot(request).await }
-            })
+            .call(
+                self.partition(),
+                timeout,
+                Repeat::OnlyIfNotApplied,
+                |attempt| {
+                    let request = attempt.request(message);
+                    async move { attempt.admin().take_snapshot(request).await }
+                },
+            )
             .await
     }
 }

@@ -120,7 +120,7 @@ impl std::error::Error for Refusal {}
 /// The cause of a batch's failure.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
-    /// A node refused the batch, and trying again cannot help.
+    /// A node or this client refused the batch, and trying again cannot help.
     #[error("{0}")]
     Refused(Arc<Refusal>),
     /// The batch's deadline passed.
@@ -179,6 +179,9 @@ pub enum InvalidBatch {
     /// The batch has no event.
     #[error("a batch needs at least one event")]
     Empty,
+    /// The batch has a fixed sequence, but its producer has no fixed partition.
+    #[error("a fixed sequence belongs to one partition: pin the producer with `at`")]
+    NotPinned,
     /// The batch has too many events.
     #[error("{events} events in one batch; at most {max} are allowed")]
     TooManyEvents {
@@ -255,7 +258,7 @@ impl AppendError {
 /// The error of a failed call that is not an append.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// A node refused the call, and trying again cannot help.
+    /// A node or this client refused the call, and trying again cannot help.
     #[error("{0}")]
     Refused(Arc<Refusal>),
     /// No node answered in time.

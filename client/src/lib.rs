@@ -28,6 +28,7 @@
 //!   shrinks its congestion window and then grows it again (AIMD, `append/congestion.rs`).
 //!   All other bounds are in [`limits`].
 //! - **Quotas.** Once a quota has refused a batch, the client sends at the quota's rate.
+//! - **Partitions.** Each batch goes to the partition of its hunts. See [`Producer`].
 //! - **Finding the leader**, and continuing reads and subscriptions at another node when a
 //!   node fails.
 
@@ -42,6 +43,7 @@ pub mod event;
 pub mod limits;
 mod options;
 mod read;
+mod routing;
 mod status;
 
 pub use append::{Appended, EventAppended, Producer, Ticket, sequencer};
@@ -53,4 +55,7 @@ pub use error::{
 };
 pub use huntlog_proto::v1 as proto;
 pub use options::{ClientOptions, SessionOptions};
-pub use read::{Reader, Start, Subscription};
+pub use read::{
+    InvalidCursor, Reader, Start, StartAll, Subscription, SubscriptionAll, VectorCursor,
+};
+pub use routing::partition_of;

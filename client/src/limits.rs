@@ -19,7 +19,7 @@ pub const LOGGED_BATCH_BYTES: usize = 5 << 20;
 pub const EVENT_BYTES: usize = 1 << 20;
 
 /// The maximum length of the name of a session, hunt or player, in bytes.
-pub const NAME_BYTES: usize = 128;
+pub const NAME_BYTES: usize = huntlog_ids::ID_BYTES_MAX;
 
 /// The maximum length of a title, or of a player's display name, in bytes.
 pub const TEXT_BYTES: usize = 1_024;
@@ -36,6 +36,10 @@ pub const HUNT_CLUES: usize = 4_096;
 /// The maximum size of the unanswered batches on one connection, in bytes. A node allows
 /// more (8 MiB), so it never refuses a batch because of this client's unanswered bytes.
 pub const IN_FLIGHT_BYTES_PER_CONNECTION: usize = 6 << 20;
+
+/// The number of unanswered batches that the partitions on one stream divide among them. A node
+/// takes no more from a stream, so beyond it one partition would hold up the others.
+pub const IN_FLIGHT_BATCHES_PER_SHARED_STREAM: usize = 4_096;
 
 /// The initial congestion window of a connection, in batches. During slow start the window can
 /// double with each round trip. Slow start ends when the cluster refuses a batch as overloaded,
@@ -82,6 +86,10 @@ pub const STREAM_DOUBT: Duration = Duration::from_millis(200);
 /// together last about as long as an election. After that, the client asks every
 /// [`STREAM_DOUBT`].
 pub const STREAM_DOUBT_AGAIN: (Duration, u32) = (Duration::from_millis(40), 8);
+
+/// The shortest interval between a connection's queries for leaders, with several partitions.
+/// There the queries only back up the watch, and each answer describes every partition.
+pub const FALLBACK_QUERY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time for which an unreachable node is avoided while another can be tried. It doubles
 /// with each consecutive failure, from the first value to the second.

@@ -10,10 +10,10 @@ use crate::limits;
 /// Settings of a [`Client`](crate::Client).
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
-    /// The partition that all calls are for.
+    /// The partition of the calls that name no hunt.
     pub partition: u32,
-    /// The number of connections that carry the appends, at least 1. Sessions are spread
-    /// over them by name; thousands share one.
+    /// The number of connections that carry the appends to each leader, at least 1. Sessions
+    /// are spread over them by name; thousands share one.
     pub connections: usize,
     /// The time limit of a call or a batch, all attempts included; at most 30 minutes.
     pub timeout: Duration,

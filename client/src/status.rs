@@ -49,6 +49,7 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         Known::NoLeader
         | Known::Draining
         | Known::Starting
+        | Known::Quarantined
         | Known::Deadline
         | Known::LeadershipLost
         // Other endpoints may belong to the right cluster.
@@ -59,7 +60,7 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         Known::SequenceGap => Handling::Gap,
         Known::Fenced => Handling::Fenced,
         Known::SessionUnknown => Handling::SessionForgotten,
-        Known::RevisionMismatch => Handling::Decided,
+        Known::RevisionMismatch | Known::NotHere => Handling::Decided,
         Known::PayloadMismatch => Handling::Taken,
         Known::Invalid
         | Known::Unauthenticated
@@ -190,6 +191,16 @@ pub(crate) fn transport_refusal(message: impl Into<String>) -> Refusal {
         retry_after: None,
         metadata: BTreeMap::new(),
         violations: Vec::new(),
+    }
+}
+
+/// Creates the refusal of a request that the client does not send.
+pub(crate) fn own_refusal(code: Code, reason: ErrorReason, message: impl Into<String>) -> Refusal {
+    Refusal {
+        code,
+        reason: reason.into(),
+        disposition: Disposition::NotApplied,
+        ..transport_refusal(message)
     }
 }
 

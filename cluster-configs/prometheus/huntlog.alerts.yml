@@ -23,23 +23,23 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#forming
       - alert: HuntlogNoLeader
-        expr: '(max by (job, partition) (huntlog:leads) == 0 or max by (job) (huntlog_ready) unless on (job) huntlog_is_leader) unless on (job) huntlog_ready == 1'
+        expr: '(min by (job) (max by (job, partition) (huntlog:leads)) == 0 or max by (job) (huntlog_ready) unless on (job) huntlog_is_leader) unless on (job) huntlog_ready == 1 or max by (job, partition) (huntlog:leads) == 0 and on (job) huntlog_ready == 1 unless on (job, partition) (huntlog_is_leader unless huntlog_leaderless == 1 and on (job, instance) huntlog_ready == 1)'
         for: 30s
         labels:
           severity: critical
         annotations:
           summary: "No node leads with a quorum behind it"
-          description: "Appends and linearizable reads are refused. Nothing that was acknowledged is lost. Bring a majority of the voters up, and let them reach each other. If they are, check their disks, and that `raft.election_max_ms` is twice their round trip."
+          description: "The partition's appends and linearizable reads are refused. Nothing that was acknowledged is lost. Bring a majority of the voters up, and let them reach each other. If they are, check their disks, and that `raft.election_max_ms` is twice their round trip."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#no_leader
       - alert: HuntlogLeaderSilent
-        expr: 'max by (job, instance) (huntlog_health{code=~"leader_silent|no_leader"}) == 1'
+        expr: 'max by (job, instance) (huntlog_health{code=~"leader_silent|no_leader"} or huntlog_leaderless) == 1'
         for: 1m
         labels:
           severity: warning
         annotations:
           summary: "A node has lost contact with its leader, or a leader with its quorum"
-          description: "The node refuses appends and linearizable reads, so its clients have to use another one. Check the network between its peer port and those of the others, in both directions."
+          description: "The node refuses the partition's appends and linearizable reads, so its clients have to use another one. It stays ready while another partition has a leader. Check the network between its peer port and those of the others, in both directions."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#leader_silent
       - alert: HuntlogCatchingUp
@@ -142,6 +142,26 @@ groups:
           description: "Until the job succeeds, the disk fills, damage stays unseen, or the next start asks the wrong peers. Remove the cause that the log names. The node tries again by itself."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#job_failed
+      - alert: HuntlogPartitionQuarantined
+        expr: 'huntlog_health{code="partition_quarantined"} == 1'
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node has stopped a partition, because its state differs from another node's"
+          description: "The partition has one replica less, and stops if a majority of them does. The node serves its other partitions. Keep the data directories, and report it with a bundle. The node's message says how to tell which side is wrong, and how to repair it."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#partition_quarantined
+      - alert: HuntlogPartitionsBehind
+        expr: 'max by (job) (huntlog_health{code="partitions_behind"} == 1)'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A change of the members has not reached all partitions"
+          description: "These partitions keep their old members, and may still need a removed node. Keep old and new nodes running. The change finishes by itself once each partition has a leader, and a new voter has caught up in it."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#partitions_behind
       - alert: HuntlogNoQuorum
         expr: 'min by (job) (huntlog:failure_tolerance) < 0 or max by (job) (huntlog:up) == 0 or max by (job) (last_over_time(huntlog:up[15m])) unless on (job) huntlog:up'
         for: 1m
@@ -153,7 +173,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#no_quorum
       - alert: HuntlogFailureToleranceZero
-        expr: 'huntlog:failure_tolerance == 0 and max by (job, partition) (huntlog_voters) > 1'
+        expr: 'min by (job) (huntlog:failure_tolerance == 0 and max by (job, partition) (huntlog_voters) > 1)'
         for: 5m
         labels:
           severity: critical
@@ -163,7 +183,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#failure_tolerance_zero
       - alert: HuntlogDigestsIgnored
-        expr: 'huntlog_applied_log_index < on (job, instance) group_left huntlog_setting{key="raft.ignore_digests_through"}'
+        expr: 'min by (job, instance) (huntlog_applied_log_index) < on (job, instance) huntlog_setting{key="raft.ignore_digests_through"}'
         for: 1h
         labels:
           severity: warning
@@ -213,7 +233,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#other_cluster
       - alert: HuntlogLeadersDisagree
-        expr: 'max by (job, partition) (huntlog_leader_id) != min by (job, partition) (huntlog_leader_id > 0)'
+        expr: 'count by (job) (max by (job, partition) (huntlog_leader_id) != min by (job, partition) (huntlog_leader_id > 0))'
         for: 1m
         labels:
           severity: warning
@@ -223,7 +243,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#leaders_disagree
       - alert: HuntlogLeaderChanges
-        expr: 'huntlog:leader_changes:increase10m > 3'
+        expr: 'max by (job) (huntlog:leader_changes:increase10m) > 3'
         for: 1m
         labels:
           severity: warning
@@ -232,6 +252,16 @@ groups:
           description: "Each election holds appends up for some hundred milliseconds. Look for a slow disk, a lossy network or a starved process. Raise `raft.election_min_ms` and `raft.election_max_ms` if such pauses are normal."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#leader_changes
+      - alert: HuntlogLeadersUneven
+        expr: 'max by (job) (huntlog:partitions_led) - min by (job) (huntlog:partitions_led) > 1'
+        for: 10m
+        labels:
+          severity: info
+        annotations:
+          summary: "A voter leads at least two partitions more than another"
+          description: "That node reaches its limits first, and its failure holds up more hunts. If `cluster.balance_after_seconds` is 0, set it or move leaders with `huntctl leader transfer`. Otherwise check whether the node with the fewest lags."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#leaders_uneven
       - alert: HuntlogPeerUnreachable
         expr: 'huntlog_peer_last_contact_seconds > 3 and on (job, peer) label_replace(huntlog_build_info, "peer", "$1", "node_id", "(.+)")'
         for: 1m
@@ -253,7 +283,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#peer_slow
       - alert: HuntlogReplicaLagging
-        expr: 'huntlog:replication_lag_entries > 1000 or huntlog:apply_lag_entries > 1000'
+        expr: 'max by (job, peer) (huntlog:replication_lag_entries) > 1000 or max by (job, instance) (huntlog:apply_lag_entries) > 1000'
         for: 2m
         labels:
           severity: warning
@@ -263,7 +293,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#replica_lagging
       - alert: HuntlogEvenVoters
-        expr: '(max by (job, partition) (huntlog_voters) > 0) % 2 == 0'
+        expr: 'min by (job) ((max by (job, partition) (huntlog_voters) > 0) % 2) == 0'
         for: 1h
         labels:
           severity: warning
@@ -273,7 +303,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#even_voters
       - alert: HuntlogLearnerWaiting
-        expr: 'max by (job, partition) (huntlog_learners) > 0'
+        expr: 'max by (job) (huntlog_learners) > 0'
         for: 1h
         labels:
           severity: info
@@ -293,7 +323,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#version_skew
       - alert: HuntlogUpgradeNotFinalized
-        expr: 'min by (job) (huntlog_feature_level_max) > max by (job) (huntlog_feature_level)'
+        expr: 'min by (job) (huntlog_feature_level_max) > min by (job) (max by (job, partition) (huntlog_feature_level))'
         for: 24h
         labels:
           severity: info
@@ -313,7 +343,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#settings_differ
       - alert: HuntlogHistoryDiffers
-        expr: 'huntlog_first_log_index > on (job, partition) group_left min by (job, partition) (huntlog_first_log_index) unless on (job, instance) huntlog_setting{key=~"retention.*"} > 0'
+        expr: 'max by (job, instance) (huntlog_first_log_index > on (job, partition) group_left min by (job, partition) (huntlog_first_log_index)) unless on (job, instance) huntlog_setting{key=~"retention.*"} > 0'
         for: 1h
         labels:
           severity: info
@@ -323,7 +353,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#history_differs
       - alert: HuntlogAppendSlow
-        expr: 'huntlog:append_seconds:p99 > 0.1024'
+        expr: 'max by (job) (huntlog:append_seconds:p99) > 0.1024'
         for: 10m
         labels:
           severity: warning
@@ -343,7 +373,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#overloaded
       - alert: HuntlogUnknownOutcomes
-        expr: 'huntlog:unknown_outcomes:rate1m > 0'
+        expr: 'max by (job) (huntlog:unknown_outcomes:rate1m) > 0'
         for: 5m
         labels:
           severity: warning
@@ -523,7 +553,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#unsafe_file_system
       - alert: HuntlogSnapshotStale
-        expr: 'huntlog_snapshot_age_seconds > on (job, instance) group_left 4 * huntlog_setting{key="snapshot.every_seconds"} and huntlog_snapshot_pending_bytes > 0'
+        expr: 'max by (job, instance) (huntlog_snapshot_age_seconds > on (job, instance) group_left 4 * huntlog_setting{key="snapshot.every_seconds"} and huntlog_snapshot_pending_bytes > 0)'
         for: 5m
         labels:
           severity: warning

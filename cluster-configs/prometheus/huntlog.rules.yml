@@ -9,7 +9,15 @@ groups:
 
       # A leader that is cut off goes on calling itself the leader.
       - record: huntlog:leads
-        expr: huntlog_is_leader unless on (job, instance) huntlog_health{code="leader_silent"} == 1 or 0 * huntlog_is_leader
+        expr: >-
+          huntlog_is_leader unless huntlog_leaderless == 1
+          unless on (job, instance) huntlog_health{code="leader_silent"} == 1
+          or 0 * huntlog_is_leader or 0 * huntlog_quarantined
+      # Of the voters in service. Only voters tell a failure tolerance.
+      - record: huntlog:partitions_led
+        expr: >-
+          sum by (job, instance) (huntlog:leads)
+          and on (job, instance) huntlog_failure_tolerance and on (job, instance) huntlog_ready == 1
       # Each voter counts the voters that it reaches; one whose disk hangs answers, but is of no
       # use. There is a quorum if the best connected voter has one. That voter may fail next, so
       # the second best says what the cluster survives.
@@ -22,9 +30,12 @@ groups:
         expr: >-
           max by (job, partition) (huntlog:voters_to_spare) < 0
           or clamp_min(min by (job, partition) (topk by (job, partition) (2, huntlog:voters_to_spare)), 0)
-      # Rounded down, because increase() extrapolates.
+      # Rounded down, because increase() extrapolates. Every replica sees a change, but only the
+      # old leader knows that it was made to even out the leaders.
       - record: huntlog:leader_changes:increase10m
-        expr: floor(max by (job, partition) (increase(huntlog_leader_changes_total[10m])))
+        expr: >-
+          floor(clamp_min(max by (job, partition) (increase(huntlog_leader_changes_total[10m]))
+          - sum by (job, partition) (increase(huntlog_leaders_balanced_total[10m]) or 0 * huntlog_leader_changes_total), 0))
 
       # Every replica applies every event, and applies some again after a restart. The leader's
       # rate stands for the partition.

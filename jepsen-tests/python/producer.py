@@ -9,15 +9,18 @@ from stubs import event_pb, service_pb
 class Producer:
     """One session, used through whichever node is asked."""
 
-    def __init__(self, node, session: str):
+    def __init__(self, node, session: str, partition: int = 0):
         self.session = session
+        self.partition = partition
         self.sequence = 0
         # Sequence -> offsets of its accepted events.
         self.acknowledged: dict[int, list[int]] = {}
         self.epoch = self.open(node, os.urandom(16)).epoch
 
     def open(self, node, nonce: bytes):
-        request = service_pb.OpenSessionRequest(session=self.session, nonce=nonce)
+        request = service_pb.OpenSessionRequest(
+            partition=self.partition, session=self.session, nonce=nonce
+        )
         return node.events.OpenSession(request, timeout=10, wait_for_ready=True)
 
     def request(self, events, *, sequence=None, epoch=None, expected=()):
@@ -26,13 +29,14 @@ class Producer:
             self.sequence += 1
             sequence = self.sequence
         return service_pb.AppendRequest(
+            partition=self.partition,
             batch=service_pb.Batch(
                 session=self.session,
                 epoch=self.epoch if epoch is None else epoch,
                 sequence=sequence,
                 events=events,
                 expected_revisions=expected,
-            )
+            ),
         )
 
     def append(self, node, events, **named):

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
-use huntlog_proto::v1::{GetStatusRequest, GetStatusResponse};
+use huntlog_proto::v1::{GetStatusRequest, GetStatusResponse, PartitionStatus};
 use huntlog_tls::TlsRefused;
 use huntlog_tls::issue::valid_for;
 use tempfile::TempDir;
@@ -77,6 +77,7 @@ pub struct Cluster {
     disks: BTreeMap<u64, LoopDisk>,
     dir: PathBuf,
     secrets: Option<Secrets>,
+    partitions: u32,
     /// Removes the directory when dropped.
     _temporary: Option<TempDir>,
 }
@@ -111,8 +112,27 @@ impl Cluster {
             disks: BTreeMap::new(),
             dir: dir.to_owned(),
             secrets: None,
+            partitions: 1,
             _temporary: None,
         })
+    }
+
+    /// Configures all nodes, later ones too, for this number of partitions. This has to happen
+    /// once, before the first start.
+    ///
+    /// # Errors
+    /// When the files cannot be written.
+    pub fn with_partitions(mut self, partitions: u32) -> Result<Self, ClusterError> {
+        self.partitions = partitions;
+        for node in &self.nodes {
+            write_partitions(node.spec(), partitions)?;
+        }
+        Ok(self)
+    }
+
+    /// The number of partitions.
+    pub fn partitions(&self) -> u32 {
+        self.partitions
     }
 
     /// Makes all nodes, later ones too, require TLS from their next start on. Each has
@@ -216,6 +236,7 @@ impl Cluster {
     /// When the files cannot be written.
     pub fn prepare_spec(&mut self, spec: NodeSpec, extra: &str) -> Result<&NodeSpec, ClusterError> {
         write_files(&spec, &[], extra)?;
+        write_partitions(&spec, self.partitions)?;
         let mut node = NodeProcess::new(spec);
         if let Some(secrets) = &self.secrets {
             secure_node(&mut node, secrets, "");
@@ -229,7 +250,15 @@ impl Cluster {
     /// # Errors
     /// When a node is not ready within half a minute.
     pub async fn start(count: u64) -> Result<Self, ClusterError> {
-        let mut cluster = Self::prepare(count, "")?;
+        Self::start_partitioned(count, 1).await
+    }
+
+    /// Does the same as [`Self::start`], with this number of partitions.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_partitioned(count: u64, partitions: u32) -> Result<Self, ClusterError> {
+        let mut cluster = Self::prepare(count, "")?.with_partitions(partitions)?;
         cluster.start_all()?;
         cluster.wait_ready().await?;
         Ok(cluster)
@@ -318,7 +347,27 @@ impl Cluster {
         Some(status.await.ok()?.ok()?.into_inner())
     }
 
-    /// Waits until every running node is ready.
+    /// Asks the node `id` for the status of one partition; `None` when it does not answer or
+    /// does not run that partition.
+    pub async fn replica(&self, id: u64, partition: u32) -> Option<PartitionStatus> {
+        let mut replicas = self.status(id).await?.partitions.into_iter();
+        replicas.find(|replica| replica.partition == partition)
+    }
+
+    /// Whether the node `id` answers, and is ready in every partition.
+    pub async fn is_ready(&self, id: u64) -> bool {
+        let replicas = self.all_replicas(id).await;
+        replicas.is_some_and(|replicas| replicas.iter().all(|replica| replica.ready))
+    }
+
+    /// The status of each partition on the node `id`; `None` unless it runs all of them.
+    async fn all_replicas(&self, id: u64) -> Option<Vec<PartitionStatus>> {
+        let status = self.status(id).await?;
+        let all = status.partitions.len() == status.partition_count.max(1) as usize;
+        all.then_some(status.partitions)
+    }
+
+    /// Waits until every running node is ready in every partition.
     ///
     /// # Errors
     /// When a node is not ready within half a minute, or as soon as a node exits.
@@ -339,8 +388,7 @@ impl Cluster {
                         log: last_lines(node),
                     }));
                 }
-                let status = self.status(node.spec().id).await?;
-                if status.partitions.is_empty() || status.partitions.iter().any(|p| !p.ready) {
+                if !self.is_ready(node.spec().id).await {
                     return None;
                 }
             }
@@ -350,16 +398,24 @@ impl Cluster {
             .await?
     }
 
-    /// Waits until the running nodes agree on a leader among them, and returns its id.
+    /// Waits until the running nodes agree on a leader of partition 0 among them, and returns
+    /// its id.
     ///
     /// # Errors
     /// When they do not agree within half a minute.
     pub async fn leader(&self) -> Result<u64, ClusterError> {
-        self.wait_for("a leader", async || {
+        self.leader_of(0).await
+    }
+
+    /// Does the same as [`Self::leader`] for any partition.
+    ///
+    /// # Errors
+    /// As [`Self::leader`].
+    pub async fn leader_of(&self, partition: u32) -> Result<u64, ClusterError> {
+        self.wait_for(&format!("a leader of partition {partition}"), async || {
             let mut leader = None;
             for node in self.nodes.iter().filter(|node| node.runs()) {
-                let status = self.status(node.spec().id).await?;
-                let seen = status.partitions.first()?.leader_id;
+                let seen = self.replica(node.spec().id, partition).await?.leader_id;
                 if seen == 0 || leader.is_some_and(|leader| leader != seen) {
                     return None;
                 }
@@ -375,7 +431,8 @@ impl Cluster {
     }
 
     /// Waits until every running node has applied the same log index, and returns that
-    /// index and the digest of each node.
+    /// index and the digest of each node. With several partitions it waits for all of them, and
+    /// returns the sum of their indexes and each node's digests joined.
     ///
     /// # Errors
     /// When this takes longer than half a minute.
@@ -392,18 +449,17 @@ impl Cluster {
         limit: Duration,
     ) -> Result<(u64, Vec<Vec<u8>>), ClusterError> {
         self.wait_within(limit, "the same applied index on every node", async || {
-            let mut index = None;
+            let mut settled: Option<Vec<u64>> = None;
             let mut digests = Vec::new();
             for node in self.nodes.iter().filter(|node| node.runs()) {
-                let status = self.status(node.spec().id).await?;
-                let partition = status.partitions.first()?;
-                if index.is_some_and(|index| index != partition.digest_log_index) {
+                let replicas = self.all_replicas(node.spec().id).await?;
+                let indexes: Vec<u64> = replicas.iter().map(|one| one.digest_log_index).collect();
+                if *settled.get_or_insert_with(|| indexes.clone()) != indexes {
                     return None;
                 }
-                index = Some(partition.digest_log_index);
-                digests.push(partition.digest.to_vec());
+                digests.push(replicas.into_iter().flat_map(|one| one.digest).collect());
             }
-            Some((index?, digests))
+            Some((settled?.iter().sum(), digests))
         })
         .await
     }
@@ -514,6 +570,18 @@ fn with_timers(extra: &str) -> String {
 fn write_files(spec: &NodeSpec, members: &[NodeSpec], extra: &str) -> Result<(), ClusterError> {
     fs::create_dir_all(&spec.dir)
         .and_then(|()| fs::write(spec.config_file(), toml(spec, members, extra)))
+        .map_err(|source| ProcessError::io("writing a configuration", source).into())
+}
+
+/// Adds the number of partitions to a configuration. One partition is left unsaid, because
+/// earlier releases do not know the key.
+fn write_partitions(spec: &NodeSpec, partitions: u32) -> Result<(), ClusterError> {
+    if partitions == 1 {
+        return Ok(());
+    }
+    let section = format!("[cluster]\npartitions = {partitions}\n");
+    fs::read_to_string(spec.config_file())
+        .and_then(|text| fs::write(spec.config_file(), text.replace("[cluster]\n", &section)))
         .map_err(|source| ProcessError::io("writing a configuration", source).into())
 }
 

@@ -14,6 +14,7 @@ mod interrupt;
 mod lock;
 pub mod memory;
 mod metrics;
+mod middlebox;
 mod names;
 mod network;
 mod node;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
+use huntlog_machine::{LATEST_LEVEL, RELEASE_0_3};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::Deserialize;
@@ -212,7 +213,7 @@ fn longest_stall(batches: &[Acknowledged], from_ns: u64) -> Duration {
     Duration::from_nanos(stalls.max().unwrap_or_default())
 }
 
-/// An event that only a log at the newest feature level can hold.
+/// An event that needs feature level 3, the last level that changed events.
 fn newest_event(hunt: &str) -> String {
     let clue = json!({"id": "clue", "answers": ["answer"]});
     let definition = json!({"clues": [clue], "answer_rule": 2});
@@ -430,21 +431,22 @@ impl Upgrade {
         Ok(())
     }
 
-    /// Finalizes the upgrade. An event of the newest level is refused before and
-    /// accepted after.
+    /// Finalizes the upgrade. The newest event is accepted afterwards, and refused before
+    /// unless the old release had it.
     async fn finalize(&mut self) -> Result<(), UpgradeError> {
-        let early = newest_event("early");
-        let words = ["feature level", "nothing was applied"];
-        check_refused(self.ask(&["event", "append", &early]).await, &words)?;
+        let in_force = |level: u32| format!("feature level {level} is in force");
+        let before = self.ask_patiently(&["cluster", "status"]).await?;
+        if !(RELEASE_0_3..LATEST_LEVEL).any(|level| before.contains(&in_force(level))) {
+            let early = newest_event("early");
+            let words = ["feature level", "nothing was applied"];
+            check_refused(self.ask(&["event", "append", &early]).await, &words)?;
+        }
         let began = Instant::now();
         self.ask_patiently(&["cluster", "finalize"]).await?;
         let took = began.elapsed();
         self.ask(&["cluster", "finalize"]).await?;
         let told = self.ask(&["cluster", "status"]).await?;
-        let wanted = format!(
-            "feature level {} is in force",
-            huntlog_machine::LATEST_LEVEL
-        );
+        let wanted = in_force(LATEST_LEVEL);
         if !told.contains(&wanted) {
             return Err(wrong(format!("no `{wanted}` in: {told}")));
         }

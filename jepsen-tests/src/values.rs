@@ -1,10 +1,10 @@
 //! The values that test clients append and read, in real and simulated runs. Each value is
 //! stored as an event, and the event's hunt serves as the key.
 
-use huntlog_client::event;
 use huntlog_client::proto::event::Kind;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::{Clue, CommittedEvent, Event, EventOutcome, HuntDefinition};
+use huntlog_client::{event, partition_of};
 
 use crate::history::{Append, Client, Op, OpenOp};
 
@@ -21,6 +21,16 @@ pub(crate) fn definition() -> HuntDefinition {
         }],
         ..HuntDefinition::default()
     }
+}
+
+/// The ids among `prefix-0`, `prefix-1` and so on that belong to `partition`.
+pub(crate) fn hunts_in(
+    prefix: String,
+    partition: u32,
+    partitions: u32,
+) -> impl Iterator<Item = String> {
+    let ids = (0_u64..).map(move |number| format!("{prefix}-{number}"));
+    ids.filter(move |id| partition_of(id, partitions) == partition)
 }
 
 /// Makes the event that carries the value of `append`, with `padding` more bytes.

@@ -54,7 +54,7 @@ pub const BATCH_EVENTS_MAX: usize = 4096;
 /// concern.
 pub const BATCH_EXPECTED_REVISIONS_MAX: usize = BATCH_EVENTS_MAX;
 /// Maximum size of an id: of a session, hunt, player, clue, treasure, hint, or custom type.
-pub const ID_BYTES_MAX: usize = 128;
+pub const ID_BYTES_MAX: usize = huntlog_ids::ID_BYTES_MAX;
 /// Minimum size of the nonce that opens a session. Shorter nonces could repeat by chance.
 pub const SESSION_NONCE_BYTES_MIN: usize = 8;
 /// Maximum size of the nonce that opens a session.
@@ -89,8 +89,6 @@ const _: () = assert!(
         <= REQUEST_OVERHEAD_BYTES_MAX
 );
 const _: () = assert!(EVENT_BYTES_MAX <= BATCH_BYTES_MAX);
-// The node and the machine agree on the longest id.
-const _: () = assert!(ID_BYTES_MAX == huntlog_machine::limits::ID_BYTES_MAX);
 const _: () = assert!(PAGE_ITEMS_DEFAULT <= PAGE_ITEMS_MAX);
 const _: () = assert!(SESSION_NONCE_BYTES_MIN <= SESSION_NONCE_BYTES_MAX);
 
@@ -283,6 +281,9 @@ pub const IN_FLIGHT_BYTES_MAX: usize = 64 * MIB;
 /// Maximum size of the unanswered appends of one connection, so that one client cannot take
 /// the whole budget.
 pub const IN_FLIGHT_BYTES_PER_CONNECTION_MAX: usize = 8 * MIB;
+/// Maximum size of one partition's unanswered appends on its leader, if there are several
+/// partitions.
+pub const IN_FLIGHT_BYTES_PER_PARTITION_MAX: usize = IN_FLIGHT_BYTES_MAX / 2;
 /// Minimum number of bytes charged to the budget for one append. A small append's bookkeeping
 /// (waiter, queue slots, spans) takes more memory than its payload.
 pub const IN_FLIGHT_BYTES_PER_APPEND_MIN: usize = KIB;
@@ -292,6 +293,15 @@ pub const IN_FLIGHT_APPENDS_MAX: usize = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_P
 /// Maximum number of unanswered batches of one `AppendStream`. At this number the node
 /// stops reading from the stream.
 pub const APPEND_STREAM_IN_FLIGHT_BATCHES_MAX: usize = 4096;
+/// Maximum number of a stream's batches in flight that belong to one of several partitions.
+/// More are refused, so that the rest of the stream stays open to the other partitions.
+pub const APPEND_STREAM_PARTITION_BATCHES_MAX: usize = APPEND_STREAM_IN_FLIGHT_BATCHES_MAX / 4 * 3;
+/// Maximum number of refusals that wait for earlier answers, on a stream of several partitions.
+/// At this number the node stops waiting for those answers.
+pub const APPEND_STREAM_REFUSALS_MAX: usize = 4096;
+/// Maximum size of a connection's appends in flight that belong to one of several partitions.
+pub const CONNECTION_PARTITION_BYTES_MAX: usize = IN_FLIGHT_BYTES_PER_CONNECTION_MAX / 4 * 3;
+const _: () = assert!(CLIENT_MESSAGE_BYTES_MAX <= CONNECTION_PARTITION_BYTES_MAX);
 
 /// Size up to which the proposer puts waiting commands into one entry.
 pub const ENTRY_BYTES_TARGET: usize = MIB;
@@ -317,6 +327,11 @@ pub const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of entries that the proposer has handed to Raft and that are not applied
 /// yet.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
+/// Number of entries that a partition can have in flight whatever the others do.
+pub const ENTRIES_IN_FLIGHT_RESERVED: usize = 2;
+/// Number of further entries in flight, which a node's partitions share. More entries in flight
+/// would be smaller ones, and each has a fixed cost.
+pub const ENTRIES_IN_FLIGHT_SHARED: usize = ENTRIES_IN_FLIGHT_MAX - ENTRIES_IN_FLIGHT_RESERVED;
 
 /// Maximum size of one outcome in the answer to a batch: two ids, some numbers, framing, and a
 /// fixed allowance for names of unlocked clues. Names beyond the allowance count towards
@@ -340,7 +355,7 @@ const _: () =
     assert!(huntlog_machine::limits::RECORD_BYTES_MAX <= huntlog_storage::limits::RECORD_BYTES_MAX);
 // The largest append fits the share of one connection.
 const _: () = assert!(CLIENT_MESSAGE_BYTES_MAX <= IN_FLIGHT_BYTES_PER_CONNECTION_MAX);
-const _: () = assert!(IN_FLIGHT_BYTES_PER_CONNECTION_MAX <= IN_FLIGHT_BYTES_MAX);
+const _: () = assert!(IN_FLIGHT_BYTES_PER_CONNECTION_MAX <= IN_FLIGHT_BYTES_PER_PARTITION_MAX);
 // A connection's flow-control window does not exceed its share of the append budget.
 const _: () =
     assert!(CLIENT_CONNECTION_WINDOW_BYTES as usize <= IN_FLIGHT_BYTES_PER_CONNECTION_MAX);
@@ -358,17 +373,17 @@ const _: () = assert!(SESSION_IN_FLIGHT_BATCHES_MAX <= APPEND_STREAM_IN_FLIGHT_B
 
 /// Size of each of the two caches for the newest log entries. The storage's cache serves
 /// replication and the state machine. The other cache holds applied entries for live
-/// subscribers and readers.
+/// subscribers and readers. A node's partitions share both.
 pub const TAIL_CACHE_BYTES: usize = 32 * MIB;
 
 /// Maximum size of the records that a reader or a replay loads at once. A larger record is
 /// loaded alone. Limiting the entries is not enough, because a record can be a thousand times
 /// as large as its entry.
 pub const RECORDS_READ_BYTES_MAX: usize = 4 * MIB;
-/// Maximum number of simultaneous disk reads of a partition's log, for readers and subscribers.
+/// Maximum number of simultaneous disk reads of a node's logs, for readers and subscribers.
 /// Each read holds one chunk of entries and their records in memory.
 pub const DISK_READS_MAX: usize = 4;
-/// Maximum size of the entries that a partition's readers keep in memory from one message to
+/// Maximum size of the entries that a node's readers keep in memory from one message to
 /// the next. An entry that does not fit is read from disk again.
 pub const ENTRIES_KEPT_BYTES_MAX: usize = 32 * MIB;
 
@@ -388,6 +403,11 @@ pub const READ_MESSAGES_AHEAD_MAX: usize = 2;
 /// Maximum number of callers that wait for a read index. One call to the leader serves all
 /// of them.
 pub const READ_INDEX_WAITERS_MAX: usize = 65_536;
+
+/// Maximum number of `WatchCluster` streams on a port.
+pub const CLUSTER_WATCHERS_MAX: usize = CLIENT_CONNECTIONS_MAX;
+/// Shortest time between two reports to these streams. Many leaders change when a node dies.
+pub const CLUSTER_REPORT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Maximum number of subscribers on a node.
 pub const SUBSCRIBERS_MAX: usize = 4096;
@@ -447,6 +467,18 @@ pub const RETIRED_IDS_MAX: usize = 1024;
 pub const PROMOTE_LAG_ENTRIES_MAX: u64 = 1_000;
 /// Deadline for the answer to a membership change. The change itself can finish later.
 pub const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for which a call waits for the other partitions to follow a change of the members.
+pub const PARTITIONS_FOLLOW_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time after which a node warns of partitions that have not followed such a change.
+pub const PARTITIONS_BEHIND_WARNING: Duration = Duration::from_secs(10);
+/// Partitions that replay their logs at once while a node starts.
+pub const PARTITIONS_STARTING_MAX: usize = 4;
+/// Leaderships that a node hands over at once, to drain or to even out the leaders.
+pub const TRANSFERS_MAX: usize = 4;
+/// Interval at which a node checks whether it leads too many partitions.
+pub const BALANCE_INTERVAL: Duration = Duration::from_millis(250);
+/// Entries that a voter may lack and still be chosen as the next leader by its turn.
+pub const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 64;
 /// Maximum number of connections on the peer port: a few from each member, and dead ones
 /// that keepalive has not closed yet.
 pub const PEER_CONNECTIONS_MAX: usize = 256;

@@ -139,6 +139,9 @@ pub(crate) enum Command {
         /// The node, as host:port; by default the first endpoint.
         #[arg(long)]
         node: Option<String>,
+        /// Only this partition; by default all.
+        #[arg(long)]
+        partition: Option<u32>,
     },
     /// Make, show and check certificates.
     #[command(subcommand)]

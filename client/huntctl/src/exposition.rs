@@ -50,6 +50,13 @@ impl Exposition {
             .collect()
     }
 
+    /// Returns the value in each partition, of a metric that has no other label.
+    pub(crate) fn by_partition(&self, name: &str) -> BTreeMap<u32, f64> {
+        let all = self.by_label(name, "partition").into_iter();
+        all.filter_map(|(label, value)| Some((label.parse().ok()?, value)))
+            .collect()
+    }
+
     /// Returns the series in which `label` has this value.
     pub(crate) fn with_label(&self, label: &str, value: &str) -> Self {
         let all = self.values.iter();

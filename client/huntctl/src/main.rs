@@ -87,7 +87,9 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Member(command) => interruptible(member::run(&client()?, format, command)).await,
         Command::Leader(command) => leader::run(&client()?, format, command).await,
         Command::Node(command) => node::run(&destination()?, format, command).await,
-        Command::Snapshot { node } => snapshot::run(&destination()?, format, node).await,
+        Command::Snapshot { node, partition } => {
+            snapshot::run(&destination()?, format, node, partition).await
+        }
         Command::Cert(command) => cert::run(destination, format, command).await,
         Command::Token(command) => token::run(format, command),
         Command::Context(command) => contexts::run(flags, format, command),

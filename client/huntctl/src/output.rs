@@ -62,7 +62,8 @@ pub(crate) fn json_line(value: &Value) -> Result<(), Failure> {
     line(&value.to_string())
 }
 
-/// Prints these rows as a table; columns whose names end in `#` hold numbers.
+/// Prints these rows as a table; columns whose names end in `#` hold numbers. Cells beyond
+/// the last column are left out.
 pub(crate) fn table(
     columns: &[&str],
     rows: impl IntoIterator<Item = Vec<String>>,

@@ -14,6 +14,8 @@ use crate::error::{AppendError, Cause};
 /// An acknowledged batch: on the disks of a quorum, and applied once.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Appended {
+    /// The partition to which the sequence, the log index and offsets belong.
+    pub partition: u32,
     /// The batch's sequence in the session.
     pub sequence: u64,
     /// Whether an earlier attempt had already applied the batch.
@@ -34,6 +36,8 @@ pub struct Appended {
 /// An acknowledged event of a batch.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EventAppended {
+    /// The partition to which the sequence, the log index and offsets belong.
+    pub partition: u32,
     /// The sequence of the event's batch in the session.
     pub sequence: u64,
     /// Whether an earlier attempt had already applied the batch.
@@ -100,6 +104,7 @@ impl Callers {
                 let mut outcomes = batch.outcomes.map(Vec::into_iter);
                 for caller in callers {
                     let _ = caller.send(Ok(EventAppended {
+                        partition: batch.partition,
                         sequence: batch.sequence,
                         duplicate: batch.duplicate,
                         log_index: batch.log_index,

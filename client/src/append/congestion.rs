@@ -6,18 +6,36 @@
 //! cluster is then always full, and sessions race for each free slot: most batches are refused,
 //! sent again, and refused again.
 //!
-//! All connections of a client share one window size, and the limit applies to each connection
-//! separately. With different sizes, the sessions of one connection would wait longer than
-//! those of another.
+//! All connections of a client to one node share one window size, and the limit applies to each
+//! connection separately. With different sizes, the sessions of one connection would wait longer
+//! than those of another.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::sequencer::Moment;
+use crate::cluster::Cluster;
 use crate::limits;
 
 /// The factor by which a refusal shrinks the window.
 const DECREASE: f64 = 0.5;
+
+/// The congestion windows of a client, by node.
+#[derive(Debug, Default)]
+pub(super) struct Windows(Mutex<BTreeMap<Option<Arc<str>>, Arc<CongestionWindow>>>);
+
+impl Windows {
+    pub(super) fn of_node(&self, cluster: &Cluster, address: &Arc<str>) -> Arc<CongestionWindow> {
+        let known = cluster.addresses();
+        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        windows.retain(|node, _| node.as_ref().is_none_or(|node| known.contains(node)));
+        // With one partition, the whole load moves to the next leader, and the window with it.
+        let node = cluster.is_partitioned().then(|| Arc::clone(address));
+        let new = || Arc::new(CongestionWindow::new(cluster.options.connections));
+        Arc::clone(windows.entry(node).or_insert_with(new))
+    }
+}
 
 /// The congestion window of a client's connections.
 #[derive(Debug)]

@@ -1,34 +1,63 @@
-//! One connection's task: it owns its sessions, feeds their batches into one append
-//! stream, and hands the answers back. All state is this task's own; producers talk to
+//! One connection's task: it owns its sessions, feeds their batches into the append
+//! streams, and hands the answers back. All state is this task's own; producers talk to
 //! it over a channel.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
+use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1;
 use tokio::sync::{mpsc, oneshot};
 
-use super::congestion::CongestionWindow;
+use super::congestion::Windows;
 use super::sequencer::{Advice, Moment};
-use super::session::{OpenSession, Opened, SessionId, Work};
+use super::session::{OpenSession, Opened, Owner, ProducerId, SessionId, Work};
 use super::uplink::{News, Uplink};
 use crate::cluster::Cluster;
 use crate::error::CallError;
-use crate::options::SessionOptions;
 use crate::status::{handling, refusal_of_failure};
 
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Opens a session for a new producer.
-    Open {
-        name: Arc<str>,
-        options: SessionOptions,
-        reply: oneshot::Sender<Result<Opened, CallError>>,
+    /// Reserves a name for a new producer: in one partition, or in all.
+    Claim {
+        claim: Claim,
+        owner: Owner,
+        reply: oneshot::Sender<Result<(), CallError>>,
     },
-    /// Work for an open session.
+    /// Work for a session, which begins with its first work.
     Work(SessionId, Work),
+    /// Flushes the sessions of a claim. The reply has one receiver for each.
+    Flush(Claim, oneshot::Sender<Vec<oneshot::Receiver<()>>>),
+    /// Ends all sessions of a producer.
+    Close(ProducerId),
+}
+
+/// The sessions of a producer: in the pinned partition, or else in all.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Claim {
+    pub(super) producer: ProducerId,
+    pub(super) pin: Option<u32>,
+}
+
+impl Claim {
+    fn covers(self, partition: u32) -> bool {
+        self.pin.is_none_or(|pin| pin == partition)
+    }
+
+    pub(super) fn session(self, partition: u32) -> SessionId {
+        SessionId {
+            producer: self.producer,
+            partition,
+        }
+    }
+
+    fn sessions(self) -> RangeInclusive<SessionId> {
+        self.session(self.pin.unwrap_or(0))..=self.session(self.pin.unwrap_or(u32::MAX))
+    }
 }
 
 /// The channel from producers to a connection. It needs no bound of its own: each event in
@@ -39,18 +68,17 @@ pub(crate) type Commands = mpsc::UnboundedSender<Command>;
 /// Starts the connections of a client.
 pub(crate) fn connect(cluster: &Arc<Cluster>) -> Arc<[Commands]> {
     let connections = cluster.options.connections;
-    let window = Arc::new(CongestionWindow::new(connections));
+    let windows = Arc::new(Windows::default());
     let spawn = |_| {
         let (sender, commands) = mpsc::unbounded_channel();
         let connection = Connection {
             cluster: Arc::clone(cluster),
             sessions: BTreeMap::new(),
             by_name: HashMap::new(),
-            next_id: 0,
-            ready: VecDeque::new(),
+            owners: BTreeMap::new(),
             timers: BTreeSet::new(),
             openings: FuturesUnordered::new(),
-            uplink: Uplink::new(Arc::clone(cluster), Arc::clone(&window)),
+            uplink: Uplink::new(Arc::clone(cluster), Arc::clone(&windows)),
         };
         tokio::spawn(connection.run(commands));
         sender
@@ -62,17 +90,14 @@ struct Connection {
     cluster: Arc<Cluster>,
     /// Ordered, so that simulations are reproducible.
     sessions: BTreeMap<SessionId, OpenSession>,
-    by_name: HashMap<Arc<str>, SessionId>,
-    next_id: SessionId,
-    /// Sessions that may have something to send.
-    ready: VecDeque<SessionId>,
+    /// The claims to each name. A claim lasts until its producer and its sessions are gone.
+    by_name: HashMap<Arc<str>, Vec<Claim>>,
+    /// The producers that are not closed.
+    owners: BTreeMap<ProducerId, Arc<Owner>>,
     timers: BTreeSet<(Moment, SessionId)>,
-    openings: FuturesUnordered<BoxFuture<'static, Opening>>,
+    openings: FuturesUnordered<BoxFuture<'static, (SessionId, Opened)>>,
     uplink: Uplink,
 }
-
-/// The answer to the opening of a session.
-type Opening = (SessionId, Result<v1::OpenSessionResponse, CallError>);
 
 /// The maximum number of times that the task yields to collect more commands before it sends.
 const GATHERINGS_MAX: usize = 4;
@@ -84,9 +109,13 @@ impl Connection {
         let mut is_orphaned = false;
         while !(is_orphaned && self.sessions.is_empty()) {
             self.gather(&mut commands).await;
-            self.uplink.attend(!self.ready.is_empty());
-            self.send_batches();
-            let uplink = self.uplink.next_timer(!self.ready.is_empty());
+            let news = self.uplink.doubt_silent_node();
+            self.on_news(news);
+            self.uplink.connect_routes();
+            for partition in self.uplink.waiting_partitions() {
+                self.send_batches(partition);
+            }
+            let uplink = self.uplink.next_timer();
             let session = self.timers.first().map(|(moment, _)| *moment);
             let wake = uplink.into_iter().chain(session).min();
             tokio::select! {
@@ -97,7 +126,7 @@ impl Connection {
                 },
                 Some((id, result)) = self.openings.next() => {
                     if let Some(session) = self.sessions.get_mut(&id) {
-                        session.opened(id, result);
+                        session.opened(result);
                         self.attend(id);
                     }
                 }
@@ -119,7 +148,7 @@ impl Connection {
                 }
             }
             // No more commands are on the way, or every session has work.
-            if waiting == 0 || self.ready.len() == self.sessions.len() {
+            if waiting == 0 || self.uplink.queued_sessions() == self.sessions.len() {
                 break;
             }
         }
@@ -127,71 +156,139 @@ impl Connection {
 
     fn on_command(&mut self, command: Command) {
         match command {
-            Command::Open { name, reply, .. } if self.by_name.contains_key(&name) => {
-                let _ = reply.send(Err(CallError::AlreadyOpen(name.to_string())));
-            }
-            Command::Open {
-                name,
-                options,
+            Command::Claim {
+                claim,
+                owner,
                 reply,
             } => {
-                let id = self.next_id;
-                self.next_id += 1;
-                self.by_name.insert(Arc::clone(&name), id);
-                let session = OpenSession::new(&self.cluster, name, options, reply);
-                self.sessions.insert(id, session);
-                self.attend(id);
+                let claims = self.by_name.entry(Arc::clone(&owner.name)).or_default();
+                if claims
+                    .iter()
+                    .any(|other| claim.pin.is_none_or(|pin| other.covers(pin)))
+                {
+                    let _ = reply.send(Err(CallError::AlreadyOpen(owner.name.to_string())));
+                    return;
+                }
+                claims.push(claim);
+                self.owners.insert(claim.producer, Arc::new(owner));
+                let _ = reply.send(Ok(()));
             }
-            Command::Work(id, work) => {
-                if let Some(session) = self.sessions.get_mut(&id) {
-                    session.take(work);
-                    self.attend(id);
+            Command::Work(id, work) => self.on_work(id, work),
+            Command::Flush(claim, reply) => {
+                let flushes = self.sessions_of(claim).into_iter().map(|id| {
+                    let (done, flushed) = oneshot::channel();
+                    self.on_work(id, Work::Flush(done));
+                    flushed
+                });
+                let _ = reply.send(flushes.collect());
+            }
+            Command::Close(producer) => {
+                for id in self.sessions_of(Claim {
+                    producer,
+                    pin: None,
+                }) {
+                    self.on_work(id, Work::Close);
+                }
+                if let Some(owner) = self.owners.remove(&producer) {
+                    self.release_name(&owner.name);
                 }
             }
+        }
+    }
+
+    fn on_work(&mut self, id: SessionId, work: Work) {
+        let session = self.sessions.entry(id).or_insert_with(|| {
+            let owner = self
+                .owners
+                .get(&id.producer)
+                .expect("work comes between claim and close");
+            OpenSession::new(&self.cluster, Arc::clone(owner), id.partition)
+        });
+        session.take(work);
+        self.attend(id);
+    }
+
+    fn sessions_of(&self, claim: Claim) -> Vec<SessionId> {
+        self.sessions
+            .range(claim.sessions())
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    /// Drops the claims to `name` that have neither a producer nor a session.
+    fn release_name(&mut self, name: &str) {
+        let Some(claims) = self.by_name.get_mut(name) else {
+            return;
+        };
+        claims.retain(|claim| {
+            self.owners.contains_key(&claim.producer)
+                || self.sessions.range(claim.sessions()).next().is_some()
+        });
+        if claims.is_empty() {
+            self.by_name.remove(name);
         }
     }
 
     fn on_news(&mut self, news: News) {
         match news {
-            News::Answers(answers) => {
+            News::Answers(link, answers) => {
                 for answer in answers {
                     match answer {
-                        Ok(answer) => self.on_answer(answer),
-                        Err(why) => self.lose_stream(&why),
-                    }
-                    // Once the stream is lost, ignore its remaining answers: their batches are
-                    // sent again.
-                    if !self.uplink.has_stream() {
-                        break;
+                        Ok(answer) if self.uplink.is_routed_over(answer.partition, link) => {
+                            self.on_answer(answer)
+                        }
+                        // The partition has given this stream up, and sends its batches again.
+                        Ok(_) => {}
+                        Err(why) => {
+                            let partitions = self.uplink.lose_link(link, &why);
+                            self.on_news(News::Lost(partitions, None));
+                        }
                     }
                 }
             }
-            News::Lost => {
-                let ids: Vec<SessionId> = self.sessions.keys().copied().collect();
+            News::Lost(partitions, refusal) => {
+                let ids = self
+                    .sessions
+                    .keys()
+                    .filter(|id| partitions.contains(&id.partition));
+                let ids: Vec<SessionId> = ids.copied().collect();
                 for id in ids {
                     if let Some(session) = self.sessions.get_mut(&id) {
+                        if let Some(refusal) = &refusal {
+                            session.stream_refused(Arc::clone(refusal));
+                        }
                         session.stream_lost();
                         self.attend(id);
                     }
                 }
             }
-            News::Refused(refusal) => {
-                for session in self.sessions.values_mut() {
-                    session.stream_refused(Arc::clone(&refusal));
-                }
-                self.lose_stream(&refusal.message);
-            }
             News::Other => {}
         }
     }
 
-    fn lose_stream(&mut self, why: &str) {
-        let news = self.uplink.lose(why);
+    fn lose_route(&mut self, partition: u32, why: &str) {
+        let news = self.uplink.lose_route(partition, why);
         self.on_news(news);
     }
 
-    fn on_answer(&mut self, answer: v1::AppendStreamResponse) {
-        let id = self.by_name.get(answer.session.as_str()).copied();
+    fn on_answer(&mut self, mut answer: v1::AppendStreamResponse) {
+        let mut claims = self
+            .by_name
+            .get(answer.session.as_str())
+            .into_iter()
+            .flatten();
+        if is_planted(Bug::AnswerCreditedByName) {
+            let mut named = claims
+                .clone()
+                .flat_map(|claim| self.sessions.range(claim.sessions()));
+            if let Some(first) = named.find_map(|(id, it)| Some((id.partition, it.awaited()?))) {
+                (answer.partition, (answer.epoch, answer.sequence)) = first;
+            }
+        }
+        let partition = answer.partition;
+        let id = claims
+            .find(|claim| claim.covers(partition))
+            .map(|claim| claim.session(partition));
         let Some((id, session)) = id.and_then(|id| Some((id, self.sessions.get_mut(&id)?))) else {
             return;
         };
@@ -202,28 +299,24 @@ impl Connection {
                 self.uplink.heed_quota(&refusal);
                 Err(refusal)
             }
-            None => return self.lose_stream("an answer without a result"),
+            None => return self.lose_route(partition, "an answer without a result"),
         };
         let refused_as = result.as_ref().err().map(handling);
         let (sent, advice) = session.answered(answer.epoch, answer.sequence, result);
-        self.uplink.answered(sent, refused_as);
+        self.uplink.answered(partition, sent, refused_as);
         match advice {
             Advice::Continue => {}
-            Advice::Unavailable(refusal) => self.uplink.pause(&refusal),
-            Advice::BreakStream => self.lose_stream("an answer that does not fit what was sent"),
+            Advice::Unavailable(refusal) => self.uplink.pause(partition, &refusal),
+            Advice::BreakStream => {
+                self.lose_route(partition, "an answer that does not fit what was sent")
+            }
         }
-        // This must come after the `lose_stream` above, because it can close the stream. On a
-        // closed stream, `lose_stream` does nothing: the sessions would not learn of the loss,
-        // and would wait for answers for ever.
-        self.uplink.leave_when_quiet();
         self.attend(id);
     }
 
-    /// Sends as many batches as allowed, round-robin over the sessions.
-    fn send_batches(&mut self) {
-        while self.uplink.has_room()
-            && let Some(id) = self.ready.pop_front()
-        {
+    /// Sends as many batches as allowed, round-robin over a partition's sessions.
+    fn send_batches(&mut self, partition: u32) {
+        while let Some(id) = self.uplink.dequeue(partition) {
             let Some(session) = self.sessions.get_mut(&id) else {
                 continue;
             };
@@ -246,7 +339,7 @@ impl Connection {
             };
             session.timer = None;
             if session.tick() {
-                self.lose_stream("no answer in time");
+                self.lose_route(id.partition, "no answer in time");
             }
             self.attend(id);
         }
@@ -261,8 +354,9 @@ impl Connection {
             if let Some(set) = session.timer {
                 self.timers.remove(&(set, id));
             }
-            self.by_name.remove(&session.name);
+            let name = Arc::clone(&session.owner.name);
             self.sessions.remove(&id);
+            self.release_name(&name);
             return;
         }
         if session.wants_opening() {
@@ -272,7 +366,7 @@ impl Connection {
         }
         if !session.queued && session.has_work() {
             session.queued = true;
-            self.ready.push_back(id);
+            self.uplink.enqueue(id);
         }
         // Only ever move the timer earlier. Firing too soon just causes an extra check, which
         // is cheaper than resetting the timer on every answer.

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! Producer ─ Command ─▶ Connection, a task ──────────────▶ AppendStream ─▶ node
-//!                        └ OpenSession, one for each name         │
+//!                        └ OpenSession, by name and partition     │
 //!                           └ Sequencer: numbers, retries         │
 //! Ticket ◀── Callers ──── the session that is answered ◀──────────┘
 //! ```
 //!
 //! A producer encodes its events and hands them to the task of one connection. That task
-//! alone owns the sessions, sends the batches, and reads the node's answers.
+//! alone owns the sessions, sends the batches, and reads the nodes' answers. It has one
+//! stream to each node that leads any of its partitions.
 
 mod appended;
 mod congestion;
@@ -16,11 +17,12 @@ mod connection;
 mod encoding;
 mod pace;
 mod producer;
+mod route;
 pub mod sequencer;
 mod session;
 mod stream;
 mod uplink;
 
 pub use appended::{Appended, EventAppended, Ticket};
-pub(crate) use connection::{Command, Commands, connect};
+pub(crate) use connection::{Commands, connect};
 pub use producer::Producer;

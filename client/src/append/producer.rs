@@ -4,69 +4,139 @@ use std::sync::Arc;
 
 use huntlog_proto::v1;
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tonic::Code;
 
 use super::appended::{Appended, Callers, EventAppended, Ticket};
-use super::connection::{Command, Commands};
+use super::connection::{Claim, Command, Commands};
 use super::encoding::encode_body;
 use super::sequencer::Numbering;
-use super::session::{EncodedEvent, Opened, Payload, SessionId, Work};
-use crate::error::{AppendError, Cause, InvalidBatch};
+use super::session::{EncodedEvent, Owner, Payload, ProducerId, Work};
+use crate::error::{AppendError, CallError, Cause, InvalidBatch};
 use crate::limits;
+use crate::options::SessionOptions;
+use crate::routing::{common_partition, partition_of};
+use crate::status::own_refusal;
 
 /// A session opened by this client. Appends are sent in the order submitted, numbered,
 /// pipelined, and retried until they are answered or their deadline passes; each is applied
 /// at most once.
 ///
+/// Each partition has its own session of a name, with its own order, epoch and sequences. A
+/// *routing* producer sends each batch to the partition of its hunts, and opens the session there
+/// with the first one. Once it is fenced in one partition, it opens no further one. A *pinned*
+/// producer sends everything to one partition, which refuses other partitions' hunts as NOT_HERE.
+/// In a cluster with one partition, every producer is pinned.
+///
 /// After a producer is dropped, its submissions are completed in the background.
 #[derive(Debug)]
 pub struct Producer {
-    name: Arc<str>,
-    id: SessionId,
+    shared: Arc<Shared>,
+    pin: Option<u32>,
+    /// The first opening in the pinned partition.
     opened: v1::OpenSessionResponse,
+}
+
+/// The state that a producer shares with those pinned from it.
+#[derive(Debug)]
+struct Shared {
+    id: ProducerId,
+    name: Arc<str>,
+    partitions: u32,
     commands: Commands,
     buffer: Arc<Semaphore>,
 }
 
 impl Producer {
-    pub(crate) fn new(
+    /// Claims the session's name, and opens the session if it has a `pin`.
+    pub(crate) async fn start(
+        id: ProducerId,
         name: Arc<str>,
-        (id, opened): Opened,
+        options: SessionOptions,
+        pin: Option<u32>,
+        partitions: u32,
         commands: Commands,
         buffer: Arc<Semaphore>,
-    ) -> Self {
-        Self {
-            name,
-            id,
-            opened,
-            commands,
-            buffer,
+    ) -> Result<Self, CallError> {
+        let owner = Owner {
+            name: Arc::clone(&name),
+            options,
+            fenced: watch::Sender::new(false),
+        };
+        let producer = Self {
+            shared: Arc::new(Shared {
+                id,
+                name,
+                partitions,
+                commands,
+                buffer,
+            }),
+            pin,
+            opened: v1::OpenSessionResponse::default(),
+        };
+        let claim = producer.claim();
+        let claimed = producer
+            .ask(|reply| Command::Claim {
+                claim,
+                owner,
+                reply,
+            })
+            .await;
+        claimed.ok_or(CallError::Closed)??;
+        match pin {
+            Some(partition) => producer.at(partition).await,
+            None => Ok(producer),
         }
+    }
+
+    /// Returns a producer that is pinned to `partition`, and opens the session there unless this
+    /// producer has done so. Both share that session, and hold its name until both are dropped.
+    ///
+    /// # Errors
+    /// UNKNOWN_PARTITION; FENCED if the session is yet to be opened there, and is fenced
+    /// elsewhere; INVALID if this producer is pinned to another partition; no answer in time.
+    pub async fn at(&self, partition: u32) -> Result<Self, CallError> {
+        // A node refuses an unknown partition in its own words.
+        if let Some(pin) = self
+            .pin
+            .filter(|pin| *pin != partition && partition < self.shared.partitions)
+        {
+            let message = format!("the producer is pinned to partition {pin}, not to {partition}");
+            let refusal = own_refusal(Code::InvalidArgument, v1::ErrorReason::Invalid, message);
+            return Err(CallError::Refused(refusal.into()));
+        }
+        let id = self.claim().session(partition);
+        let opened = self.ask(|reply| Command::Work(id, Work::Open(reply))).await;
+        Ok(Self {
+            shared: Arc::clone(&self.shared),
+            pin: Some(partition),
+            opened: opened.ok_or(CallError::Closed)??,
+        })
     }
 
     /// Returns the session's name.
     #[must_use]
     pub fn session(&self) -> &str {
-        &self.name
+        &self.shared.name
     }
 
     /// Returns the last sequence that the cluster had applied for this session when it was
     /// opened; 0 for a new session. A program that stores its unacknowledged batches on
     /// disk needs this after a crash: batches up to this sequence were applied, and the
-    /// program submits the others again with [`Self::append_at`].
+    /// program submits the others again with [`Self::append_at`]. Always 0 for a routing producer.
     #[must_use]
     pub fn last_sequence(&self) -> u64 {
         self.opened.last_sequence
     }
 
     /// Returns whether the session was unknown to the cluster when it was opened: it is
-    /// new, or has been forgotten.
+    /// new, or has been forgotten. Always false for a routing producer.
     #[must_use]
     pub fn is_fresh(&self) -> bool {
         self.opened.fresh
     }
 
-    /// Returns the epoch under which the session was opened.
+    /// Returns the epoch under which the session was opened; 0 for a routing producer.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.opened.epoch
@@ -80,14 +150,20 @@ impl Producer {
     pub async fn append(&self, event: v1::Event) -> Result<Ticket<EventAppended>, AppendError> {
         let bytes = event.encoded_len();
         check_event(0, bytes)?;
+        let partition = self
+            .pin
+            .unwrap_or_else(|| partition_of(&event.hunt, self.shared.partitions));
         let permit = self.room(bytes + limits::EVENT_OVERHEAD_BYTES).await?;
         let (caller, ticket) = Ticket::new();
         let body = encode_body(vec![event], Vec::new());
-        self.send(Work::Event(EncodedEvent {
-            body,
-            caller,
-            permit,
-        }))?;
+        self.send(
+            partition,
+            Work::Event(EncodedEvent {
+                body,
+                caller,
+                permit,
+            }),
+        )?;
         Ok(ticket)
     }
 
@@ -95,8 +171,8 @@ impl Producer {
     /// Waits only while the client's buffer is full.
     ///
     /// # Errors
-    /// NOT_APPLIED when the batch is empty or too large, or the client is
-    /// closed.
+    /// NOT_APPLIED when the batch is empty or too large, when a routing producer finds its hunts in
+    /// several partitions (SPANS_PARTITIONS), or when the client is closed.
     pub async fn append_batch(
         &self,
         events: Vec<v1::Event>,
@@ -130,7 +206,8 @@ impl Producer {
     /// leaves a gap in the sequences, this batch fails as well.
     ///
     /// # Errors
-    /// As [`Self::append_batch`]. A wrong sequence is reported through the ticket.
+    /// As [`Self::append_batch`], and when the producer is not pinned. A wrong sequence is
+    /// reported through the ticket.
     pub async fn append_at(
         &self,
         sequence: u64,
@@ -151,6 +228,20 @@ impl Producer {
         for (index, event) in events.iter().enumerate() {
             check_event(index, event.encoded_len())?;
         }
+        let partition = match (self.pin, numbering) {
+            (Some(partition), _) => partition,
+            (None, Numbering::At(_)) => return Err(invalid(InvalidBatch::NotPinned)),
+            (None, Numbering::Next) => {
+                let hunts = events.iter().map(|event| &event.hunt);
+                let hunts = hunts.chain(expected.iter().map(|expected| &expected.hunt));
+                let advice = "nothing was sent: send one batch for each partition";
+                common_partition(hunts, self.shared.partitions, advice).map_err(|refusal| {
+                    AppendError::NotApplied {
+                        cause: Cause::Refused(refusal),
+                    }
+                })?
+            }
+        };
         let body = encode_body(events, expected);
         if body.len() > limits::BATCH_BYTES {
             return Err(invalid(InvalidBatch::TooLarge {
@@ -168,7 +259,7 @@ impl Producer {
             callers: Callers::Batch(caller),
             permit,
         };
-        self.send(Work::Batch { payload, numbering })?;
+        self.send(partition, Work::Batch { payload, numbering })?;
         Ok(ticket)
     }
 
@@ -177,9 +268,11 @@ impl Producer {
     /// # Errors
     /// NOT_APPLIED when the client is closed.
     pub async fn flush(&self) -> Result<(), AppendError> {
-        let (done, flushed) = oneshot::channel();
-        self.send(Work::Flush(done))?;
-        flushed.await.map_err(|_| closed())
+        let flushes = self.ask(|reply| Command::Flush(self.claim(), reply)).await;
+        for flushed in flushes.ok_or_else(closed)? {
+            flushed.await.map_err(|_| closed())?;
+        }
+        Ok(())
     }
 
     /// Flushes, and releases the session, which this client can then open again.
@@ -192,22 +285,39 @@ impl Producer {
 
     async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, AppendError> {
         let bytes = u32::try_from(bytes).expect("a batch has at most a few MiB");
-        Arc::clone(&self.buffer)
+        Arc::clone(&self.shared.buffer)
             .acquire_many_owned(bytes)
             .await
             .map_err(|_| closed())
     }
 
-    fn send(&self, work: Work) -> Result<(), AppendError> {
-        let sent = self.commands.send(Command::Work(self.id, work));
+    fn claim(&self) -> Claim {
+        Claim {
+            producer: self.shared.id,
+            pin: self.pin,
+        }
+    }
+
+    /// Sends a command, and returns its reply; `None` if the client is closed.
+    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+        let (reply, replied) = oneshot::channel();
+        self.shared.commands.send(command(reply)).ok()?;
+        replied.await.ok()
+    }
+
+    fn send(&self, partition: u32, work: Work) -> Result<(), AppendError> {
+        let sent = self
+            .shared
+            .commands
+            .send(Command::Work(self.claim().session(partition), work));
         sent.map_err(|_| closed())
     }
 }
 
-impl Drop for Producer {
+impl Drop for Shared {
     fn drop(&mut self) {
         // Sending fails only if the connection is gone, and then there is no session to close.
-        let _ = self.send(Work::Close);
+        let _ = self.commands.send(Command::Close(self.id));
     }
 }
 

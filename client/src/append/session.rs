@@ -6,27 +6,50 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use huntlog_proto::v1;
+use huntlog_planted::{Bug, is_planted};
+use huntlog_proto::v1::{self, ErrorReason};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
+use tonic::Code;
 
 use super::appended::{Appended, Caller, Callers, EventAppended};
 use super::encoding::{EncodedAppendRequest, encode_request};
 use super::sequencer::{Advice, Moment, Numbering, Resolution, Sequencer, SequencerConfig};
 use crate::cluster::{Cluster, Repeat};
-use crate::error::{AppendError, CallError, Refusal};
+use crate::error::{AppendError, CallError, Cause, Refusal};
 use crate::limits;
 use crate::options::SessionOptions;
+use crate::status::own_refusal;
 
-pub(crate) type SessionId = u64;
+/// The number of a producer within its client. The producers pinned from it share the number.
+pub(crate) type ProducerId = u64;
 
-/// An opened session: its id in the connection, and the cluster's answer.
-pub(crate) type Opened = (SessionId, v1::OpenSessionResponse);
+/// A producer's session in one partition. A batch never leaves its session, so every retry goes to
+/// the partition that may have applied it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SessionId {
+    pub(super) producer: ProducerId,
+    pub(super) partition: u32,
+}
+
+/// The result of opening a session.
+pub(crate) type Opened = Result<v1::OpenSessionResponse, CallError>;
+
+/// The state that a producer's sessions have in common.
+#[derive(Debug)]
+pub(crate) struct Owner {
+    pub(super) name: Arc<str>,
+    pub(super) options: SessionOptions,
+    /// Whether any of the sessions has been fenced.
+    pub(super) fenced: watch::Sender<bool>,
+}
 
 /// A producer's request to its session.
 #[derive(Debug)]
 pub(crate) enum Work {
+    /// A request for the result of the first opening.
+    Open(oneshot::Sender<Opened>),
     /// An event that shares a batch with others.
     Event(EncodedEvent),
     Batch {
@@ -75,18 +98,19 @@ pub(super) struct Sent {
 }
 
 pub(super) struct OpenSession {
-    pub(super) name: Arc<str>,
+    pub(super) owner: Arc<Owner>,
+    partition: u32,
     cluster: Arc<Cluster>,
     sequencer: Sequencer<Payload, v1::AppendResponse>,
-    options: SessionOptions,
     timeout: Duration,
     /// Whether an opening is in progress.
     opening: bool,
     /// The nonce of the current opening. Each opening draws a new nonce and reuses it for
     /// retries, so that the cluster can deduplicate them.
     nonce: Option<Bytes>,
-    /// The caller that waits for the first opening.
-    reply: Option<oneshot::Sender<Result<Opened, CallError>>>,
+    /// The final result of the first opening, and the callers that wait for it.
+    first_opening: Option<Opened>,
+    replies: Vec<oneshot::Sender<Opened>>,
     gathering: Option<Gathering>,
     /// The batches in flight, in the order sent.
     sent: VecDeque<Sent>,
@@ -100,28 +124,25 @@ pub(super) struct OpenSession {
 }
 
 impl OpenSession {
-    pub(super) fn new(
-        cluster: &Arc<Cluster>,
-        name: Arc<str>,
-        options: SessionOptions,
-        reply: oneshot::Sender<Result<Opened, CallError>>,
-    ) -> Self {
+    pub(super) fn new(cluster: &Arc<Cluster>, owner: Arc<Owner>, partition: u32) -> Self {
         Self {
-            name,
+            partition,
             cluster: Arc::clone(cluster),
             sequencer: Sequencer::new(SequencerConfig {
                 window: limits::IN_FLIGHT_BATCHES_PER_SESSION,
                 answer_timeout: cluster.options.answer_timeout,
                 seed: cluster.next_seed(),
             }),
-            timeout: options
+            timeout: owner
+                .options
                 .timeout
                 .unwrap_or(cluster.options.timeout)
                 .min(limits::TIMEOUT),
-            options,
+            owner,
             opening: false,
             nonce: None,
-            reply: Some(reply),
+            first_opening: None,
+            replies: Vec::new(),
             gathering: None,
             sent: VecDeque::new(),
             closing: false,
@@ -133,58 +154,69 @@ impl OpenSession {
 
     /// Returns whether the session has to be opened, and is still needed.
     pub(super) fn wants_opening(&self) -> bool {
-        self.sequencer.wants_opening() && !self.opening && !(self.closing && self.is_empty())
+        // A first opening fences other producers, so it is not repeated without a need.
+        let is_needed =
+            self.first_opening.is_some() || !self.replies.is_empty() || !self.is_empty();
+        self.sequencer.wants_opening() && !self.opening && is_needed && !self.is_done()
     }
 
     /// Opens the session, or opens it again. The answer has to be passed to
     /// [`Self::opened`].
-    pub(super) fn open(
-        &mut self,
-    ) -> impl Future<Output = Result<v1::OpenSessionResponse, CallError>> + use<> {
+    pub(super) fn open(&mut self) -> impl Future<Output = Opened> + use<> {
         self.opening = true;
         let nonce = self.nonce.get_or_insert_with(|| {
             let mut rng = StdRng::seed_from_u64(self.cluster.next_seed());
             Bytes::copy_from_slice(&rng.random::<[u8; 16]>())
         });
         let request = v1::OpenSessionRequest {
-            partition: self.cluster.options.partition,
-            session: self.name.to_string(),
+            partition: self.partition,
+            session: self.owner.name.to_string(),
             nonce: nonce.clone(),
             // The epoch keeps a fenced producer from taking the session back.
             epoch: self.sequencer.epoch(),
         };
         let (cluster, timeout) = (Arc::clone(&self.cluster), self.timeout);
+        let mut fenced = self.owner.fenced.subscribe();
         async move {
-            let call = cluster.call(timeout, Repeat::Idempotent, |attempt| {
+            let call = cluster.call(request.partition, timeout, Repeat::Idempotent, |attempt| {
                 let request = attempt.request(request.clone());
                 async move { attempt.events().open_session(request).await }
             });
-            call.await
+            let fenced = async { fenced.wait_for(|fenced| *fenced).await.is_ok() };
+            tokio::select! {
+                biased;
+                // In a further partition, a fenced producer would fence its own successor.
+                true = fenced, if request.epoch == 0 => {
+                    let message = Cause::Fenced.to_string();
+                    let refusal = own_refusal(Code::FailedPrecondition, ErrorReason::Fenced, message);
+                    Err(CallError::Refused(refusal.into()))
+                }
+                opened = call => opened,
+            }
         }
     }
 
-    /// Handles the answer to `OpenSession`. A transient failure is retried, except when the
-    /// session is being opened for the first time.
-    pub(super) fn opened(
-        &mut self,
-        id: SessionId,
-        result: Result<v1::OpenSessionResponse, CallError>,
-    ) {
+    /// Handles the answer to `OpenSession`. After a transient failure, [`Self::wants_opening`]
+    /// decides on another attempt.
+    pub(super) fn opened(&mut self, result: Opened) {
         self.opening = false;
-        let first = self.reply.take();
-        if let Ok(opened) = &result {
-            self.nonce = None;
-            self.sequencer
-                .opened(opened.epoch, opened.last_sequence, opened.fresh);
-        }
-        match (result, first) {
-            (result, Some(reply)) => {
-                let failed = result.is_err();
-                let is_gone = reply.send(result.map(|opened| (id, opened))).is_err();
-                self.closing = failed || is_gone;
+        match &result {
+            Ok(opened) => {
+                self.nonce = None;
+                self.sequencer
+                    .opened(opened.epoch, opened.last_sequence, opened.fresh);
             }
-            (Err(CallError::Refused(refusal)), None) => self.sequencer.open_refused(refusal),
-            (_, None) => {}
+            Err(CallError::Refused(refusal)) => self.sequencer.open_refused(Arc::clone(refusal)),
+            Err(CallError::Unavailable { last, .. }) if self.first_opening.is_none() => {
+                self.sequencer.note_refusal(Arc::clone(last));
+            }
+            Err(_) => {}
+        }
+        for reply in self.replies.drain(..) {
+            let _ = reply.send(result.clone());
+        }
+        if !self.sequencer.wants_opening() {
+            self.first_opening.get_or_insert(result);
         }
         self.deliver();
     }
@@ -192,6 +224,10 @@ impl OpenSession {
     pub(super) fn take(&mut self, work: Work) {
         let now = self.cluster.now();
         match work {
+            Work::Open(reply) => match &self.first_opening {
+                Some(opened) => drop(reply.send(opened.clone())),
+                None => self.replies.push(reply),
+            },
             Work::Event(event) => self.gather(event, now),
             Work::Batch { payload, numbering } => {
                 self.seal(now);
@@ -207,7 +243,7 @@ impl OpenSession {
     }
 
     fn gather(&mut self, event: EncodedEvent, now: Moment) {
-        let max_bytes = self.options.max_batch_bytes.min(limits::BATCH_BYTES);
+        let max_bytes = self.owner.options.max_batch_bytes.min(limits::BATCH_BYTES);
         let is_too_full =
             |gathering: &Gathering| gathering.body.len() + event.body.len() > max_bytes;
         if self.gathering.as_ref().is_some_and(is_too_full) {
@@ -225,12 +261,18 @@ impl OpenSession {
                     body: BytesMut::from(event.body),
                     callers: vec![event.caller],
                     permit: event.permit,
-                    due: now + self.options.linger,
+                    due: now + self.owner.options.linger,
                 });
                 1
             }
         };
-        if gathered >= self.options.max_batch_events.clamp(1, limits::BATCH_EVENTS) {
+        if gathered
+            >= self
+                .owner
+                .options
+                .max_batch_events
+                .clamp(1, limits::BATCH_EVENTS)
+        {
             self.seal(now);
         }
     }
@@ -264,8 +306,8 @@ impl OpenSession {
         }
         let out = self.sequencer.next_send(now)?;
         let request = encode_request(
-            self.cluster.options.partition,
-            &self.name,
+            self.partition,
+            &self.owner.name,
             out.epoch,
             out.sequence,
             &out.payload.body,
@@ -286,13 +328,17 @@ impl OpenSession {
     ) -> (Option<Sent>, Advice) {
         let is_current = epoch == self.sequencer.epoch();
         let sent = is_current.then(|| self.sent.pop_front()).flatten();
-        tracing::trace!(session = %self.name, sequence, refusal = ?result.as_ref().err(), "batch answered");
+        tracing::trace!(session = %self.owner.name, sequence, refusal = ?result.as_ref().err(), "batch answered");
         let now = self.cluster.now();
         let advice = self.sequencer.answered(epoch, sequence, result, now);
         match self.deliver() {
             true => (sent, advice),
             false => (sent, Advice::BreakStream),
         }
+    }
+
+    pub(super) fn awaited(&self) -> Option<(u64, u64)> {
+        self.sequencer.awaited()
     }
 
     pub(super) fn stream_refused(&mut self, refusal: Arc<Refusal>) {
@@ -323,6 +369,9 @@ impl OpenSession {
     /// Answers the callers of resolved batches. Returns false when the cluster's answer
     /// breaks the contract: it lacks the outcome of an event.
     fn deliver(&mut self) -> bool {
+        if matches!(self.sequencer.dead(), Some(Cause::Fenced)) {
+            self.owner.fenced.send_replace(true);
+        }
         let mut is_whole = true;
         for done in self.sequencer.take_resolved() {
             is_whole &= self.deliver_one(done);
@@ -341,12 +390,24 @@ impl OpenSession {
         is_whole
     }
 
-    fn deliver_one(&self, done: Resolution<Payload, v1::AppendResponse>) -> bool {
+    fn deliver_one(&self, mut done: Resolution<Payload, v1::AppendResponse>) -> bool {
+        if is_planted(Bug::UnknownSentElsewhere)
+            && self.cluster.is_partitioned()
+            && done.attempts > 1
+            && done.result.as_ref().is_ok_and(|answer| answer.duplicate)
+        {
+            // The retry gets the answer that any other partition would give.
+            let refusal = own_refusal(Code::FailedPrecondition, ErrorReason::NotHere, "");
+            done.result = Err(AppendError::NotApplied {
+                cause: Cause::Refused(refusal.into()),
+            });
+        }
         let mut is_whole = true;
         let result = done.result.map(|answer| {
             is_whole = answer.outcomes_dropped || answer.outcomes.len() == done.payload.events;
             let are_kept = is_whole && !answer.outcomes_dropped;
             Appended {
+                partition: self.partition,
                 sequence: answer.sequence,
                 duplicate: answer.duplicate,
                 log_index: answer.log_index,

@@ -24,8 +24,8 @@ const METHOD: &str = "/huntlog.v1.EventService/AppendStream";
 pub(super) enum StreamEvent {
     /// The stream is connected, or has room again: requests may be sent.
     Ready,
-    /// The leader to which the node forwards.
-    Leader(String),
+    /// The leader to which the node forwards the partition that the stream was opened for.
+    Leader(u32, String),
     /// The answers that have arrived. If the last item is an error, it says why the stream has
     /// ended.
     Answers(Answers),
@@ -54,7 +54,7 @@ pub(super) struct AppendStream {
 }
 
 impl AppendStream {
-    pub(super) fn open(cluster: &Arc<Cluster>, address: Arc<str>) -> Self {
+    pub(super) fn open(cluster: &Arc<Cluster>, address: Arc<str>, partition: u32) -> Self {
         let (requests, outgoing) = mpsc::channel(limits::STREAM_QUEUE_REQUESTS);
         let (cluster, node) = (Arc::clone(cluster), Arc::clone(&address));
         // Each stream has a connection of its own, so that it never waits behind another's
@@ -62,7 +62,7 @@ impl AppendStream {
         let connected = cluster.way(&node).connect().map_err(broken);
         let events = connected.map_ok(move |channel| {
             let ready = stream::once(future::ok(StreamEvent::Ready));
-            ready.chain(call(cluster, node, channel, outgoing).try_flatten_stream())
+            ready.chain(call(cluster, node, partition, channel, outgoing).try_flatten_stream())
         });
         Self {
             address,
@@ -105,6 +105,7 @@ impl AppendStream {
 async fn call(
     cluster: Arc<Cluster>,
     address: Arc<str>,
+    partition: u32,
     channel: Channel,
     outgoing: mpsc::Receiver<EncodedAppendRequest>,
 ) -> Result<impl Stream<Item = Result<StreamEvent, Broken>>, Broken> {
@@ -114,8 +115,9 @@ async fn call(
     let codec: ProstCodec<EncodedAppendRequest, v1::AppendStreamResponse> = ProstCodec::default();
     let mut request = Request::new(ReceiverStream::new(outgoing));
     *request.metadata_mut() = cluster.request_headers();
-    let partition = cluster.options.partition.into();
-    request.metadata_mut().insert(PARTITION_HEADER, partition);
+    request
+        .metadata_mut()
+        .insert(PARTITION_HEADER, partition.into());
     let response = grpc
         .streaming(request, PathAndQuery::from_static(METHOD), codec)
         .await
@@ -130,7 +132,7 @@ async fn call(
     checked.map_err(|foreign| Broken::Lost(foreign.message))?;
     let leader = response.metadata().get(LEADER_HEADER);
     let leader = leader.and_then(|leader| leader.to_str().ok());
-    let leader = leader.map(|leader| Ok(StreamEvent::Leader(leader.to_owned())));
+    let leader = leader.map(|leader| Ok(StreamEvent::Leader(partition, leader.to_owned())));
     let answers = response.into_inner().map_err(chain);
     let answers = answers.ready_chunks(ANSWERS_AT_ONCE);
     Ok(stream::iter(leader).chain(answers.map(|answers| Ok(StreamEvent::Answers(answers)))))

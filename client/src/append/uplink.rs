@@ -1,185 +1,229 @@
-//! A connection's uplink to the cluster. It chooses the node for the append stream, changes
-//! to another node when necessary, and limits the batches in flight.
+//! A connection's uplink to the cluster. It chooses the node for each partition's appends,
+//! changes to another node when necessary, and limits the batches in flight.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::{BoxFuture, OptionFuture, select_all};
+use tokio::sync::watch;
 
-use super::congestion::CongestionWindow;
+use super::congestion::Windows;
 use super::encoding::EncodedAppendRequest;
 use super::pace::Pace;
+use super::route::{InFlight, Link, LinkId, Route};
 use super::sequencer::Moment;
-use super::session::Sent;
+use super::session::{Sent, SessionId};
 use super::stream::{Answers, AppendStream, Broken, StreamEvent};
-use crate::backoff::Backoff;
 use crate::cluster::Cluster;
 use crate::error::Refusal;
 use crate::limits;
 use crate::status::{Handling, handling};
 
-/// The connection's view of whether the cluster takes appends at the moment.
-#[derive(Debug)]
-enum Gate {
-    Open,
-    /// Recovery from an outage: nothing is sent before this moment. Afterwards, batches are
-    /// sent one at a time until the first acknowledgement. This keeps thousands of sessions
-    /// from hammering nodes that are electing a leader.
-    Probing(Moment),
-}
-
-/// An event of the stream, as far as it concerns the sessions.
+/// An event of the streams, as far as it concerns the sessions.
 pub(super) enum News {
-    Answers(Answers),
-    /// The stream is lost, so the batches in flight get no answers.
-    Lost,
-    /// The node does not admit this client. The stream has to be dropped.
-    Refused(Arc<Refusal>),
+    Answers(LinkId, Answers),
+    /// The batches in flight of these partitions get no answers. There is a refusal if the node
+    /// does not admit this client.
+    Lost(Vec<u32>, Option<Arc<Refusal>>),
     /// Any other event. There may now be room to send more.
     Other,
 }
 
 pub(super) struct Uplink {
     cluster: Arc<Cluster>,
-    stream: Option<AppendStream>,
-    /// Whether any answer has arrived on the stream.
-    useful: bool,
-    /// Whether the stream is draining: nothing more is sent over it, and once everything is
-    /// answered, another node is tried.
-    leaving: bool,
-    reconnect_at: Moment,
-    gate: Gate,
-    backoff: Backoff,
-    /// The congestion window, shared by all connections of this client.
-    window: Arc<CongestionWindow>,
+    routes: BTreeMap<u32, Route>,
+    links: BTreeMap<LinkId, Link>,
+    last_link: LinkId,
+    /// The link that had the last event. The others are heard before it.
+    last_heard: LinkId,
+    batches_sent: u64,
+    windows: Arc<Windows>,
     pace: Pace,
-    in_flight: usize,
-    in_flight_bytes: usize,
-    /// The number of leader hints followed since the last acknowledged batch.
-    hops: u32,
-    /// The deadline for the node's next answer. After it, the client suspects that the node has
-    /// failed.
-    trusted_until: Moment,
-    /// The number of queries in a row that found no leader.
-    asked_in_vain: u32,
-    /// The pending query for the leader, made when the node is suspected.
-    question: Option<BoxFuture<'static, Option<Arc<str>>>>,
+    leader_reports: watch::Receiver<()>,
+    /// The pending query for a partition's leader, made when its node is suspected. There is one
+    /// at a time, since its answers report the leaders of all partitions.
+    question: Option<BoxFuture<'static, (u32, Option<Arc<str>>)>>,
+    /// The earliest time for the next query.
+    ask_at: Moment,
 }
 
 /// The maximum number of leader hints to follow in a row. After that, the client stays with
 /// a node that forwards to the leader.
 const HOPS: u32 = 3;
 
+const DEPOSED: &str = "it does not answer, and another node leads";
+
 impl Uplink {
-    pub(super) fn new(cluster: Arc<Cluster>, window: Arc<CongestionWindow>) -> Self {
+    pub(super) fn new(cluster: Arc<Cluster>, windows: Arc<Windows>) -> Self {
         Self {
-            backoff: cluster.backoff(),
+            leader_reports: cluster.leader_reports(),
             cluster,
-            stream: None,
-            useful: false,
-            leaving: false,
-            reconnect_at: Moment::ZERO,
-            gate: Gate::Open,
-            window,
+            routes: BTreeMap::new(),
+            links: BTreeMap::new(),
+            last_link: 0,
+            last_heard: 0,
+            batches_sent: 0,
+            windows,
             pace: Pace::default(),
-            in_flight: 0,
-            in_flight_bytes: 0,
-            hops: 0,
-            trusted_until: Moment::ZERO,
-            asked_in_vain: 0,
             question: None,
+            ask_at: Moment::ZERO,
         }
     }
 
-    /// Connects if there is something to send. Asks the cluster who leads if the node has been
-    /// silent for too long with batches in flight.
-    pub(super) fn attend(&mut self, has_work: bool) {
+    /// Queues a session that may have something to send.
+    pub(super) fn enqueue(&mut self, id: SessionId) {
+        let route = self.routes.entry(id.partition);
+        let route = route.or_insert_with(|| Route::new(self.cluster.backoff()));
+        route.ready.push_back(id);
+    }
+
+    pub(super) fn queued_sessions(&self) -> usize {
+        self.routes.values().map(|route| route.ready.len()).sum()
+    }
+
+    /// Returns the partitions with queued sessions, the one that has waited longest first.
+    pub(super) fn waiting_partitions(&self) -> Vec<u32> {
+        let waiting = self
+            .routes
+            .iter()
+            .filter(|(_, route)| !route.ready.is_empty());
+        let mut waiting: Vec<u32> = waiting.map(|(partition, _)| *partition).collect();
+        waiting.sort_by_key(|partition| self.routes[partition].last_turn);
+        waiting
+    }
+
+    /// Takes a partition's next session from the queue, if a batch may be sent now.
+    pub(super) fn dequeue(&mut self, partition: u32) -> Option<SessionId> {
+        let at = self.sends_at(self.routes.get(&partition)?)?;
+        let is_due = at.is_zero() || at <= self.cluster.now();
+        self.routes
+            .get_mut(&partition)
+            .filter(|_| is_due)?
+            .ready
+            .pop_front()
+    }
+
+    /// Returns the time from which a route may send; `None` while it has no room.
+    fn sends_at(&self, route: &Route) -> Option<Moment> {
+        let has_window = route.has_window(&self.links[&route.link?], self.cluster.is_partitioned());
+        has_window.then(|| route.probe_at.max(self.pace.next).unwrap_or_default())
+    }
+
+    fn route_and_link(&mut self, partition: u32) -> Option<(&mut Route, &mut Link)> {
+        let route = self.routes.get_mut(&partition)?;
+        let link = self.links.get_mut(&route.link?)?;
+        Some((route, link))
+    }
+
+    /// Returns whether `partition` waits for the answers of `link`.
+    pub(super) fn is_routed_over(&self, partition: u32, link: LinkId) -> bool {
+        self.routes
+            .get(&partition)
+            .is_some_and(|route| route.link == Some(link))
+    }
+
+    /// Moves drained routes off their links, connects those that have something to send, and
+    /// closes unused links.
+    pub(super) fn connect_routes(&mut self) {
         let now = self.cluster.now();
-        match &self.stream {
-            None if has_work && self.reconnect_at <= now => {
-                let address = self.cluster.target();
-                self.stream = Some(AppendStream::open(&self.cluster, address));
-                (self.useful, self.leaving) = (false, false);
-                if self.awaits_handshake() {
-                    self.trusted_until = now + self.cluster.options.connect_timeout;
-                }
+        for (&partition, route) in &mut self.routes {
+            if route.leaving && route.in_flight.batches == 0 {
+                route.link = None;
             }
-            Some(stream) if self.doubts_at().is_some_and(|at| at <= now) => {
-                let (cluster, doubted) = (Arc::clone(&self.cluster), Arc::clone(&stream.address));
-                let question = async move { cluster.ask_who_leads(&doubted).await };
-                self.question = Some(Box::pin(question));
+            if route.link.is_some() || route.ready.is_empty() || now < route.reconnect_at {
+                continue;
             }
-            _ => {}
+            let address = self.cluster.target(partition);
+            let mut links = self.links.iter();
+            let open = links.find(|(_, link)| !link.retired && link.stream.address == address);
+            let id = open.map_or(self.last_link + 1, |(id, _)| *id);
+            self.last_link = self.last_link.max(id);
+            self.links.entry(id).or_insert_with(|| Link {
+                window: self.windows.of_node(&self.cluster, &address),
+                stream: AppendStream::open(&self.cluster, address, partition),
+                in_flight: InFlight::default(),
+                useful: false,
+                retired: false,
+            });
+            (route.link, route.leaving, route.deposed) = (Some(id), false, false);
+            route.trusted_until = now + self.cluster.options.connect_timeout;
         }
+        self.links
+            .retain(|id, _| self.routes.values().any(|route| route.link == Some(*id)));
     }
 
-    /// Returns the time at which to call [`Self::attend`] and [`Self::has_room`] again,
-    /// even if no [`News`] arrives.
-    pub(super) fn next_timer(&self, has_work: bool) -> Option<Moment> {
-        let resumes_at = match (&self.stream, &self.gate) {
-            _ if !has_work => None,
-            (None, _) => Some(self.reconnect_at),
-            (Some(stream), Gate::Probing(until)) if stream.has_room() && self.in_flight == 0 => {
-                Some(*until).max(self.pace.next)
-            }
-            _ if self.has_window() => self.pace.next,
-            _ => None,
+    /// Acts on the partition whose node has been silent for longest, if that is too long: leaves
+    /// the node if another is known to lead, and otherwise asks who leads.
+    pub(super) fn doubt_silent_node(&mut self) -> News {
+        let now = self.cluster.now();
+        let due = self
+            .routes
+            .iter()
+            .filter(|(_, route)| self.doubts_at(route).is_some_and(|at| at <= now));
+        let Some((&partition, route)) = due.min_by_key(|(_, route)| route.trusted_until) else {
+            return News::Other;
         };
-        [resumes_at, self.doubts_at()].into_iter().flatten().min()
+        if route.deposed {
+            return self.lose_route(partition, DEPOSED);
+        }
+        let link = &self.links[&route.link.expect("a route doubts its link")];
+        let (cluster, doubted) = (Arc::clone(&self.cluster), Arc::clone(&link.stream.address));
+        if cluster.is_partitioned() {
+            self.ask_at = now + limits::FALLBACK_QUERY_INTERVAL;
+        }
+        let question = async move { (partition, cluster.ask_who_leads(partition, &doubted).await) };
+        self.question = Some(Box::pin(question));
+        News::Other
     }
 
-    /// Returns the time at which to ask who leads if the node stays silent. A client with
-    /// `follow_leader` off never asks.
-    fn doubts_at(&self) -> Option<Moment> {
-        let asks = self.question.is_none() && self.cluster.options.follow_leader;
-        ((self.in_flight > 0 || self.awaits_handshake()) && asks).then_some(self.trusted_until)
+    /// Returns the time at which there is something to do, even if no [`News`] arrives.
+    pub(super) fn next_timer(&self) -> Option<Moment> {
+        let timers = self.routes.values().flat_map(|route| {
+            let resumes_at = match route.link {
+                _ if route.ready.is_empty() => None,
+                None => Some(route.reconnect_at),
+                Some(_) => self.sends_at(route),
+            };
+            [resumes_at, self.doubts_at(route)]
+        });
+        timers.flatten().min()
     }
 
-    /// Whether a TLS handshake is under way, which a paused node would never finish.
-    fn awaits_handshake(&self) -> bool {
-        self.cluster.options.tls.is_some() && self.stream.as_ref().is_some_and(|it| !it.connected)
+    /// Returns the time at which to doubt a route's node if it stays silent. A client with
+    /// `follow_leader` off never doubts.
+    fn doubts_at(&self, route: &Route) -> Option<Moment> {
+        let (options, link) = (&self.cluster.options, route.link?);
+        // A paused node never finishes a TLS handshake.
+        let awaits_handshake = options.tls.is_some() && !self.links[&link].stream.connected;
+        if !options.follow_leader || route.in_flight.batches == 0 && !awaits_handshake {
+            None
+        } else if route.deposed {
+            Some(route.trusted_until)
+        } else {
+            self.question
+                .is_none()
+                .then(|| route.trusted_until.max(self.ask_at))
+        }
     }
 
     /// Waits for the next news. Cancel safe.
     pub(super) async fn next(&mut self) -> News {
-        let stream = self.stream.as_mut().map(AppendStream::next);
         tokio::select! {
-            Some(event) = OptionFuture::from(stream) => match event {
-                Ok(StreamEvent::Answers(answers)) => News::Answers(answers),
-                Ok(StreamEvent::Leader(leader)) => {
-                    self.cluster.note_leader(&leader);
-                    self.leave_if_better();
-                    News::Other
+            (id, event) = next_event(&mut self.links, self.last_heard) => {
+                self.last_heard = id;
+                match event {
+                    Ok(StreamEvent::Answers(answers)) => News::Answers(id, answers),
+                    Ok(StreamEvent::Leader(partition, leader)) => self.follow_hint(partition, &leader),
+                    Ok(StreamEvent::Ready) => News::Other,
+                    Err(Broken::Refused(it)) => News::Lost(self.lose_link(id, &it.message), Some(it)),
+                    Err(Broken::Lost(why)) => News::Lost(self.lose_link(id, &why), None),
                 }
-                Ok(StreamEvent::Ready) => News::Other,
-                Err(Broken::Refused(refusal)) => News::Refused(refusal),
-                Err(Broken::Lost(why)) => self.lose(&why),
-            },
-            Some(leader) = OptionFuture::from(self.question.as_mut()) => self.leader_named(leader),
-            else => std::future::pending().await,
+            }
+            Some((partition, leader)) = OptionFuture::from(self.question.as_mut()) => {
+                self.leader_named(partition, leader)
+            }
+            Ok(()) = self.leader_reports.changed() => self.follow_reports(),
         }
-    }
-
-    /// Returns whether answers may still come.
-    pub(super) fn has_stream(&self) -> bool {
-        self.stream.is_some()
-    }
-
-    /// Returns whether another batch may be sent.
-    pub(super) fn has_room(&self) -> bool {
-        self.has_window() && self.pace.next.is_none_or(|next| next <= self.cluster.now())
-    }
-
-    /// Returns whether another batch may be in flight.
-    fn has_window(&self) -> bool {
-        let batches = match self.gate {
-            Gate::Open => self.window.limit(),
-            Gate::Probing(until) if until <= self.cluster.now() => 1,
-            Gate::Probing(_) => 0,
-        };
-        self.in_flight < batches
-            && self.in_flight_bytes < limits::IN_FLIGHT_BYTES_PER_CONNECTION
-            && !self.leaving
-            && self.stream.as_ref().is_some_and(AppendStream::has_room)
     }
 
     /// Sends a batch of `events`, for which there must be room.
@@ -188,37 +232,55 @@ impl Uplink {
             self.pace
                 .note_batch(events, request.batch.len(), self.cluster.now());
         }
-        if self.in_flight == 0 {
-            self.trust(self.cluster.now());
+        let route = self
+            .routes
+            .get_mut(&request.partition)
+            .expect("there is room");
+        let link = route
+            .link
+            .and_then(|id| self.links.get_mut(&id))
+            .expect("there is room");
+        if route.in_flight.batches == 0 {
+            route.trust_node(self.cluster.now());
         }
-        self.in_flight += 1;
-        self.in_flight_bytes += request.batch.len();
-        let stream = self.stream.as_ref().expect("there is room");
-        stream.send(request);
+        self.batches_sent += 1;
+        route.last_turn = self.batches_sent;
+        for in_flight in [&mut route.in_flight, &mut link.in_flight] {
+            in_flight.batches += 1;
+            in_flight.bytes += request.batch.len();
+        }
+        link.stream.send(request);
     }
 
-    fn trust(&mut self, now: Moment) {
-        self.trusted_until = now + limits::STREAM_DOUBT;
-        self.asked_in_vain = 0;
-    }
-
-    /// Records an answer, which shows that the node is alive. `sent` is the batch that was
-    /// answered; its result adjusts the congestion window.
-    pub(super) fn answered(&mut self, sent: Option<Sent>, refused_as: Option<Handling>) {
+    /// Records an answer, which shows that the partition is alive on its node. `sent` is the batch
+    /// that was answered; its result adjusts the congestion window.
+    pub(super) fn answered(
+        &mut self,
+        partition: u32,
+        sent: Option<Sent>,
+        refused_as: Option<Handling>,
+    ) {
         let now = self.cluster.now();
-        self.useful = true;
-        self.trust(now);
+        let Some((route, link)) = self.route_and_link(partition) else {
+            return;
+        };
+        link.useful = true;
+        route.trust_node(now);
         if refused_as.is_none() {
-            self.gate = Gate::Open;
-            self.backoff.reset();
-            self.hops = 0;
+            route.probe_at = None;
+            route.backoff.reset();
+            route.hops = 0;
         }
         if let Some(sent) = sent {
-            self.in_flight -= 1;
-            self.in_flight_bytes -= sent.bytes;
+            for in_flight in [&mut route.in_flight, &mut link.in_flight] {
+                in_flight.batches -= 1;
+                in_flight.bytes -= sent.bytes;
+            }
             match refused_as {
-                None => self.window.acknowledged(self.in_flight, now - sent.at),
-                Some(Handling::Overloaded) => self.window.refused(sent.at, now),
+                None => link
+                    .window
+                    .acknowledged(link.in_flight.batches, now - sent.at),
+                Some(Handling::Overloaded) => link.window.refused(sent.at, now),
                 Some(_) => {}
             }
         }
@@ -233,85 +295,131 @@ impl Uplink {
         }
     }
 
-    /// Backs off after a refusal by a node that cannot reach a leader, and switches to a better
-    /// node if there is one.
-    pub(super) fn pause(&mut self, refusal: &Refusal) {
-        let now = self.cluster.now();
-        let pauses = matches!(self.gate, Gate::Probing(until) if until > now);
-        let Some(stream) = self.stream.as_ref().filter(|_| !self.leaving && !pauses) else {
-            return;
+    /// Backs a partition off after a refusal by a node that cannot reach its leader, and switches
+    /// to a better node if there is one.
+    pub(super) fn pause(&mut self, partition: u32, refusal: &Refusal) {
+        let (cluster, now) = (Arc::clone(&self.cluster), self.cluster.now());
+        if let Some((route, link)) = self.route_and_link(partition)
+            && !route.leaving
+            && route.probe_at.is_none_or(|at| at <= now)
+        {
+            let address = &link.stream.address;
+            let delay = route.backoff.next(refusal.retry_after);
+            route.probe_at = Some(now + delay);
+            tracing::debug!(node = %address, partition, %refusal, ?delay, "appends pause");
+            cluster.note_refusal(partition, address, refusal);
+            route.leaving = cluster.target(partition) != *address;
+        }
+    }
+
+    /// Leaves a node that forwards a partition's appends to `leader`.
+    fn follow_hint(&mut self, partition: u32, leader: &str) -> News {
+        self.cluster.note_leader(partition, leader);
+        let target = self.cluster.target(partition);
+        if let Some((route, link)) = self.route_and_link(partition)
+            && route.hops < HOPS
+            && link.stream.address != target
+        {
+            route.hops += 1;
+            route.leaving = true;
+        }
+        News::Other
+    }
+
+    /// Ends the pause of each partition whose leader is known, and turns its route there.
+    fn follow_reports(&mut self) -> News {
+        for (partition, route) in &mut self.routes {
+            if let Some(leader) = self.cluster.leader(*partition) {
+                route.reconnect_at = Moment::ZERO;
+                route.probe_at = route.probe_at.and(Some(Moment::ZERO));
+                route.deposed = route
+                    .link
+                    .is_some_and(|id| self.links[&id].stream.address != leader);
+                route.leaving |= route.deposed;
+            }
+        }
+        News::Other
+    }
+
+    /// Drops a link, records that its node has failed, and returns the partitions that used it.
+    pub(super) fn lose_link(&mut self, id: LinkId, why: &str) -> Vec<u32> {
+        let Some(link) = self.links.remove(&id) else {
+            return Vec::new();
         };
-        let delay = self.backoff.next(refusal.retry_after);
-        self.gate = Gate::Probing(now + delay);
-        tracing::debug!(node = %stream.address, %refusal, ?delay, "appends pause");
-        self.cluster.note_refusal(&stream.address, refusal);
-        self.leaving = self.cluster.target() != stream.address;
-        self.leave_when_quiet();
+        let (node, in_flight) = (&link.stream.address, link.in_flight.batches);
+        tracing::info!(%node, why, in_flight, "append stream lost");
+        self.cluster.failed(node);
+        let routes = self
+            .routes
+            .iter_mut()
+            .filter(|(_, route)| route.link == Some(id));
+        let lost = routes.map(|(partition, route)| {
+            route.lose_link(&link, self.cluster.now());
+            *partition
+        });
+        lost.collect()
     }
 
-    fn leave_if_better(&mut self) {
-        let target = self.cluster.target();
-        let is_better = |stream: &AppendStream| stream.address != target;
-        if self.hops < HOPS && self.stream.as_ref().is_some_and(is_better) {
-            self.hops += 1;
-            self.leaving = true;
-        }
-        self.leave_when_quiet();
-    }
-
-    /// Closes a draining stream once all its batches are answered.
-    pub(super) fn leave_when_quiet(&mut self) {
-        if self.in_flight == 0 && self.leaving {
-            self.stream = None;
-        }
-    }
-
-    /// Drops the stream, if there is one, and records that its node has failed.
-    pub(super) fn lose(&mut self, why: &str) -> News {
-        let Some(stream) = self.stream.take() else {
+    /// Gives up one partition's batches in flight. The node may serve other partitions well, so
+    /// those await their answers, and then go on over a new stream.
+    pub(super) fn lose_route(&mut self, partition: u32, why: &str) -> News {
+        let Some(id) = self.routes.get(&partition).and_then(|route| route.link) else {
             return News::Other;
         };
-        tracing::info!(node = %stream.address, why, in_flight = self.in_flight, "append stream lost");
-        self.cluster.failed(&stream.address);
-        let now = self.cluster.now();
-        if !self.useful {
-            self.reconnect_at = now + self.backoff.next(None);
+        if !self.cluster.is_partitioned() {
+            return News::Lost(self.lose_link(id, why), None);
         }
-        self.gate = Gate::Probing(now);
-        self.in_flight = 0;
-        self.in_flight_bytes = 0;
-        News::Lost
+        let link = self.links.get_mut(&id).expect("a route's link is open");
+        tracing::info!(node = %link.stream.address, partition, why, "append stream left");
+        self.cluster.pass_over(partition, &link.stream.address);
+        link.retired = true;
+        for (other, route) in &mut self.routes {
+            route.leaving |= route.link == Some(id);
+            if *other == partition {
+                route.lose_link(link, self.cluster.now());
+            }
+        }
+        News::Lost(vec![partition], None)
     }
 
-    /// Handles the result of the query for the leader. If another node leads, drops the stream
-    /// to the silent node, so that its unanswered batches are sent again to the leader.
-    fn leader_named(&mut self, leader: Option<Arc<str>>) -> News {
+    /// Handles the result of the query for a leader. If another node leads, leaves the silent
+    /// node, so that the partition's unanswered batches are sent again to the leader.
+    fn leader_named(&mut self, partition: u32, leader: Option<Arc<str>>) -> News {
         self.question = None;
         let now = self.cluster.now();
-        let has_answered = now < self.trusted_until;
-        let Some(stream) = self.stream.as_ref().filter(|_| !has_answered) else {
+        let doubted = self.route_and_link(partition);
+        let Some((route, link)) = doubted.filter(|(route, _)| route.trusted_until <= now) else {
             return News::Other;
         };
         match leader {
             // The silent node still leads, so it is only slow.
-            Some(leader) if leader == stream.address => {
-                self.trusted_until = now + limits::STREAM_DOUBT;
-                News::Other
+            Some(leader) if leader == link.stream.address => {
+                route.trusted_until = now + limits::STREAM_DOUBT;
             }
             Some(leader) => {
-                let news = self.lose("it does not answer, and another node leads");
-                self.cluster.note_leader(&leader);
-                news
+                let news = self.lose_route(partition, DEPOSED);
+                self.cluster.note_leader(partition, &leader);
+                return news;
             }
-            None => {
-                let (pause, times) = limits::STREAM_DOUBT_AGAIN;
-                let soon = self.asked_in_vain < times;
-                let pause = if soon { pause } else { limits::STREAM_DOUBT };
-                // The pause counts from when the last query was due, not from when it ended.
-                self.trusted_until = now.max(self.trusted_until + pause);
-                self.asked_in_vain += 1;
-                News::Other
-            }
+            None => route.doubt_again(now),
         }
+        News::Other
     }
+}
+
+/// Waits for an event of any link, and prefers the links after `last`. Cancel safe.
+async fn next_event(
+    links: &mut BTreeMap<LinkId, Link>,
+    last: LinkId,
+) -> (LinkId, Result<StreamEvent, Broken>) {
+    if links.is_empty() {
+        return std::future::pending().await;
+    }
+    let heard = links.range(..=last).count();
+    let mut events = Vec::with_capacity(links.len());
+    for (&id, link) in links {
+        events.push(Box::pin(async move { (id, link.stream.next().await) }));
+    }
+    events.rotate_left(heard);
+    select_all(events).await.0
 }

@@ -96,7 +96,7 @@ impl Cluster {
     }
 
     /// Records what a failed attempt says about the node.
-    pub(crate) fn judge_failure(&self, address: &str, refusal: &Refusal) {
+    pub(crate) fn judge_failure(&self, partition: u32, address: &str, refusal: &Refusal) {
         if refusal.reason == ErrorReason::WrongCluster {
             // Nothing to do: the node is already marked as belonging to another cluster.
         } else if refusal.reason == Reason::TlsRefused
@@ -104,30 +104,30 @@ impl Cluster {
         {
             self.failed(address);
         } else if is_transient(refusal) {
-            self.note_refusal(address, refusal);
+            self.note_refusal(partition, address, refusal);
         } else {
             self.succeeded(address);
         }
     }
 
-    pub(crate) fn note_headers(&self, headers: &MetadataMap) {
+    pub(crate) fn note_headers(&self, partition: u32, headers: &MetadataMap) {
         if let Some(leader) = headers.get(LEADER_HEADER).and_then(|v| v.to_str().ok()) {
-            self.note_leader(leader);
+            self.note_leader(partition, leader);
         }
     }
 
     /// Learns from a refusal where the leader is, or that this node cannot reach one.
-    pub(crate) fn note_refusal(&self, address: &str, refusal: &Refusal) {
+    pub(crate) fn note_refusal(&self, partition: u32, address: &str, refusal: &Refusal) {
         if refusal.reason == ErrorReason::TimeJump {
             // Stay with this node: the clocks are too far ahead of the log's time, so any other
             // node would refuse as well.
             return;
         }
-        self.pass_over(address);
+        self.pass_over(partition, address);
         // Ignore the leader hint if the node itself cannot reach that leader.
         let reachable = refusal.reason != ErrorReason::Unreachable;
         if let Some(leader) = refusal.metadata.get(LEADER_KEY).filter(|_| reachable) {
-            self.note_leader(leader);
+            self.note_leader(partition, leader);
         }
     }
 }

@@ -9,7 +9,7 @@ use tonic::{Response, Status};
 
 use super::{Attempt, Cluster};
 use crate::error::{CallError, Disposition, Refusal};
-use crate::status::{is_transient, transport_refusal};
+use crate::status::{Handling, handling, is_transient, transport_refusal};
 
 /// The rule for repeating a call when an attempt may have had an effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,9 +22,10 @@ pub(crate) enum Repeat {
 
 impl Cluster {
     /// Repeats a call until its answer is final or `timeout` has passed. Each attempt goes
-    /// to the leader if it is known, and otherwise to the next node.
+    /// to the leader of `partition` if it is known, and otherwise to the next node.
     pub(crate) async fn call<T, F>(
         &self,
+        partition: u32,
         timeout: Duration,
         repeat: Repeat,
         make: impl Fn(Attempt) -> F,
@@ -40,7 +41,7 @@ impl Cluster {
             attempts += 1;
             let remaining = deadline.saturating_sub(self.now());
             let limit = remaining.min(self.options.answer_timeout);
-            let address = self.target();
+            let address = self.target(partition);
             let made = async {
                 self.introduce(&address, limit).await?;
                 make(self.attempt(&address, limit)).await
@@ -49,7 +50,7 @@ impl Cluster {
                 Ok(Ok(response)) => match self.check_headers(&address, response.metadata()) {
                     Ok(()) => {
                         self.succeeded(&address);
-                        self.note_headers(response.metadata());
+                        self.note_headers(partition, response.metadata());
                         return Ok(response.into_inner());
                     }
                     Err(foreign) => *foreign,
@@ -63,7 +64,7 @@ impl Cluster {
             if !self.is_introduced() {
                 refusal.disposition = Disposition::NotApplied;
             }
-            self.judge_failure(&address, &refusal);
+            self.judge_failure(partition, &address, &refusal);
             let repeatable =
                 repeat == Repeat::Idempotent || refusal.disposition == Disposition::NotApplied;
             if !is_transient(&refusal) || !repeatable || self.is_final(&refusal, attempts) {
@@ -80,6 +81,7 @@ impl Cluster {
                 });
             }
             tracing::debug!(node = %address, %refusal, ?delay, attempts, "a call goes again");
+            let awaits_leader = handling(&refusal) == Handling::Unavailable;
             let reason = &refusal.reason;
             if refusal.has_reason()
                 && *reason != ErrorReason::WrongCluster
@@ -87,7 +89,13 @@ impl Cluster {
             {
                 last_reason = Some(refusal);
             }
-            tokio::time::sleep(delay).await;
+            let mut reports = self.leader_reports();
+            let elected = async {
+                while reports.changed().await.is_ok()
+                    && !(awaits_leader && self.leader(partition).is_some())
+                {}
+            };
+            let _ = tokio::time::timeout(delay, elected).await;
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The connections to the nodes, and single attempts of calls over them.
 
+use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use huntlog_proto::CLUSTER_ID_HEADER;
@@ -20,6 +21,9 @@ use crate::limits;
 /// The interval and the timeout of pings on a silent connection. They detect a dead
 /// connection, on which a stream without a deadline would wait for ever.
 const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
+
+/// One channel for each node.
+pub(crate) type Channels = Mutex<HashMap<Arc<str>, Channel>>;
 
 /// One attempt of a call.
 #[derive(Debug, Clone)]
@@ -105,7 +109,16 @@ impl Cluster {
     }
 
     pub(crate) fn attempt(&self, address: &Arc<str>, timeout: Duration) -> Attempt {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        self.attempt_over(&self.channels, address, timeout)
+    }
+
+    pub(crate) fn attempt_over(
+        &self,
+        channels: &Channels,
+        address: &Arc<str>,
+        timeout: Duration,
+    ) -> Attempt {
+        let mut channels = channels.lock().unwrap_or_else(PoisonError::into_inner);
         if !channels.contains_key(address) {
             let directory = self.directory();
             channels.retain(|address, _| directory.knows(address));

@@ -1,6 +1,8 @@
 //! Selection of the node to talk to, based on the configured and discovered nodes, the known
 //! leader, and recent failures. There is no clock here: the caller passes the current time.
 
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,14 +22,22 @@ struct Node {
     foreign: bool,
 }
 
+/// The nodes to prefer for one partition.
+#[derive(Debug, Default)]
+struct Preference {
+    leader: Option<Arc<str>>,
+    /// The node to try first when no leader is known.
+    next: Option<Arc<str>>,
+    /// The highest (term, node id) that has been reported as the leader's.
+    leadership: (u64, u64),
+}
+
 #[derive(Debug)]
 pub(crate) struct Directory {
     /// All known nodes. Learned nodes are ordered by when a member list last included them,
     /// oldest first.
     nodes: Vec<Node>,
-    leader: Option<Arc<str>>,
-    /// The index of the node to try first when no leader is known.
-    next: usize,
+    partitions: BTreeMap<u32, Preference>,
     follow_leader: bool,
 }
 
@@ -35,8 +45,7 @@ impl Directory {
     pub(crate) fn new(addresses: Vec<Arc<str>>, follow_leader: bool) -> Self {
         let mut directory = Self {
             nodes: Vec::new(),
-            leader: None,
-            next: 0,
+            partitions: BTreeMap::new(),
             follow_leader,
         };
         for address in addresses {
@@ -56,7 +65,6 @@ impl Directory {
             && let Some(longest_unnamed) = self.nodes.iter().position(learned)
         {
             self.nodes.remove(longest_unnamed);
-            self.next -= usize::from(longest_unnamed < self.next);
         }
         self.nodes.push(Node {
             address: address.into(),
@@ -72,12 +80,30 @@ impl Directory {
         self.nodes.iter().position(|node| &*node.address == address)
     }
 
+    fn preference(&mut self, partition: u32) -> &mut Preference {
+        self.partitions.entry(partition).or_default()
+    }
+
+    pub(crate) fn leader(&self, partition: u32) -> Option<Arc<str>> {
+        self.partitions.get(&partition)?.leader.clone()
+    }
+
+    /// Records a reported leader's (term, node id), and compares it with the highest before.
+    pub(crate) fn note_leadership(&mut self, partition: u32, leadership: (u64, u64)) -> Ordering {
+        let known = &mut self.preference(partition).leadership;
+        let order = leadership.cmp(known);
+        *known = leadership.max(*known);
+        order
+    }
+
     /// Chooses the node to try. Prefers the known leader, then the other nodes in turn, and
-    /// skips nodes that are quarantined after a failure. If all are quarantined, returns the
-    /// node whose quarantine ends first.
-    pub(crate) fn choose(&self, now: Duration) -> Arc<str> {
-        let leader = self.leader.as_deref().and_then(|leader| self.find(leader));
-        let in_turn = (0..self.nodes.len()).map(|step| (self.next + step) % self.nodes.len());
+    /// skips nodes that are suspect after a failure. If all are suspect, returns the
+    /// node that is cleared first.
+    pub(crate) fn choose(&mut self, partition: u32, now: Duration) -> Arc<str> {
+        let next = self.preference(partition).next.clone();
+        let next = next.and_then(|next| self.find(&next)).unwrap_or(0);
+        let leader = self.leader(partition).and_then(|leader| self.find(&leader));
+        let in_turn = (0..self.nodes.len()).map(|step| (next + step) % self.nodes.len());
         let index = leader
             .into_iter()
             .chain(in_turn.clone())
@@ -92,11 +118,11 @@ impl Directory {
         if let Some(index) = self.find(address) {
             let (min, max) = limits::SUSPECT;
             let node = &mut self.nodes[index];
-            let quarantine = min.saturating_mul(1 << node.strikes.min(16)).min(max);
+            let suspicion = min.saturating_mul(1 << node.strikes.min(16)).min(max);
             node.strikes += 1;
-            node.suspect_until = node.suspect_until.max(now + quarantine);
+            node.suspect_until = node.suspect_until.max(now + suspicion);
         }
-        self.pass_over(address);
+        self.pass_over_everywhere(address);
     }
 
     /// Records that a node belongs to another cluster.
@@ -105,7 +131,7 @@ impl Directory {
             self.nodes[index].foreign = true;
             self.nodes[index].suspect_until = now + limits::FOREIGN;
         }
-        self.pass_over(address);
+        self.pass_over_everywhere(address);
     }
 
     /// Returns the nodes that belong to another cluster, and whether all known nodes do.
@@ -121,12 +147,20 @@ impl Directory {
     }
 
     /// Moves on to the next node, and stops treating `address` as the leader.
-    pub(crate) fn pass_over(&mut self, address: &str) {
-        if self.leader.as_deref() == Some(address) {
-            self.leader = None;
-        }
+    pub(crate) fn pass_over(&mut self, partition: u32, address: &str) {
+        self.preference(partition)
+            .leader
+            .take_if(|leader| **leader == *address);
         if let Some(index) = self.find(address) {
-            self.next = (index + 1) % self.nodes.len();
+            let next = Arc::clone(&self.nodes[(index + 1) % self.nodes.len()].address);
+            self.preference(partition).next = Some(next);
+        }
+    }
+
+    fn pass_over_everywhere(&mut self, address: &str) {
+        let partitions: Vec<u32> = self.partitions.keys().copied().collect();
+        for partition in partitions {
+            self.pass_over(partition, address);
         }
     }
 
@@ -140,13 +174,13 @@ impl Directory {
 
     /// Records the leader that a node names, unless that leader has just failed. The client
     /// can notice the failure before the other nodes do, because its connections break.
-    pub(crate) fn note_leader(&mut self, address: &str, now: Duration) {
+    pub(crate) fn note_leader(&mut self, partition: u32, address: &str, now: Duration) {
         if !self.follow_leader || address.is_empty() {
             return;
         }
         let index = self.add(address);
         if self.nodes[index].suspect_until <= now {
-            self.leader = Some(Arc::clone(&self.nodes[index].address));
+            self.preference(partition).leader = Some(Arc::clone(&self.nodes[index].address));
         }
     }
 
@@ -158,7 +192,6 @@ impl Directory {
         if !self.follow_leader {
             return;
         }
-        let next = self.nodes.get(self.next).map(|node| node.address.clone());
         let is_named = |node: &Node| members.iter().any(|member| **member == *node.address);
         if leads {
             self.nodes.retain(|node| node.given || is_named(node));
@@ -169,7 +202,6 @@ impl Directory {
         for address in members {
             self.add(address);
         }
-        self.next = next.and_then(|next| self.find(&next)).unwrap_or(0);
     }
 
     pub(crate) fn knows(&self, address: &str) -> bool {
@@ -197,52 +229,52 @@ mod tests {
     #[test]
     fn a_known_leader_comes_first_until_it_fails() {
         let mut nodes = directory(true);
-        assert_eq!(&*nodes.choose(MS), "a:1");
-        nodes.note_leader("c:1", MS);
-        assert_eq!(&*nodes.choose(MS), "c:1");
+        assert_eq!(&*nodes.choose(0, MS), "a:1");
+        nodes.note_leader(0, "c:1", MS);
+        assert_eq!(&*nodes.choose(0, MS), "c:1");
         nodes.failed("c:1", MS);
-        assert_eq!(&*nodes.choose(MS), "a:1");
+        assert_eq!(&*nodes.choose(0, MS), "a:1");
         // A follower that has not noticed yet still names the dead leader.
-        nodes.note_leader("c:1", 2 * MS);
-        assert_eq!(&*nodes.choose(2 * MS), "a:1");
-        nodes.note_leader("c:1", 300 * MS);
-        assert_eq!(&*nodes.choose(300 * MS), "c:1");
+        nodes.note_leader(0, "c:1", 2 * MS);
+        assert_eq!(&*nodes.choose(0, 2 * MS), "a:1");
+        nodes.note_leader(0, "c:1", 300 * MS);
+        assert_eq!(&*nodes.choose(0, 300 * MS), "c:1");
     }
 
     #[test]
     fn nodes_without_a_leader_are_tried_in_turn() {
         let mut nodes = directory(true);
-        nodes.pass_over("a:1");
-        assert_eq!(&*nodes.choose(MS), "b:1");
-        nodes.pass_over("b:1");
+        nodes.pass_over(0, "a:1");
+        assert_eq!(&*nodes.choose(0, MS), "b:1");
+        nodes.pass_over(0, "b:1");
         nodes.failed("c:1", MS);
-        assert_eq!(&*nodes.choose(MS), "a:1");
+        assert_eq!(&*nodes.choose(0, MS), "a:1");
     }
 
     #[test]
-    fn when_all_fail_the_one_first_out_of_quarantine_is_tried() {
+    fn when_all_fail_the_one_first_cleared_is_tried() {
         let mut nodes = directory(true);
         nodes.failed("b:1", MS);
         nodes.failed("c:1", 2 * MS);
         nodes.failed("a:1", 3 * MS);
-        assert_eq!(&*nodes.choose(4 * MS), "b:1");
+        assert_eq!(&*nodes.choose(0, 4 * MS), "b:1");
     }
 
     #[test]
     fn a_node_of_another_cluster_is_not_chosen_before_one_that_fails() {
         let mut nodes = directory(true);
         nodes.note_foreign("a:1", MS);
-        assert_eq!(&*nodes.choose(2 * MS), "b:1");
-        // A failure of the foreign node does not shorten its quarantine.
+        assert_eq!(&*nodes.choose(0, 2 * MS), "b:1");
+        // A failure of the foreign node does not shorten the time it is avoided.
         nodes.failed("a:1", 2 * MS);
         for dead in ["b:1", "c:1"] {
             for _ in 0..9 {
                 nodes.failed(dead, 3 * MS);
             }
         }
-        assert_ne!(&*nodes.choose(4 * MS), "a:1");
-        nodes.note_leader("a:1", 4 * MS);
-        assert_ne!(&*nodes.choose(4 * MS), "a:1");
+        assert_ne!(&*nodes.choose(0, 4 * MS), "a:1");
+        nodes.note_leader(0, "a:1", 4 * MS);
+        assert_ne!(&*nodes.choose(0, 4 * MS), "a:1");
         assert_eq!(nodes.foreigners(), (vec!["a:1".into()], false));
         nodes.succeeded("a:1");
         assert_eq!(nodes.foreigners(), (Vec::new(), false));
@@ -268,7 +300,7 @@ mod tests {
         for dead in ["a:1", "b:1", "c:1"] {
             nodes.failed(dead, limits::SUSPECT.1 * 2);
         }
-        assert_eq!(&*nodes.choose(limits::SUSPECT.1 * 2), "d:1");
+        assert_eq!(&*nodes.choose(0, limits::SUSPECT.1 * 2), "d:1");
         assert!(nodes.knows("e:1"));
     }
 
@@ -291,36 +323,36 @@ mod tests {
     fn who_makes_room_does_not_take_the_turn_of_others() {
         let mut nodes = Directory::new(vec!["a:1".into()], true);
         for n in 0..limits::LEARNED_NODES {
-            nodes.note_leader(&format!("m{n}:1"), MS);
+            nodes.note_leader(0, &format!("m{n}:1"), MS);
         }
-        nodes.pass_over("m4:1");
+        nodes.pass_over(0, "m4:1");
         let leader = format!("m{}:1", limits::LEARNED_NODES - 1);
         nodes.failed(&leader, MS);
-        nodes.pass_over("m4:1");
-        assert_eq!(&*nodes.choose(MS), "m5:1");
-        nodes.note_leader("new:1", MS);
+        nodes.pass_over(0, "m4:1");
+        assert_eq!(&*nodes.choose(0, MS), "m5:1");
+        nodes.note_leader(0, "new:1", MS);
         assert!(!nodes.knows("m0:1"));
         nodes.note_foreign("new:1", MS);
-        nodes.pass_over("m4:1");
-        assert_eq!(&*nodes.choose(MS), "m5:1");
+        nodes.pass_over(0, "m4:1");
+        assert_eq!(&*nodes.choose(0, MS), "m5:1");
     }
 
     #[test]
     fn members_come_and_go_and_what_was_given_stays() {
         let mut nodes = directory(true);
-        nodes.note_leader("d:1", MS);
+        nodes.note_leader(0, "d:1", MS);
         nodes.learn_members(&named(["c:1", "d:1", "e:1"]), true);
         let known: Vec<String> = nodes.addresses().iter().map(ToString::to_string).collect();
         assert_eq!(known, ["a:1", "b:1", "c:1", "d:1", "e:1"]);
-        assert_eq!(&*nodes.choose(MS), "d:1", "the leader stays the leader");
+        assert_eq!(&*nodes.choose(0, MS), "d:1", "the leader stays the leader");
         nodes.failed("d:1", MS);
         nodes.learn_members(&named(["c:1", "e:1"]), true);
         assert!(!nodes.knows("d:1"), "it was not given, nor is it a member");
-        assert_eq!(&*nodes.choose(MS), "e:1", "it goes on with the next one");
+        assert_eq!(&*nodes.choose(0, MS), "e:1", "it goes on with the next one");
         for dead in ["a:1", "b:1", "c:1"] {
             nodes.failed(dead, MS);
         }
-        assert_eq!(&*nodes.choose(2 * MS), "e:1");
+        assert_eq!(&*nodes.choose(0, 2 * MS), "e:1");
         let mut pinned = Directory::new(vec!["a:1".into()], false);
         pinned.learn_members(&named(["b:1"]), true);
         assert_eq!(pinned.addresses().len(), 1);
@@ -329,9 +361,9 @@ mod tests {
     #[test]
     fn a_pinned_directory_ignores_hints() {
         let mut nodes = Directory::new(vec!["a:1".into()], false);
-        nodes.note_leader("b:1", MS);
+        nodes.note_leader(0, "b:1", MS);
         nodes.failed("a:1", MS);
-        assert_eq!(&*nodes.choose(MS), "a:1");
+        assert_eq!(&*nodes.choose(0, MS), "a:1");
         assert_eq!(nodes.addresses().len(), 1);
     }
 }

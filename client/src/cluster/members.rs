@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use huntlog_proto::v1::{GetStatusRequest, GetStatusResponse, PartitionStatus, Role};
-use tonic::Status;
+use tonic::{Response, Status};
 
-use super::{Cluster, parse_address};
-use crate::error::Refusal;
+use super::{Cluster, MEMBERS_PARTITION, NO_PARTITION, Repeat, parse_address};
+use crate::error::{CallError, Refusal};
 use crate::limits;
 
 impl Cluster {
@@ -34,18 +34,27 @@ impl Cluster {
     /// Asks one node for the members. If it does not answer, the next call asks another.
     async fn ask_for_members(&self) -> bool {
         let limit = self.options.connect_timeout;
-        let address = self.target();
+        let partition = if self.is_watching() {
+            NO_PARTITION
+        } else {
+            MEMBERS_PARTITION
+        };
+        let address = self.target(partition);
+        // Beside a watch, the nodes are asked in turn, so that each confirms its leaderships.
+        self.pass_over(NO_PARTITION, &address);
         match tokio::time::timeout(limit, self.status_of(&address, limit)).await {
             Ok(Ok(answer)) => match self.learn_members(&address, answer) {
                 Ok(true) => return true,
                 // The node is not in touch with a leader, so what it knows may be out of
                 // date.
-                Ok(false) => self.pass_over(&address),
+                Ok(false) => self.pass_over(partition, &address),
                 Err(_) => {}
             },
-            Ok(Err(status)) => self.judge_failure(&address, &self.refusal_of(&address, &status)),
+            Ok(Err(status)) => {
+                self.judge_failure(partition, &address, &self.refusal_of(&address, &status))
+            }
             // The node may only be slow, so try the next node without recording a failure.
-            Err(_) => self.pass_over(&address),
+            Err(_) => self.pass_over(partition, &address),
         }
         false
     }
@@ -83,6 +92,29 @@ impl Cluster {
         self.introduced.get_or_try_init(ask).await.map(drop)
     }
 
+    /// Returns the number of partitions, which the introduction normally tells.
+    pub(crate) async fn partitions(&self, timeout: Duration) -> Result<u32, CallError> {
+        if let Some(count) = self.partitions.get() {
+            return Ok(*count);
+        }
+        let call = self.call(
+            MEMBERS_PARTITION,
+            timeout,
+            Repeat::Idempotent,
+            |attempt| async move {
+                if let Some(count) = self.partitions.get() {
+                    return Ok(Response::new(*count));
+                }
+                let request = attempt.request(GetStatusRequest {});
+                let status = attempt.admin().get_status(request).await?;
+                Ok(status.map(|status| status.partition_count.max(1)))
+            },
+        );
+        // The box keeps this rare call out of the futures of all callers.
+        let count = Box::pin(call).await?;
+        Ok(*self.partitions.get_or_init(|| count))
+    }
+
     /// Returns whether [`Self::introduce`] is complete. Until then, no other request is sent.
     pub(super) fn is_introduced(&self) -> bool {
         self.id.get().is_some() || self.introduced.initialized()
@@ -96,9 +128,12 @@ impl Cluster {
         status: GetStatusResponse,
     ) -> Result<bool, Box<Refusal>> {
         self.check_id(address, &status.cluster_id)?;
+        self.partitions
+            .get_or_init(|| status.partition_count.max(1));
+        self.learn_leaders(address, &status);
         let mut partitions = status.partitions.into_iter();
         // A node without a cluster knows no members.
-        let Some(status) = partitions.find(|p| p.partition == self.options.partition) else {
+        let Some(status) = partitions.find(|p| p.partition == MEMBERS_PARTITION) else {
             return Ok(false);
         };
         let members: Vec<String> = status
@@ -121,13 +156,13 @@ impl Cluster {
     ///
     /// `doubted` is the node that the client suspects. It is returned only if it confirms that
     /// it leads, because the other nodes may not have noticed its failure yet.
-    pub(crate) async fn ask_who_leads(&self, doubted: &str) -> Option<Arc<str>> {
+    pub(crate) async fn ask_who_leads(&self, partition: u32, doubted: &str) -> Option<Arc<str>> {
         let addresses = self.addresses();
         let limit = limits::STREAM_DOUBT;
         let asked = addresses.iter().map(|address| async move {
             let status = self.status_of(address, limit).await.ok()?;
             self.check_id(address, &status.cluster_id).ok()?;
-            let partition = self.options.partition;
+            self.learn_leaders(address, &status);
             let of = |p: &PartitionStatus| p.partition == partition;
             let view = status.partitions.into_iter().find(of)?;
             Some((Arc::clone(address), view))

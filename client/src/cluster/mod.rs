@@ -1,19 +1,18 @@
-//! The client's view of its cluster: the nodes, their leader, and calls to them.
+//! The client's view of its cluster: the nodes, their leaders, and calls to them.
 
 mod answers;
 mod calls;
 mod channels;
 mod directory;
+mod leaders;
 mod members;
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
 use crate::backoff::Backoff;
 use crate::error::ConfigError;
@@ -21,8 +20,15 @@ use crate::limits;
 use crate::options::ClientOptions;
 pub(crate) use answers::LEADER_HEADER;
 pub(crate) use calls::Repeat;
-pub(crate) use channels::Attempt;
+pub(crate) use channels::{Attempt, Channels};
 use directory::Directory;
+
+/// The partition whose members are the cluster's.
+pub(crate) const MEMBERS_PARTITION: u32 = 0;
+
+/// The stand-in for a partition in requests that go round the nodes. Their failures then turn no
+/// partition away from its leader.
+const NO_PARTITION: u32 = u32::MAX;
 
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -35,7 +41,15 @@ pub(crate) struct Cluster {
     introduced: OnceCell<()>,
     directory: Mutex<Directory>,
     /// One channel for each node, shared by all calls but the append streams.
-    channels: Mutex<HashMap<Arc<str>, Channel>>,
+    pub(crate) channels: Arc<Channels>,
+    /// The number of partitions, from the first status.
+    partitions: OnceLock<u32>,
+    /// Whether the leaders are watched.
+    watching: AtomicBool,
+    leaders_reported: watch::Sender<()>,
+    /// The last node whose status was ahead of the watch, which then moves there.
+    better_informed: watch::Sender<Arc<str>>,
+    producers: AtomicU64,
     seed: AtomicU64,
 }
 
@@ -58,7 +72,12 @@ impl Cluster {
         let seed = options.seed.unwrap_or_else(rand::random);
         Ok(Self {
             directory: Mutex::new(Directory::new(addresses, options.follow_leader)),
-            channels: Mutex::default(),
+            channels: Arc::default(),
+            partitions: OnceLock::new(),
+            watching: AtomicBool::new(false),
+            leaders_reported: watch::Sender::new(()),
+            better_informed: watch::Sender::new("".into()),
+            producers: AtomicU64::new(0),
             id: OnceLock::new(),
             introduced: OnceCell::new(),
             started: Instant::now(),
@@ -84,15 +103,29 @@ impl Cluster {
             .fetch_add(0x9E37_79B9_7F4A_7C15, Ordering::Relaxed)
     }
 
+    /// Returns a number that no other producer of this client has.
+    pub(crate) fn next_producer(&self) -> u64 {
+        self.producers.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Returns whether the cluster is known to have several partitions.
+    pub(crate) fn is_partitioned(&self) -> bool {
+        self.partitions.get().is_some_and(|count| *count > 1)
+    }
+
+    pub(crate) fn leader(&self, partition: u32) -> Option<Arc<str>> {
+        self.directory().leader(partition)
+    }
+
     fn directory(&self) -> MutexGuard<'_, Directory> {
         self.directory
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn target(&self) -> Arc<str> {
+    pub(crate) fn target(&self, partition: u32) -> Arc<str> {
         let now = self.now();
-        self.directory().choose(now)
+        self.directory().choose(partition, now)
     }
 
     pub(crate) fn failed(&self, address: &str) {
@@ -100,8 +133,8 @@ impl Cluster {
         self.directory().failed(address, now);
     }
 
-    pub(crate) fn pass_over(&self, address: &str) {
-        self.directory().pass_over(address);
+    pub(crate) fn pass_over(&self, partition: u32, address: &str) {
+        self.directory().pass_over(partition, address);
     }
 
     pub(crate) fn succeeded(&self, address: &str) {
@@ -112,10 +145,10 @@ impl Cluster {
         self.directory().addresses()
     }
 
-    pub(crate) fn note_leader(&self, address: &str) {
+    pub(crate) fn note_leader(&self, partition: u32, address: &str) {
         if let Ok(address) = parse_address(address) {
             let now = self.now();
-            self.directory().note_leader(&address, now);
+            self.directory().note_leader(partition, &address, now);
         }
     }
 

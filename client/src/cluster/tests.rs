@@ -81,7 +81,7 @@ async fn what_a_node_said_is_told_though_the_last_attempt_was_cut_off() {
     for repeat in [Repeat::Idempotent, Repeat::OnlyIfNotApplied] {
         let attempts = AtomicU64::new(0);
         let error = cluster
-            .call(Duration::from_millis(200), repeat, async |_| {
+            .call(0, Duration::from_millis(200), repeat, async |_| {
                 if attempts.fetch_add(1, Ordering::Relaxed) > 0 {
                     std::future::pending::<()>().await;
                 }

@@ -4,6 +4,11 @@ mod cursor;
 mod pages;
 mod reader;
 mod subscription;
+mod subscription_all;
+mod vector_cursor;
 
+pub(crate) use pages::Pages;
 pub use reader::Reader;
 pub use subscription::{Start, Subscription};
+pub use subscription_all::{StartAll, SubscriptionAll};
+pub use vector_cursor::{InvalidCursor, VectorCursor};

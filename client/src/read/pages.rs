@@ -4,13 +4,14 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_proto::FILTERED_HEADER;
+use huntlog_proto::{FILTERED_HEADER, v1};
 use tonic::{Response, Status, Streaming};
 
 use crate::backoff::Backoff;
-use crate::cluster::{Attempt, Cluster};
+use crate::cluster::{Attempt, Channels, Cluster};
 use crate::error::{CallError, Refusal};
 use crate::limits;
+use crate::routing::common_partition;
 use crate::status::{is_transient, transport_refusal};
 
 #[derive(Debug)]
@@ -40,6 +41,10 @@ async fn in_time<T>(
 #[derive(Debug)]
 pub(crate) struct Pages<M> {
     cluster: Arc<Cluster>,
+    pub(super) channels: Arc<Channels>,
+    partition: u32,
+    /// Whether `partition` is final, so that no filter changes it.
+    pinned: bool,
     stream: Option<Streaming<M>>,
     address: Arc<str>,
     backoff: Backoff,
@@ -49,15 +54,37 @@ pub(crate) struct Pages<M> {
 }
 
 impl<M> Pages<M> {
-    pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
+    pub(crate) fn new(cluster: Arc<Cluster>, partition: u32, pinned: bool) -> Self {
         Self {
-            address: cluster.target(),
+            address: cluster.target(partition),
+            channels: Arc::clone(&cluster.channels),
+            partition,
+            pinned,
             backoff: cluster.backoff(),
             cluster,
             stream: None,
             attempts: 0,
             filtered: false,
         }
+    }
+
+    /// Returns the partition to read: that of the filter's hunts, unless one is pinned.
+    pub(crate) async fn choose_partition(
+        &mut self,
+        filter: Option<&v1::Filter>,
+    ) -> Result<u32, CallError> {
+        if let Some(filter) = filter.filter(|filter| !self.pinned && !filter.hunts.is_empty()) {
+            let count = self
+                .cluster
+                .partitions(self.cluster.options.timeout)
+                .await?;
+            let advice =
+                "offsets belong to one partition: read each by itself, or subscribe to all";
+            self.partition =
+                common_partition(filter.hunts.iter(), count, advice).map_err(CallError::Refused)?;
+            self.pinned = true;
+        }
+        Ok(self.partition)
     }
 
     /// Returns the next message, and opens a stream with `make` if none is open. Fails when
@@ -88,12 +115,12 @@ impl<M> Pages<M> {
     {
         let wait = self.cluster.options.answer_timeout;
         if self.stream.is_none() {
-            self.address = self.cluster.target();
+            self.address = self.cluster.target(self.partition);
             self.attempts += 1;
-            let (cluster, address) = (&self.cluster, &self.address);
+            let (cluster, channels, address) = (&self.cluster, &self.channels, &self.address);
             let made = async {
                 cluster.introduce(address, wait).await?;
-                make(cluster.attempt(address, wait)).await
+                make(cluster.attempt_over(channels, address, wait)).await
             };
             let response = in_time(cluster, address, wait, made).await?;
             let checked = cluster.check_headers(address, response.metadata());
@@ -118,7 +145,8 @@ impl<M> Pages<M> {
 
     async fn recover(&mut self, refusal: Refusal, deadline: Duration) -> Result<(), CallError> {
         self.stream = None;
-        self.cluster.judge_failure(&self.address, &refusal);
+        self.cluster
+            .judge_failure(self.partition, &self.address, &refusal);
         if !is_transient(&refusal) || self.cluster.is_final(&refusal, self.attempts) {
             return Err(CallError::Refused(Arc::new(refusal)));
         }
@@ -149,7 +177,7 @@ impl<M> Pages<M> {
     /// Waits a little before an ended stream is opened again. Otherwise a node that ends
     /// each stream at once would be called in a loop.
     pub(crate) async fn pause(&mut self) {
-        self.cluster.pass_over(&self.address);
+        self.cluster.pass_over(self.partition, &self.address);
         let delay = self.backoff.next(None);
         tokio::time::sleep(delay).await;
     }

@@ -1,14 +1,12 @@
 //! Reads of history, from any available node.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use huntlog_proto::v1;
 use huntlog_proto::v1::CommittedEvent;
 
 use super::cursor::Cursor;
 use super::pages::{Page, Pages};
-use crate::cluster::Cluster;
 use crate::error::CallError;
 
 /// A read in progress. It stops at the requested limit, or where the committed log ended when
@@ -25,11 +23,10 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn new(cluster: Arc<Cluster>, mut request: v1::ReadRequest) -> Self {
-        request.partition = cluster.options.partition;
+    pub(crate) fn new(pages: Pages<v1::ReadResponse>, request: v1::ReadRequest) -> Self {
         Self {
             cursor: Cursor::new(request.from_offset, is_filter(request.filter.as_ref())),
-            pages: Pages::new(cluster),
+            pages,
             request,
             buffer: VecDeque::new(),
             end_offset: None,
@@ -65,6 +62,10 @@ impl Reader {
         if self.done {
             return Ok(None);
         }
+        self.request.partition = self
+            .pages
+            .choose_partition(self.request.filter.as_ref())
+            .await?;
         let request = &self.request;
         let page = self
             .pages

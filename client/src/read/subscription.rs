@@ -1,7 +1,6 @@
 //! Subscriptions to the log, from any available node.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1;
@@ -10,7 +9,6 @@ use huntlog_proto::v1::CommittedEvent;
 use super::cursor::Cursor;
 use super::pages::{Page, Pages};
 use super::reader::is_filter;
-use crate::cluster::Cluster;
 use crate::error::CallError;
 
 /// The start of a subscription.
@@ -27,7 +25,6 @@ pub enum Start {
 #[derive(Debug)]
 pub struct Subscription {
     pages: Pages<v1::SubscribeResponse>,
-    partition: u32,
     filter: Option<v1::Filter>,
     /// The position in the log. With [`Start::End`], it is `None` until a node has reported
     /// where the log ends.
@@ -36,14 +33,17 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) fn new(cluster: Arc<Cluster>, start: Start, filter: Option<v1::Filter>) -> Self {
+    pub(crate) fn new(
+        pages: Pages<v1::SubscribeResponse>,
+        start: Start,
+        filter: Option<v1::Filter>,
+    ) -> Self {
         let cursor = match start {
             Start::Offset(offset) => Some(Cursor::new(offset, is_filter(filter.as_ref()))),
             Start::End => None,
         };
         Self {
-            partition: cluster.options.partition,
-            pages: Pages::new(cluster),
+            pages,
             filter,
             cursor,
             buffer: VecDeque::new(),
@@ -72,7 +72,8 @@ impl Subscription {
     /// # Errors
     /// As [`Self::next`].
     pub async fn next_page(&mut self) -> Result<Vec<CommittedEvent>, CallError> {
-        let request = self.request();
+        let partition = self.pages.choose_partition(self.filter.as_ref()).await?;
+        let request = self.request(partition);
         let page = loop {
             let page = self
                 .pages
@@ -104,7 +105,7 @@ impl Subscription {
         }
     }
 
-    fn request(&self) -> v1::SubscribeRequest {
+    fn request(&self, partition: u32) -> v1::SubscribeRequest {
         use v1::subscribe_request::Start as At;
         let too_far = u64::from(is_planted(Bug::SubscriptionSkips));
         let start = match &self.cursor {
@@ -112,7 +113,7 @@ impl Subscription {
             None => At::FromEnd(()),
         };
         v1::SubscribeRequest {
-            partition: self.partition,
+            partition,
             start: Some(start),
             filter: self.filter.clone(),
         }

@@ -1,5 +1,6 @@
 //! Tests of the library against a fake cluster that injects faults.
 
+mod partitions;
 mod peer;
 mod producing;
 mod reading;

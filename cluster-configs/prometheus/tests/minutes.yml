@@ -932,3 +932,128 @@ tests:
       - expr: group(max_over_time(ALERTS{alertname="HuntlogHandshakesRefused", alertstate="firing"}[15m]))
         eval_time: 15m
         exp_samples: []
+  - name: partition_quarantined fires when a node reports it
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="partition_quarantined"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogPartitionQuarantined", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: partition_quarantined is quiet when none does
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="partition_quarantined"}', values: 0+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogPartitionQuarantined", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: partitions_behind fires once when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="partitions_behind"}', values: 1+0x60}
+      - {series: 'huntlog_health{job="huntlog", instance="n2", code="partitions_behind"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogPartitionsBehind", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: partitions_behind is quiet when it is over after three minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="partitions_behind"}', values: 1+0x12 0+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogPartitionsBehind", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: leaders_uneven fires when one voter leads two and another none
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n1", partition="0"}', values: 1+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n1", partition="1"}', values: 1+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n2", partition="0"}', values: 0+0x60}
+      - {series: 'huntlog_failure_tolerance{job="huntlog", instance="n1", partition="0"}', values: 1+0x60}
+      - {series: 'huntlog_failure_tolerance{job="huntlog", instance="n2", partition="0"}', values: 1+0x60}
+      - {series: 'huntlog_ready{job="huntlog", instance="n1"}', values: 1+0x60}
+      - {series: 'huntlog_ready{job="huntlog", instance="n2"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogLeadersUneven", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: leaders_uneven is quiet when the others are drained or learners
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n1", partition="0"}', values: 1+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n1", partition="1"}', values: 1+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n2", partition="0"}', values: 0+0x60}
+      - {series: 'huntlog_failure_tolerance{job="huntlog", instance="n1", partition="0"}', values: 1+0x60}
+      - {series: 'huntlog_failure_tolerance{job="huntlog", instance="n2", partition="0"}', values: 1+0x60}
+      - {series: 'huntlog_ready{job="huntlog", instance="n1"}', values: 1+0x60}
+      - {series: 'huntlog_ready{job="huntlog", instance="n2"}', values: 0+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n3", partition="0"}', values: 0+0x60}
+      - {series: 'huntlog_ready{job="huntlog", instance="n3"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogLeadersUneven", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: no_leader fires for the one partition of a ready node that has no quorum
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_ready{job="huntlog", instance="n1"}', values: 1+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n1", partition="0"}', values: 1+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n1", partition="1"}', values: 1+0x60}
+      - {series: 'huntlog_leaderless{job="huntlog", instance="n1", partition="0"}', values: 0+0x60}
+      - {series: 'huntlog_leaderless{job="huntlog", instance="n1", partition="1"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogNoLeader", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: no_leader fires for a partition that is quarantined everywhere
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_ready{job="huntlog", instance="n1"}', values: 1+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n1", partition="0"}', values: 1+0x60}
+      - {series: 'huntlog_quarantined{job="huntlog", instance="n1", partition="1"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogNoLeader", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: no_leader fires once when no partition has one
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_ready{job="huntlog", instance="n1"}', values: 0+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n1", partition="0"}', values: 0+0x60}
+      - {series: 'huntlog_is_leader{job="huntlog", instance="n1", partition="1"}', values: 0+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogNoLeader", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: leader_silent fires when one partition is concerned
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_leaderless{job="huntlog", instance="n1", partition="0"}', values: 0+0x60}
+      - {series: 'huntlog_leaderless{job="huntlog", instance="n1", partition="1"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogLeaderSilent", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: failure_tolerance_zero fires once for all partitions
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_voters{job="huntlog", instance="n1", partition="0"}', values: 3+0x60}
+      - {series: 'huntlog_failure_tolerance{job="huntlog", instance="n1", partition="0"}', values: 0+0x60}
+      - {series: 'huntlog_voters{job="huntlog", instance="n1", partition="1"}', values: 3+0x60}
+      - {series: 'huntlog_failure_tolerance{job="huntlog", instance="n1", partition="1"}', values: 0+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogFailureToleranceZero", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: leader_changes is quiet when two of five even out the leaders
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_leader_changes_total{job="huntlog", instance="n1", partition="0"}', values: 0+0x20 1+1x4 5+0x60}
+      - {series: 'huntlog_leaders_balanced_total{job="huntlog", instance="n1", partition="0"}', values: 0+0x21 1+0x60}
+      - {series: 'huntlog_leaders_balanced_total{job="huntlog", instance="n2", partition="0"}', values: 0+0x23 1+0x60}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="HuntlogLeaderChanges", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []

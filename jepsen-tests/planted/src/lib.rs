@@ -56,11 +56,29 @@ pub enum Bug {
     /// The digest includes the feature level too early, while the cluster is still at a level
     /// whose digests omit it.
     DigestCoversTooEarly,
+    /// The answer to one group's heartbeat counts for every group of the node.
+    BeatAcksEveryGroup,
+    /// A node ends as soon as one group has removed it, though others still need its vote.
+    GroupRemovalEndsNode,
+    /// A checkpoint leaves out the partitions that were idle in the last segment.
+    CheckpointOmitsIdle,
+    /// The votes of all groups are stored as one partition's.
+    VotesUnderOneKey,
+    /// A hunt is created in a partition that does not own its slot.
+    SlotNotChecked,
+    /// A batch that is refused as NOT_HERE does not use its sequence up.
+    NotHereNotRecorded,
+    /// The client sends a batch whose outcome is unknown to another partition.
+    UnknownSentElsewhere,
+    /// The client credits an answer by the session's name, whatever its partition.
+    AnswerCreditedByName,
+    /// A vector cursor takes one partition's progress for another's.
+    CursorTakesOtherProgress,
 }
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 28] = [
         Self::AcknowledgeBeforeSync,
         Self::NoDedup,
         Self::SnapshotWithoutSessions,
@@ -80,6 +98,15 @@ impl Bug {
         Self::AppliedBelowLevel,
         Self::LevelOfTheRelease,
         Self::DigestCoversTooEarly,
+        Self::BeatAcksEveryGroup,
+        Self::GroupRemovalEndsNode,
+        Self::CheckpointOmitsIdle,
+        Self::VotesUnderOneKey,
+        Self::SlotNotChecked,
+        Self::NotHereNotRecorded,
+        Self::UnknownSentElsewhere,
+        Self::AnswerCreditedByName,
+        Self::CursorTakesOtherProgress,
     ];
 
     /// Returns the bug's name on a command line.
@@ -105,6 +132,15 @@ impl Bug {
             Self::AppliedBelowLevel => "applied-below-level",
             Self::LevelOfTheRelease => "level-of-the-release",
             Self::DigestCoversTooEarly => "digest-covers-too-early",
+            Self::BeatAcksEveryGroup => "beat-acks-every-group",
+            Self::GroupRemovalEndsNode => "group-removal-ends-node",
+            Self::CheckpointOmitsIdle => "checkpoint-omits-idle",
+            Self::VotesUnderOneKey => "votes-under-one-key",
+            Self::SlotNotChecked => "slot-not-checked",
+            Self::NotHereNotRecorded => "not-here-not-recorded",
+            Self::UnknownSentElsewhere => "unknown-sent-elsewhere",
+            Self::AnswerCreditedByName => "answer-credited-by-name",
+            Self::CursorTakesOtherProgress => "cursor-takes-other-progress",
         }
     }
 }

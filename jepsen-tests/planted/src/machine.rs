@@ -105,6 +105,21 @@ pub fn digest_covers_too_early(is_covered: &mut bool, is_readable: bool) {
     }
 }
 
+/// Makes a partition take itself for the only one, which owns every slot.
+#[inline]
+pub fn slot_not_checked(partitions: &mut u32) {
+    if is_planted(Bug::SlotNotChecked) {
+        *partitions = 1;
+    }
+}
+
+/// Returns whether a batch of another partition is refused without using its sequence up.
+#[inline]
+#[must_use]
+pub fn not_here_not_recorded() -> bool {
+    is_planted(Bug::NotHereNotRecorded)
+}
+
 #[cfg(all(test, not(feature = "planted-bugs")))]
 mod tests {
     use super::*;

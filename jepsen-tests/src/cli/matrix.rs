@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use super::ending::{Ending, Failure};
-use super::run::{ending, failure};
+use super::run::{ending, failure, partition_count};
 use crate::check::Outcomes;
 use crate::interrupt::Interrupts;
 use crate::names::name_of;
@@ -18,7 +18,7 @@ use crate::run::{
 };
 
 /// The nemeses, one for each row of the table. A mix of faults takes a single row.
-const NEMESES: [Nemesis; 16] = [
+const NEMESES: [Nemesis; 17] = [
     Nemesis::Mix(Mix::None),
     Nemesis::Mix(Mix::Kill),
     Nemesis::Mix(Mix::Pause),
@@ -34,6 +34,7 @@ const NEMESES: [Nemesis; 16] = [
     Nemesis::One(Fault::Emptied),
     Nemesis::One(Fault::RollingRestart),
     Nemesis::One(Fault::Transfer),
+    Nemesis::One(Fault::OnePartitionQuorum),
     Nemesis::Mix(Mix::All),
 ];
 const SHORT: [Nemesis; 4] = [
@@ -47,7 +48,7 @@ const SHORT_TIME_S: u64 = 18;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Runs only the log workload, under four faults: about two minutes in all.
+    /// Runs only the log workload, under four faults.
     #[arg(long)]
     short: bool,
     /// The length of each run in seconds.
@@ -62,6 +63,9 @@ pub(super) struct Arguments {
     /// Runs only these nemeses.
     #[arg(long, value_enum, value_delimiter = ',')]
     nemesis: Vec<Nemesis>,
+    /// The numbers of partitions to run with: by default 3, and with --short 1 and 3.
+    #[arg(long, value_delimiter = ',', value_parser = partition_count())]
+    partitions: Vec<u32>,
     /// The number of runs for each pair of workload and nemesis.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
@@ -82,6 +86,7 @@ pub(super) struct Arguments {
 struct Cell {
     workload: String,
     nemesis: String,
+    partitions: u32,
     seed: u64,
     #[serde(flatten)]
     result: CellResult,
@@ -107,22 +112,30 @@ enum CellResult {
 }
 
 pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Ending, Failure> {
-    let (default_workloads, default_nemeses, default_time) = match arguments.short {
-        true => (vec![Workload::Log], SHORT.to_vec(), SHORT_TIME_S),
+    let (default_workloads, default_nemeses, default_counts, default_time) = match arguments.short {
+        true => (
+            vec![Workload::Log],
+            SHORT.to_vec(),
+            vec![1, 3],
+            SHORT_TIME_S,
+        ),
         false => (
             Workload::value_variants().to_vec(),
             NEMESES.to_vec(),
+            vec![3],
             TIME_S,
         ),
     };
     let workloads = or(&arguments.workload, default_workloads);
     let nemeses = or(&arguments.nemesis, default_nemeses);
+    let counts = or(&arguments.partitions, default_counts);
     let time = Duration::from_secs(arguments.time.unwrap_or(default_time));
     let mut cells = Vec::new();
     let mut stdout = io::stdout().lock();
     let header = [
         "workload",
         "nemesis",
+        "partitions",
         "verdict",
         "ok",
         "fail",
@@ -134,7 +147,8 @@ pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Endi
         "healing ms",
     ];
     row(&mut stdout, &header);
-    for workload in &workloads {
+    let with_counts = |workload| counts.iter().map(move |count| (workload, *count));
+    for (workload, partitions) in workloads.iter().flat_map(with_counts) {
         for nemesis in &nemeses {
             for time_number in 1..=arguments.times {
                 let (workload_name, nemesis_name) = (name_of(workload), name_of(nemesis));
@@ -142,13 +156,15 @@ pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Endi
                     || u64::from(rand::random::<u32>()),
                     |seed| seed + u64::from(time_number) - 1,
                 );
-                let directory = format!("{workload_name}-{nemesis_name}-{time_number}");
+                let directory =
+                    format!("{workload_name}-{nemesis_name}-p{partitions}-{time_number}");
                 let plan = Plan {
                     workload: *workload,
                     nemesis: *nemesis,
                     time,
                     rate: arguments.rate,
                     nodes: 3,
+                    partitions,
                     seed,
                     out: arguments.out.join(directory),
                     namespaces: Plan::namespaces_missing().is_none(),
@@ -157,6 +173,7 @@ pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Endi
                 let cell = Cell {
                     workload: workload_name,
                     nemesis: nemesis_name,
+                    partitions,
                     seed,
                     result: cell(plan, interrupts)?,
                 };
@@ -226,7 +243,7 @@ fn worst(cells: &[Cell]) -> Ending {
 }
 
 fn row(to: &mut impl Write, cells: &[&str]) {
-    let widths = [11, 18, 11, 8, 6, 8, 7, 8, 14, 14, 14];
+    let widths = [11, 20, 10, 11, 8, 6, 8, 7, 8, 14, 14, 14];
     for (cell, width) in cells.iter().zip(widths) {
         // An error here means that the reader of the output is gone.
         let _ = write!(to, "{cell:<width$} ");
@@ -235,9 +252,16 @@ fn row(to: &mut impl Write, cells: &[&str]) {
 }
 
 fn print(to: &mut impl Write, cell: &Cell) {
+    let partitions = cell.partitions.to_string();
     match &cell.result {
-        CellResult::Skipped(why) => row(to, &[&cell.workload, &cell.nemesis, "skipped:", why]),
-        CellResult::Failed(why) => row(to, &[&cell.workload, &cell.nemesis, "failed:", why]),
+        CellResult::Skipped(why) => row(
+            to,
+            &[&cell.workload, &cell.nemesis, &partitions, "skipped:", why],
+        ),
+        CellResult::Failed(why) => row(
+            to,
+            &[&cell.workload, &cell.nemesis, &partitions, "failed:", why],
+        ),
         CellResult::Ran {
             outcome,
             ops,
@@ -264,6 +288,7 @@ fn print(to: &mut impl Write, cell: &Cell) {
                 &[
                     &cell.workload,
                     &cell.nemesis,
+                    &partitions,
                     verdict,
                     &ops.ok.to_string(),
                     &ops.fail.to_string(),
@@ -287,6 +312,7 @@ mod tests {
         Cell {
             workload: "log".to_owned(),
             nemesis: "none".to_owned(),
+            partitions: 1,
             seed: 1,
             result,
         }

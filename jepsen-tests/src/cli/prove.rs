@@ -11,7 +11,7 @@ use huntlog_planted::Bug;
 use super::ending::{Ending, Failure, interrupts};
 use super::seeds::{NO_VERDICT, SeedRun, Seeds};
 use crate::interrupt::Interrupts;
-use crate::sim::Outcome;
+use crate::sim::{Fault, Outcome};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -104,6 +104,24 @@ impl std::fmt::Display for Row {
     }
 }
 
+/// Returns the number of partitions and the favoured fault of the worlds in which `bug` is
+/// sought. With four partitions on three nodes, two partitions share a leader.
+fn world_of(bug: Bug) -> (Option<u32>, Option<Fault>) {
+    match bug {
+        Bug::BeatAcksEveryGroup => (Some(4), Some(Fault::OnePartitionLeader)),
+        Bug::GroupRemovalEndsNode => (Some(4), Some(Fault::Member)),
+        Bug::CheckpointOmitsIdle | Bug::UnknownSentElsewhere => {
+            (Some(4), Some(Fault::OnePartitionQuorum))
+        }
+        Bug::VotesUnderOneKey => (Some(4), Some(Fault::Kill)),
+        Bug::AnswerCreditedByName => (Some(4), None),
+        Bug::SlotNotChecked | Bug::NotHereNotRecorded | Bug::CursorTakesOtherProgress => {
+            (Some(2), None)
+        }
+        _ => (None, None),
+    }
+}
+
 /// Runs the seeds with the bug planted, until all have run or the command is
 /// interrupted. Stops at the first seed that finds the bug, unless `--all` is given.
 fn prove(bug: Bug, arguments: &Arguments, controls: &Controls, interrupts: &Interrupts) -> Row {
@@ -121,9 +139,12 @@ fn prove(bug: Bug, arguments: &Arguments, controls: &Controls, interrupts: &Inte
             if seed > arguments.seeds.last {
                 return;
             }
+            let (partitions, favoured) = world_of(bug);
             let planted = SeedRun {
                 seed,
                 ticks: arguments.ticks,
+                partitions,
+                favoured,
                 bug: Some(bug),
             };
             let outcome = planted.spawn(None, interrupts);
@@ -154,26 +175,27 @@ fn prove(bug: Bug, arguments: &Arguments, controls: &Controls, interrupts: &Inte
 /// failure with the bug proves nothing.
 #[derive(Default)]
 struct Controls {
-    sound: Mutex<BTreeMap<u64, bool>>,
+    /// The verdicts, by the arguments of their runs.
+    sound: Mutex<BTreeMap<Vec<String>, bool>>,
 }
 
 impl Controls {
     fn is_sound(&self, planted: SeedRun, interrupts: &Interrupts) -> bool {
-        let known = self.known().get(&planted.seed).copied();
+        let control = SeedRun {
+            bug: None,
+            ..planted
+        };
+        let known = self.known().get(&control.arguments()).copied();
         known.unwrap_or_else(|| {
-            let control = SeedRun {
-                bug: None,
-                ..planted
-            };
             let sound = control
                 .spawn(None, interrupts)
                 .is_ok_and(|outcome| outcome.violations.is_empty());
-            self.known().insert(planted.seed, sound);
+            self.known().insert(control.arguments(), sound);
             sound
         })
     }
 
-    fn known(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, bool>> {
+    fn known(&self) -> std::sync::MutexGuard<'_, BTreeMap<Vec<String>, bool>> {
         self.sound.lock().expect("no thread panics while it looks")
     }
 }
@@ -235,6 +257,7 @@ mod tests {
             trace: (0, 0),
             simulated_ms: 0,
             nodes: 3,
+            partitions: 1,
             faults: 0,
             ops: BTreeMap::new(),
             coverage: Vec::new(),

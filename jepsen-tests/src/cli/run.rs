@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::RangedI64ValueParser;
+use huntlog_ids::PARTITIONS_MAX;
 
 use super::check;
 use super::ending::{Ending, Failure};
@@ -28,6 +30,9 @@ pub(super) struct Arguments {
     /// The number of nodes: 3 or 5.
     #[arg(long, default_value_t = 3, value_parser = nodes)]
     nodes: u64,
+    /// The number of partitions.
+    #[arg(long, default_value_t = 1, value_parser = partition_count())]
+    partitions: u32,
     /// The seed of the faults and their times; random when it is not given. With real
     /// processes, a seed reproduces a run only approximately.
     #[arg(long)]
@@ -43,6 +48,10 @@ pub(super) struct Arguments {
     /// Makes the nodes require TLS, and gives each node and client a certificate.
     #[arg(long)]
     tls: bool,
+}
+
+pub(super) fn partition_count() -> RangedI64ValueParser<u32> {
+    RangedI64ValueParser::new().range(1..=i64::from(PARTITIONS_MAX))
 }
 
 fn nodes(text: &str) -> Result<u64, String> {
@@ -70,6 +79,7 @@ pub(super) fn run(arguments: Arguments, interrupts: &Interrupts) -> Result<Endin
         time: Duration::from_secs(arguments.time),
         rate: arguments.rate,
         nodes: arguments.nodes,
+        partitions: arguments.partitions,
         seed: arguments
             .seed
             .unwrap_or_else(|| u64::from(rand::random::<u32>())),
@@ -88,7 +98,9 @@ pub(super) fn run(arguments: Arguments, interrupts: &Interrupts) -> Result<Endin
 
 pub(super) fn failure(error: RunError) -> Failure {
     match error {
-        RunError::Loopback(_) | RunError::NotEmpty(_) => Failure::usage(error),
+        RunError::Loopback(_) | RunError::Middlebox | RunError::NotEmpty(_) => {
+            Failure::usage(error)
+        }
         _ => Failure::failed(error),
     }
 }

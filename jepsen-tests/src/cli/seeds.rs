@@ -14,7 +14,8 @@ use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_sig
 
 use super::ending::{Ending, Failure};
 use crate::interrupt::{Interrupted, Interrupts};
-use crate::sim::Outcome;
+use crate::names::name_of;
+use crate::sim::{Fault, Outcome};
 
 /// The real time allowed for a seed's process, on top of the simulated duration. A process that
 /// takes longer counts as hung.
@@ -94,11 +95,13 @@ pub(super) fn end_with(parent: i32) -> Result<(), Failure> {
 }
 
 /// One run of one seed.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SeedRun {
     pub(super) seed: u64,
     /// Milliseconds of simulated time under faults.
     pub(super) ticks: u64,
+    pub(super) partitions: Option<u32>,
+    pub(super) favoured: Option<Fault>,
     /// The planted bug.
     pub(super) bug: Option<Bug>,
 }
@@ -113,6 +116,12 @@ impl SeedRun {
             "--seeds".to_owned(),
             self.seed.to_string(),
         ];
+        if let Some(partitions) = self.partitions {
+            arguments.extend(["--partitions".to_owned(), partitions.to_string()]);
+        }
+        if let Some(fault) = self.favoured {
+            arguments.extend(["--favour".to_owned(), name_of(&fault)]);
+        }
         if let Some(bug) = self.bug {
             arguments.extend(["--bug".to_owned(), bug.name().to_owned()]);
         }
@@ -144,7 +153,7 @@ impl SeedRun {
             command.arg("--history").arg(history);
         }
         let mut process = said.taken_down_of(&mut command)?.spawn()?;
-        let patience = PATIENCE + Duration::from_millis(self.ticks);
+        let patience = PATIENCE + Duration::from_millis(self.ticks) * self.partitions.unwrap_or(1);
         let status = match end_of(&mut process, patience, interrupts) {
             Ok(status) => status,
             Err(why) => {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use huntlog_ids::PARTITIONS_MAX;
 use huntlog_planted::Bug;
 
 use super::ending::{Ending, Failure, interrupts};
@@ -15,7 +16,7 @@ use super::prove::plant;
 use super::seeds::{NoOutcome, SeedRun, Seeds, end_with, ending};
 use super::tally::{Tally, print_head, print_one};
 use crate::interrupt::Interrupts;
-use crate::sim::{Outcome, Plan, run as simulate};
+use crate::sim::{Fault, Outcome, Plan, run as simulate};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -28,6 +29,12 @@ pub(super) struct Arguments {
     /// The number of seeds that run at once.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
+    /// The number of partitions of every world; without it, a seed draws 1, 2 or 4.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
+    partitions: Option<u32>,
+    /// Makes half of all faults of this kind, in worlds that can have it.
+    #[arg(long, value_name = "FAULT", hide_possible_values = true)]
+    favour: Option<Fault>,
     /// Prints every event of a single seed.
     #[arg(long, conflicts_with = "twice")]
     trace: bool,
@@ -99,6 +106,8 @@ fn one(arguments: &Arguments, seed: u64) -> Result<Ending, Failure> {
     let (outcome, history) = simulate(Plan {
         seed,
         chaos: Duration::from_millis(arguments.ticks),
+        partitions: arguments.partitions,
+        favoured: arguments.favour,
         shown: arguments.trace,
     });
     if let Some(path) = &arguments.history {
@@ -125,6 +134,8 @@ impl Arguments {
         SeedRun {
             seed,
             ticks: self.ticks,
+            partitions: self.partitions,
+            favoured: self.favour,
             bug: self.bug,
         }
     }

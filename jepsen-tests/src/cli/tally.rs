@@ -126,9 +126,10 @@ pub(super) fn print_one(run: SeedRun, outcome: &Outcome, to: &mut impl Write) ->
 pub(super) fn print_head(outcome: &Outcome, to: &mut impl Write) -> io::Result<()> {
     writeln!(
         to,
-        "seed {}: {} nodes, {} ms simulated, {} faults, {} ok operations, trace {:016x} of {} lines",
+        "seed {}: {} nodes, {} partitions, {} ms simulated, {} faults, {} ok operations, trace {:016x} of {} lines",
         outcome.seed,
         outcome.nodes,
+        outcome.partitions,
         outcome.simulated_ms,
         outcome.faults,
         ok_ops(&outcome.ops),
@@ -202,6 +203,7 @@ mod tests {
             trace: (1, 2),
             simulated_ms: 3,
             nodes: 3,
+            partitions: 1,
             faults: 4,
             ops: ops.map(|(f, outcomes)| (f.to_owned(), outcomes)).into(),
             coverage: rows
@@ -222,7 +224,7 @@ mod tests {
         let run = SeedRun {
             seed: 7,
             ticks: 1,
-            bug: None,
+            ..SeedRun::default()
         };
         let text = said(|to| print_one(run, &one, to));
         assert!(text.contains("never happened: who, fenced\n"), "{text}");
@@ -253,7 +255,7 @@ mod tests {
         let run = |seed| SeedRun {
             seed,
             ticks: 1,
-            bug: None,
+            ..SeedRun::default()
         };
         let with = |violation: &str| {
             let mut outcome = outcome(&[]);
@@ -284,7 +286,7 @@ mod tests {
         let run = SeedRun {
             seed: 7,
             ticks: 20,
-            bug: None,
+            ..SeedRun::default()
         };
         let mut one = outcome(&[]);
         let text = said(|to| print_one(run, &one, to));

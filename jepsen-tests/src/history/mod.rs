@@ -11,7 +11,7 @@ mod tests;
 
 pub use edn::EdnForm;
 pub use format::{HistoryError, LineFault};
-pub use op::{Append, Claim, Fault, Op, Open, Phase, Poll, Read, StaleRead, Who};
+pub use op::{Append, Claim, Fault, Op, Open, Phase, Poll, Read, StaleRead, Who, producer_name};
 pub use recorder::{Client, OpenOp, Recorder};
 
 /// The process that does an operation.

@@ -26,13 +26,24 @@ pub enum Op {
     Fault(Fault),
 }
 
+/// The name of a session in a history. Sessions of one name in two partitions have their own
+/// epochs and sequences, so they are two producers. A key lives in one partition and has its own
+/// offsets, so the checkers need to know nothing else about partitions.
+#[must_use]
+pub fn producer_name(session: &str, partition: u32) -> String {
+    match partition {
+        0 => session.to_owned(),
+        _ => format!("{session}@{partition}"),
+    }
+}
+
 /// An append of one value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Append {
     /// The hunt.
     pub key: String,
-    /// The session.
+    /// The session, by its [`producer_name`].
     pub producer: String,
     /// The batch's sequence in its session, from 1.
     pub seq: u64,
@@ -112,7 +123,7 @@ pub struct Poll {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Open {
-    /// The session.
+    /// The session, by its [`producer_name`].
     pub producer: String,
     /// Answer: the session's epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -19,6 +19,9 @@ pub enum RunError {
     /// The nemesis needs network namespaces, but the nodes run on loopback addresses.
     #[error("the nemesis {0} comes between nodes, which needs each in a network namespace")]
     Loopback(String),
+    /// The nemesis has to tell the partitions' messages apart, and cannot.
+    #[error("the nemesis one-partition-quorum needs --partitions 2 or more, and no --tls")]
+    Middlebox,
     /// The directory for the results is not empty.
     #[error("{0} is not empty; name a directory that is, or that does not exist")]
     NotEmpty(PathBuf),

@@ -31,8 +31,8 @@ pub enum Mix {
     Pause,
     /// One of the five network partitions each time.
     Partition,
-    /// A random fault each time, except disk-lying. Up to a third of the faults overlap with a
-    /// light fault: packet loss, delays, a clock jump or a slow disk.
+    /// A random fault each time, except disk-lying and one-partition-quorum. Up to a third of the
+    /// faults overlap with a light fault: packet loss, delays, a clock jump or a slow disk.
     All,
 }
 
@@ -90,6 +90,8 @@ pub enum Fault {
     RollingRestart,
     /// Leadership is transferred to another node.
     Transfer,
+    /// All peer messages of one partition are dropped. The others have to keep acknowledging.
+    OnePartitionQuorum,
 }
 
 impl Nemesis {
@@ -102,7 +104,10 @@ impl Nemesis {
             Self::Mix(Mix::Kill) => vec![KillLeader, KillMinority, KillMajority, KillAll],
             Self::Mix(Mix::Pause) => vec![PauseLeader, PauseMinority],
             Self::Mix(Mix::Partition) => Fault::PARTITIONS.to_vec(),
-            Self::Mix(Mix::All) => Fault::survivable().collect(),
+            // The middlebox answers pings itself, which would change the other faults.
+            Self::Mix(Mix::All) => Fault::survivable()
+                .filter(|fault| *fault != Fault::OnePartitionQuorum)
+                .collect(),
         }
     }
 
@@ -149,8 +154,9 @@ impl Fault {
         all.filter(|fault| *fault != Self::DiskLying)
     }
 
-    /// The faults that can kill a majority of the nodes.
-    pub(crate) const ENDING_MANY: [Self; 5] = [
+    /// The faults that leave no quorum if they hit a majority of the nodes.
+    pub(crate) const ENDING_QUORUM: [Self; 6] = [
+        Self::OnePartitionQuorum,
         Self::KillMajority,
         Self::KillAll,
         Self::PowerCut,
@@ -202,6 +208,7 @@ impl Fault {
             | Self::PartitionFlapping
             | Self::PartitionBridge
             | Self::PacketLoss
+            | Self::OnePartitionQuorum
             | Self::Delay => &[Requirement::Namespaces],
             Self::PowerCut | Self::PowerCutAll | Self::DiskFull => &[Requirement::LoopDisks],
             Self::DiskSlow | Self::DiskFailing => &[Requirement::Strace],

@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
-use huntlog_client::event;
+use futures::future::{join_all, try_join_all};
+use huntlog_client::{Client, event};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::excuses::Excuses;
 use super::finding::Finding;
 use super::plan::Plan;
-use super::stage::{NodeClient, Stage};
+use super::stage::Stage;
 use super::workload::accepted;
 use crate::cluster::Cluster;
 use crate::node::NodeProcess;
-use crate::values::definition;
+use crate::values::{definition, hunts_in};
 
 /// The time limit for the cluster to recover fully after healing.
 const LIVE_LIMIT: Duration = Duration::from_secs(60);
@@ -50,11 +50,17 @@ impl Deadlines {
     }
 }
 
-/// Checks that by the deadline every node is ready and has acknowledged an append. The
-/// append is sent by a client that knows only that node.
+/// Checks that by the deadline every node is ready and has acknowledged an append in each
+/// partition. The appends are sent by a client that knows only that node.
 pub(super) async fn live(stage: &Stage, cluster: &Cluster, deadline: Instant) -> Vec<Finding> {
     let nodes = stage.nodes();
-    let appends = nodes.iter().map(|node| appends(stage, node, deadline));
+    let appends = nodes.iter().map(async |node| {
+        let append = |partition| append_before(stage, &node.client, partition, deadline);
+        let why = try_join_all((0..stage.plan.partitions).map(append))
+            .await
+            .err()?;
+        Some(format!("after healing, through node {}, {why}", node.id))
+    });
     let left = deadline.saturating_duration_since(Instant::now());
     let (ready, appended) = tokio::join!(cluster.wait_ready_within(left), join_all(appends));
     let ready = ready.err().map(|error| error.to_string());
@@ -62,28 +68,32 @@ pub(super) async fn live(stage: &Stage, cluster: &Cluster, deadline: Instant) ->
     wrong.map(Finding::NotLive).collect()
 }
 
-/// Appends through the node until an append is acknowledged. Returns the reason if this
-/// does not happen by the deadline.
-async fn appends(stage: &Stage, node: &NodeClient, deadline: Instant) -> Option<String> {
+/// Appends to `partition` until an append is acknowledged. Returns the reason if this does not
+/// happen by the deadline.
+pub(super) async fn append_before(
+    stage: &Stage,
+    client: &Client,
+    partition: u32,
+    deadline: Instant,
+) -> Result<(), String> {
     let mut last = "it does not answer".to_owned();
-    for attempt in 0_u32.. {
-        let name = format!("after-healing-{}-{attempt}", node.id);
-        match timeout_at(deadline, append(stage, node, &name)).await {
-            Ok(Ok(())) => return None,
+    let prefix = format!("probe-{}", stage.value());
+    for name in hunts_in(prefix, partition, stage.plan.partitions) {
+        match timeout_at(deadline, append(stage, client, &name)).await {
+            Ok(Ok(())) => return Ok(()),
             Ok(Err(why)) => last = why,
             Err(_) => break,
         }
         sleep(PAUSE).await;
     }
-    Some(format!(
-        "after healing, no append through node {} is acknowledged: {last}",
-        node.id
+    Err(format!(
+        "no append to partition {partition} is acknowledged: {last}"
     ))
 }
 
 /// Appends an event that creates the hunt `name`. The session is called `name` too.
-async fn append(stage: &Stage, node: &NodeClient, name: &str) -> Result<(), String> {
-    let opened = stage.heard_call(node.client.session(name).await);
+async fn append(stage: &Stage, client: &Client, name: &str) -> Result<(), String> {
+    let opened = stage.heard_call(client.session(name).await);
     let session = opened.map_err(|error| error.to_string())?;
     let created = vec![event::hunt_created(name, definition())];
     let answer = match session.append_batch(created).await {
@@ -99,8 +109,23 @@ async fn append(stage: &Stage, node: &NodeClient, name: &str) -> Result<(), Stri
     }
 }
 
-/// Checks that by the deadline all nodes have the same digest at the same log index.
+/// Checks that by the deadline all nodes have the same digest at the same log index, in
+/// every partition.
 pub(super) async fn agreed(cluster: &Cluster, deadline: Instant) -> Vec<Finding> {
+    for id in cluster.nodes().iter().map(|node| node.spec().id) {
+        if let Some(stopped) = cluster
+            .status(id)
+            .await
+            .unwrap_or_default()
+            .quarantined
+            .first()
+        {
+            let (partition, reason) = (stopped.partition, &stopped.reason);
+            return vec![Finding::Diverged(format!(
+                "node {id} has quarantined partition {partition}: {reason}"
+            ))];
+        }
+    }
     // The nodes get at least `AGREE_LIMIT`, even if the deadline has passed.
     let left = deadline
         .saturating_duration_since(Instant::now())
@@ -108,7 +133,7 @@ pub(super) async fn agreed(cluster: &Cluster, deadline: Instant) -> Vec<Finding>
     match cluster.settled_digests_within(left).await {
         Ok((_, digests)) if digests.windows(2).all(|pair| pair[0] == pair[1]) => Vec::new(),
         Ok((index, _)) => vec![Finding::Diverged(format!(
-            "the nodes' digests differ at log index {index}"
+            "the nodes' digests differ after {index} entries"
         ))],
         Err(error) => vec![Finding::NotLive(error.to_string())],
     }

@@ -1,6 +1,6 @@
-//! Slow connections between the nodes. Every connection from one node to another goes
+//! Relayed connections between the nodes. Every connection from one node to another goes
 //! through the harness, which delays the bytes, because the kernel of a test machine
-//! may be unable to delay packets.
+//! may be unable to delay packets. Links with a middlebox drop single partitions' messages instead.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::command::{CommandError, run_with_input};
+use crate::middlebox::Middlebox;
 use crate::network::Network;
 
 /// The nodes' peer port, as in their configurations.
@@ -51,6 +52,7 @@ struct Shared {
     slowness: Mutex<Slowness>,
     /// The number of pieces delayed since the delay was last set.
     delayed: AtomicU64,
+    middlebox: Option<Middlebox>,
 }
 
 impl Shared {
@@ -76,9 +78,16 @@ struct Made {
 
 impl Links {
     /// Relays the connections between `nodes`. None of the connections may be open yet.
-    pub(crate) fn start(network: &mut Network, nodes: &[u64]) -> Result<Self, LinkError> {
+    pub(crate) fn start(
+        network: &mut Network,
+        nodes: &[u64],
+        middlebox: Option<Middlebox>,
+    ) -> Result<Self, LinkError> {
         let links = Self {
-            shared: Arc::default(),
+            shared: Arc::new(Shared {
+                middlebox,
+                ..Shared::default()
+            }),
             made: Mutex::new(Made {
                 next_port: FIRST_PORT,
                 tasks: BTreeMap::new(),
@@ -119,6 +128,10 @@ impl Links {
     pub(crate) fn remove_node(&self, id: u64) {
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         made.tasks.remove(&id);
+    }
+
+    pub(crate) fn middlebox(&self) -> Option<&Middlebox> {
+        self.shared.middlebox.as_ref()
     }
 
     /// Delays every piece by `delay` and up to `jitter` more from now on.
@@ -182,6 +195,11 @@ async fn connect(near: TcpStream, to: u64, shared: Arc<Shared>) {
     // be set, the connection is only slower.
     let _ = near.set_nodelay(true);
     let _ = far.set_nodelay(true);
+    if let Some(middlebox) = shared.middlebox.clone() {
+        // An error means that a node has broken the connection.
+        let _ = middlebox.forward(near, far).await;
+        return;
+    }
     let (near_read, near_write) = near.into_split();
     let (far_read, far_write) = far.into_split();
     // The connection ends when one direction does.
@@ -304,7 +322,7 @@ mod tests {
     #[test]
     fn rules_hold_for_connections_that_go_through_the_harness() {
         alone(|network| {
-            let links = Links::start(network, &[1, 2]).expect("links");
+            let links = Links::start(network, &[1, 2], None).expect("links");
             let (mut near, mut far) = connected(network, 1, 2);
             assert!(passes(&mut near, &mut far) && passes(&mut far, &mut near));
             let peer = far.peer_addr().expect("connected").ip().to_string();
@@ -330,7 +348,7 @@ mod tests {
     #[test]
     fn a_node_that_comes_later_is_as_slow_as_the_others() {
         alone(|network| {
-            let links = Links::start(network, &[1, 2]).expect("links");
+            let links = Links::start(network, &[1, 2], None).expect("links");
             network.add_node(3).expect("added");
             links.add_node(network, 3).expect("led through");
             for (from, to) in [(3, 1), (2, 3)] {

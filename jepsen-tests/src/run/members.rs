@@ -40,7 +40,7 @@ pub(super) struct Replacer {
     pub(super) client: Client,
     pub(super) cluster: Arc<Mutex<Cluster>>,
     pub(super) network: Option<Arc<std::sync::Mutex<Network>>>,
-    /// The links between the nodes, if the nemesis needs slow connections.
+    /// The links between the nodes, if the nemesis needs them.
     pub(super) links: Option<Arc<Links>>,
     pub(super) excuses: Arc<Excuses>,
     pub(super) journal: Arc<Journal>,

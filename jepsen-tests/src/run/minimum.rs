@@ -43,6 +43,10 @@ fn kinds(workload: Workload) -> Vec<(&'static str, Kind)> {
     ];
     match workload {
         Workload::Log | Workload::Membership => log.to_vec(),
+        Workload::Spread => log
+            .into_iter()
+            .filter(|(name, _)| *name != "resend")
+            .collect(),
         Workload::Claim => claim.to_vec(),
         Workload::Sessions => sessions.to_vec(),
         Workload::Mixed => [&log[..], &claim, &[("open", Kind::Paced)]].concat(),
@@ -125,6 +129,7 @@ mod tests {
             time: Duration::from_secs(60),
             rate: 500,
             nodes: 3,
+            partitions: 1,
             seed: 1,
             out: "out".into(),
             namespaces: false,

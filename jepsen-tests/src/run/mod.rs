@@ -140,6 +140,7 @@ async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunErr
         excuses: Arc::clone(&excuses),
         journal: Arc::clone(&journal),
         random: stage.random("nemesis"),
+        partition: 0,
         findings: Vec::new(),
     };
     let replacer = replacer(&stage, &injector)?;

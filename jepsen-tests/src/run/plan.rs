@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 use super::error::RunError;
-use super::faults::Nemesis;
+use super::faults::{Fault, Nemesis};
 use super::requirements::Requirement;
 use crate::names::name_of;
 
@@ -26,6 +26,8 @@ pub enum Workload {
     Membership,
     /// The workloads `log`, `claim` and `sessions` at the same time.
     Mixed,
+    /// Like `log`, but each session writes to all partitions, routed by the client library.
+    Spread,
 }
 
 /// The plan of a run.
@@ -41,6 +43,8 @@ pub struct Plan {
     pub rate: u32,
     /// The number of nodes.
     pub nodes: u64,
+    /// The number of partitions.
+    pub partitions: u32,
     /// The seed of the faults and their times. With real processes, a seed reproduces a run
     /// only approximately.
     pub seed: u64,
@@ -55,9 +59,12 @@ pub struct Plan {
 
 impl Plan {
     /// The reason why this machine cannot carry out the plan, if it cannot:
-    /// [`RunError::Requirement`] or [`RunError::Loopback`].
+    /// [`RunError::Requirement`], [`RunError::Loopback`] or [`RunError::Middlebox`].
     #[must_use]
     pub fn missing(&self) -> Option<RunError> {
+        if self.needs_middlebox() && (self.partitions == 1 || self.tls) {
+            return Some(RunError::Middlebox);
+        }
         let mut needed = self.nemesis.requirements();
         if self.namespaces {
             needed.push(Requirement::Namespaces);
@@ -70,6 +77,10 @@ impl Plan {
         }
         let missing = needed.into_iter().find_map(Requirement::missing);
         missing.map(RunError::Requirement)
+    }
+
+    pub(super) fn needs_middlebox(&self) -> bool {
+        self.nemesis == Nemesis::One(Fault::OnePartitionQuorum)
     }
 
     /// The reason why this machine cannot give each node a network namespace, if it

@@ -11,6 +11,7 @@ use super::plan::Plan;
 use super::requirements::{Requirement, faketime};
 use crate::cluster::{Cluster, ClusterError};
 use crate::config::{NodeSpec, specs};
+use crate::middlebox::Middlebox;
 use crate::network::Network;
 
 /// The size of a node's disk: room for a few segments of 64 MiB, the index and
@@ -55,16 +56,18 @@ pub(super) fn prepare(plan: &Plan, mut network: Option<Network>) -> Result<Prepa
             .collect(),
     };
     let ids: Vec<u64> = specs.iter().map(|spec| spec.id).collect();
-    let mut cluster = Cluster::prepare_at(&plan.out, specs, "")?;
+    let mut cluster =
+        Cluster::prepare_at(&plan.out, specs, "")?.with_partitions(plan.partitions)?;
     if plan.tls {
         cluster.secure("");
     }
     for id in &ids {
         equip(&mut cluster, plan.nemesis, *id)?;
     }
+    let middlebox = plan.needs_middlebox().then(Middlebox::default);
     let links = match &mut network {
-        Some(network) if plan.nemesis.faults().contains(&Fault::Delay) => {
-            Some(Arc::new(Links::start(network, &ids)?))
+        Some(network) if middlebox.is_some() || plan.nemesis.faults().contains(&Fault::Delay) => {
+            Some(Arc::new(Links::start(network, &ids, middlebox)?))
         }
         _ => None,
     };

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use huntlog_client::proto::ErrorReason;
 use huntlog_client::proto::event_service_client::EventServiceClient;
-use huntlog_client::{AppendError, CallError, Client, ClientOptions, ConfigError};
+use huntlog_client::{AppendError, CallError, Cause, Client, ClientOptions, ConfigError};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::watch;
@@ -170,7 +171,15 @@ impl Stage {
     /// Checks the client library's answer to an append, and returns it unchanged. An
     /// error that violates the contract is recorded.
     pub(crate) fn heard_append<T>(&self, answer: Result<T, AppendError>) -> Result<T, AppendError> {
-        answer.inspect_err(|error| self.note(fault_of_append(error)))
+        answer.inspect_err(|error| match error.cause() {
+            // No workload sends a batch astray on purpose.
+            Cause::Refused(refusal) if refusal.reason == ErrorReason::NotHere => {
+                self.note(Some(format!(
+                    "a batch went to the wrong partition: {refusal}"
+                )));
+            }
+            _ => self.note(fault_of_append(error)),
+        })
     }
 
     /// Does the same as [`Self::heard_append`] for the library's other calls.

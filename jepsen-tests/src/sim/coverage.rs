@@ -78,6 +78,32 @@ pub(super) struct Coverage {
     pub(super) requests_repeated: u64,
     pub(super) requests_delayed: u64,
     pub(super) requests_lost: u64,
+    /// Worlds with several partitions.
+    pub(super) worlds_partitioned: u64,
+    /// Leaderships that nodes handed over to even them out.
+    pub(super) leaders_balanced: u64,
+    /// Acknowledged batches whose partition the client library chose.
+    pub(super) routed: u64,
+    /// Routed batches with an unknown outcome.
+    pub(super) routed_unknown: u64,
+    /// Batches refused because they were sent to the wrong partition.
+    pub(super) not_here: u64,
+    /// Repetitions of such batches that got the same refusal.
+    pub(super) not_here_again: u64,
+    /// Refused batches that the right partition then accepted.
+    pub(super) sent_home: u64,
+    /// Subscriptions to all partitions that continued from a printed cursor.
+    pub(super) cursors_resumed: u64,
+    /// Events checked for their partition and revision.
+    pub(super) homes_judged: u64,
+    /// Appends timed while another partition had no quorum.
+    pub(super) isolation_judged: u64,
+    /// Changes of members that were completed in several partitions.
+    pub(super) members_followed: u64,
+    /// Memberships checked at the moment when a removed node ended.
+    pub(super) removals_judged: u64,
+    /// Peer messages and heartbeats dropped because of their partition.
+    pub(super) messages_cut: u64,
     /// Faults that have taken effect, by kind; every kind has an entry.
     pub(super) faults: BTreeMap<Fault, u64>,
 }
@@ -148,6 +174,19 @@ impl Coverage {
             ("requests_repeated", self.requests_repeated),
             ("requests_delayed", self.requests_delayed),
             ("requests_lost", self.requests_lost),
+            ("worlds_partitioned", self.worlds_partitioned),
+            ("leaders_balanced", self.leaders_balanced),
+            ("routed", self.routed),
+            ("routed_unknown", self.routed_unknown),
+            ("not_here", self.not_here),
+            ("not_here_again", self.not_here_again),
+            ("sent_home", self.sent_home),
+            ("cursors_resumed", self.cursors_resumed),
+            ("homes_judged", self.homes_judged),
+            ("isolation_judged", self.isolation_judged),
+            ("members_followed", self.members_followed),
+            ("removals_judged", self.removals_judged),
+            ("messages_cut", self.messages_cut),
         ]
         .map(|(name, count)| (name.to_owned(), count))
         .into();

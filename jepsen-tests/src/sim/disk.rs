@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_machine::LATEST_LEVEL;
+use huntlog_proto::peer::Membership;
 use huntlog_storage::{Crash, OpenReport, Options, PartitionId, SimFiles, SimIndex, Storage};
 use parking_lot::Mutex;
+use prost::Message as _;
 use tokio::sync::Notify;
 
 use super::invariants::{Held, Kept};
@@ -18,6 +20,8 @@ pub(super) const SEGMENT_BYTES: u64 = 64 << 10;
 /// The polling interval for storage work that sends no notification, such as pending records or
 /// a released segment.
 const IDLE: Duration = Duration::from_millis(20);
+/// The first byte of a stored entry that holds a membership.
+const MEMBERSHIP_TAG: u8 = 0xF1;
 const USUAL_SYNC: Range<Duration> = Duration::from_micros(200)..Duration::from_millis(2);
 
 /// A disk; clones are handles to the same one.
@@ -62,6 +66,62 @@ pub(super) struct Counts {
     pub(super) opened: u64,
     pub(super) torn_tails: u64,
     pub(super) frames_rewritten: u64,
+}
+
+/// The data that a power cut would leave on a disk.
+pub(super) struct Remains {
+    storage: Storage,
+    segment_bytes_max: u64,
+}
+
+impl Remains {
+    /// Returns the state of the partition's entry at `index`, and how much of its log is retained.
+    pub(super) fn holds(&self, partition: u32, index: u64) -> (Held, Kept) {
+        let log = self.storage.partition(PartitionId(partition));
+        let from = log.history_start();
+        let (closed, open_bytes) = log.segments();
+        let of_history = |last: Option<u64>| last.is_none_or(|last| last >= from);
+        let kept = Kept {
+            from,
+            bytes: closed
+                .iter()
+                .filter(|segment| of_history(segment.last_index))
+                .map(|segment| segment.bytes)
+                .sum::<u64>()
+                + open_bytes,
+            segment_bytes_max: self.segment_bytes_max,
+        };
+        let held = match log.id_at(index) {
+            _ if log
+                .last_purged()
+                .is_some_and(|purged| purged.index >= index) =>
+            {
+                Held::Covered
+            }
+            Some(id) => Held::Entry(id.term, id.node_id.0),
+            None => Held::Nothing,
+        };
+        (held, kept)
+    }
+
+    /// Returns the term, leader and index of the partition's last entry.
+    pub(super) fn last_entry(&self, partition: u32) -> Option<(u64, u64, u64)> {
+        let log = self.storage.partition(PartitionId(partition));
+        let last = log.last().or(log.last_purged())?;
+        Some((last.term, last.node_id.0, last.index))
+    }
+
+    /// Returns the partition's newest membership; `None` if only a snapshot has it.
+    pub(super) fn membership(&self, partition: u32) -> Option<Membership> {
+        let log = self.storage.partition(PartitionId(partition));
+        for index in (log.history_start()..=log.last()?.index).rev() {
+            let entry = log.read_history(index..index + 1, usize::MAX).ok()?.pop()?;
+            if let Some(encoded) = entry.payload.strip_prefix(&[MEMBERSHIP_TAG]) {
+                return Membership::decode(encoded).ok();
+            }
+        }
+        None
+    }
 }
 
 impl Disk {
@@ -118,16 +178,11 @@ impl Disk {
         self.state.lock().counts
     }
 
-    /// Reports what would survive if the power were cut now: whether the disk would hold the
-    /// partition's entry at `index`, and how much of the log it would retain.
+    /// Returns what would survive if the power were cut now.
     ///
     /// # Errors
     /// When the surviving data cannot be opened.
-    pub(super) fn would_hold(
-        &self,
-        partition: u32,
-        index: u64,
-    ) -> Result<(Held, Kept), huntlog_storage::OpenError> {
+    pub(super) fn remains(&self) -> Result<Remains, huntlog_storage::OpenError> {
         let options = Options {
             segment_bytes: SEGMENT_BYTES,
             reserve_bytes: 0,
@@ -136,31 +191,11 @@ impl Disk {
         };
         let files = self.files.fork_durable(0);
         let (storage, _) = Storage::open_simulated(&files, &SimIndex::new(), options)?;
-        let log = storage.partition(PartitionId(partition));
-        let from = log.history_start();
-        let (closed, open_bytes) = log.segments();
-        let of_history = |last: Option<u64>| last.is_none_or(|last| last >= from);
-        let kept = Kept {
-            from,
-            bytes: closed
-                .iter()
-                .filter(|segment| of_history(segment.last_index))
-                .map(|segment| segment.bytes)
-                .sum::<u64>()
-                + open_bytes,
-            segment_bytes_max: self.state.lock().segment_bytes_max,
-        };
-        let held = match log.id_at(index) {
-            _ if log
-                .last_purged()
-                .is_some_and(|purged| purged.index >= index) =>
-            {
-                Held::Covered
-            }
-            Some(id) => Held::Entry(id.term, id.node_id.0),
-            None => Held::Nothing,
-        };
-        Ok((held, kept))
+        let segment_bytes_max = self.state.lock().segment_bytes_max;
+        Ok(Remains {
+            storage,
+            segment_bytes_max,
+        })
     }
 
     /// Returns whether syncs take longer than usual.

@@ -5,7 +5,7 @@ use clap::ValueEnum;
 
 /// A kind of fault. It is counted once it takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(super) enum Fault {
+pub enum Fault {
     /// Two halves of the cluster do not reach each other.
     PartitionHalves,
     /// The leader is cut off for long enough that the others elect a new one.
@@ -17,6 +17,10 @@ pub(super) enum Fault {
     PartitionBridge,
     /// A node is cut off and reconnected several times.
     PartitionFlapping,
+    /// One partition's peer messages are all dropped, so that it alone has no quorum.
+    OnePartitionQuorum,
+    /// One partition's peer messages from and to its leader are dropped.
+    OnePartitionLeader,
     /// Some TCP segments are lost.
     PacketLoss,
     /// TCP segments take longer to arrive.

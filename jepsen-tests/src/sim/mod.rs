@@ -24,7 +24,7 @@ mod faults;
 mod host;
 mod interpose;
 mod invariants;
-mod middlebox;
+mod meddler;
 mod nemesis;
 mod net;
 mod node;
@@ -33,4 +33,5 @@ mod run;
 mod trace;
 mod world;
 
+pub use faults::Fault;
 pub use run::{Outcome, Plan, run};

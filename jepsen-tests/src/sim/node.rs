@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::disk::Disk;
-use super::middlebox::Middlebox;
+use super::meddler::Meddler;
 use super::net::{Net, Port, Socket};
 
 /// The port for clients.
@@ -44,6 +44,7 @@ pub(super) struct Setup {
     /// without an upgrade.
     pub(super) upgraded_from: Option<LevelRange>,
     pub(super) partitions: u32,
+    pub(super) balance_after_seconds: u64,
 }
 
 impl Setup {
@@ -103,6 +104,8 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
                     client_address: address(client_address(*id)),
                 })
                 .collect(),
+            partitions: setup.partitions.into(),
+            balance_after_seconds: setup.balance_after_seconds,
         },
         listen: ListenConfig {
             client: SocketAddr::new(ip, CLIENT_PORT),
@@ -151,7 +154,6 @@ struct SimHost {
     disk: Disk,
     limits: Limits,
     levels: LevelRange,
-    partitions: u32,
 }
 
 impl Host for SimHost {
@@ -164,11 +166,11 @@ impl Host for SimHost {
         Box::pin(async { Ok(port) })
     }
 
-    fn dialer(&self) -> Option<Arc<dyn Dial>> {
-        Some(Arc::new(SimDialer {
+    fn dialer(&self) -> Arc<dyn Dial> {
+        Arc::new(SimDialer {
             ip: self.ip,
             way: self.way.clone(),
-        }))
+        })
     }
 
     fn machine_limits(&self) -> Limits {
@@ -177,10 +179,6 @@ impl Host for SimHost {
 
     fn feature_levels(&self) -> LevelRange {
         self.levels
-    }
-
-    fn partitions(&self) -> u32 {
-        self.partitions
     }
 
     fn open_storage(
@@ -230,7 +228,7 @@ impl Dial for SimDialer {
 #[derive(Clone)]
 pub(super) struct Route {
     pub(super) net: Net,
-    pub(super) middlebox: Option<Middlebox>,
+    pub(super) meddler: Option<Meddler>,
 }
 
 /// An open connection.
@@ -247,12 +245,12 @@ impl Route {
         uri: &http::Uri,
     ) -> impl Future<Output = io::Result<Dialed>> + Send + 'static {
         let dialed = target(uri).map(|to| self.net.dial(from, to));
-        let middlebox = self.middlebox.clone();
+        let meddler = self.meddler.clone();
         async move {
             let socket = dialed?.await?;
-            Ok(match middlebox {
+            Ok(match meddler {
                 None => Dialed::Straight(socket),
-                Some(middlebox) => Dialed::Through(middlebox.stand_between(socket)),
+                Some(meddler) => Dialed::Through(meddler.stand_between(socket)),
             })
         }
     }
@@ -273,6 +271,7 @@ pub(super) struct Counted {
     /// Proposed batches that had been applied before, whether a client or the middlebox
     /// repeated them.
     pub(super) duplicates: u64,
+    pub(super) leaders_balanced: u64,
 }
 
 impl Counted {
@@ -294,6 +293,8 @@ impl Counted {
             } else if name.starts_with("huntlog_proposals_total") && name.contains("\"duplicate\"")
             {
                 &mut counted.duplicates
+            } else if name.starts_with("huntlog_leaders_balanced_total") {
+                &mut counted.leaders_balanced
             } else {
                 continue;
             };
@@ -351,7 +352,7 @@ pub(super) fn node_process(
     };
     let ours = handle.clone();
     let id = config.node.id;
-    let (limits, partitions) = (setup.limits.clone(), setup.partitions);
+    let limits = setup.limits.clone();
     let main = async move {
         let host = Arc::new(SimHost {
             ip: node_ip(id),
@@ -359,7 +360,6 @@ pub(super) fn node_process(
             disk,
             limits,
             levels,
-            partitions,
         });
         let ending = match Node::start_on(host, config, ours.metrics.clone()).await {
             Err(error) => Ending::Failed(error.to_string()),
@@ -397,10 +397,12 @@ mod tests {
         partition.snapshot(SnapshotKind::Installed).inc_by(3);
         partition.proposal(ProposalResult::Applied).inc_by(5);
         partition.proposal(ProposalResult::Duplicate).inc_by(7);
+        partition.replica.leaders_balanced.inc_by(11);
         let counted = Counted {
             snapshots_built: 2,
             snapshots_installed: 3,
             duplicates: 7,
+            leaders_balanced: 11,
         };
         assert_eq!(Counted::of(&metrics.encode()), counted);
     }

@@ -12,12 +12,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::clients::{
-    self, Claimer, Operator, Order, Phase, Producer, Reader, Subscriber, Unlocker, Watcher,
+    self, Claimer, Collector, Operator, Phase, Prober, Producer, Reader, Router, Stray, Subscriber,
+    Unlocker, Watcher,
 };
 use super::coverage::Coverage;
 use super::deposed::is_of_a_deposed_leader;
+use super::faults::Fault;
 use super::interpose;
-use super::middlebox::{Middlebox, Mischief};
+use super::meddler::{Meddler, Mischief};
 use super::nemesis::{NEW, Nemesis, earlier_release};
 use super::net::Link;
 use super::node::Setup;
@@ -38,6 +40,10 @@ pub struct Plan {
     pub seed: u64,
     /// Simulated time under faults.
     pub chaos: Duration,
+    /// The number of partitions; drawn from the seed if `None`.
+    pub partitions: Option<u32>,
+    /// A kind of fault that makes up half of all faults, in worlds that can have it.
+    pub favoured: Option<Fault>,
     /// Whether to print the trace.
     pub shown: bool,
 }
@@ -52,6 +58,7 @@ pub struct Outcome {
     pub trace: (u64, u64),
     pub simulated_ms: u64,
     pub nodes: u64,
+    pub partitions: u32,
     pub faults: u64,
     /// The outcomes of operations, by kind; every kind has an entry.
     pub ops: BTreeMap<String, Outcomes>,
@@ -65,37 +72,49 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     let trace = Trace::begin(plan.shown);
     let mut random = Random::new(plan.seed, 0);
     let nodes = if random.one_in(3) { 5 } else { 3 };
-    let partitions = if random.one_in(5) { 2 } else { 1 };
+    let partitions = plan.partitions.unwrap_or(*random.pick(&[1, 1, 2, 4]));
     let setup = Setup {
         snapshot_bytes: 20_000 << random.below(6),
         snapshot_every: Duration::from_secs(2 + random.below(20)),
         retention_bytes: random.one_in(3).then(|| 40_000 + random.below(260_000)),
         limits: limits(&mut random),
         raft: timers(&mut random),
-        // Each partition has its own feature level, and the operator raises only that of
-        // the first partition.
-        upgraded_from: (partitions == 1 && random.one_in(3))
+        // No earlier release can be a member of a cluster with several partitions.
+        upgraded_from: (partitions == 1 && random.one_in(2))
             .then(|| earlier_release(&mut Random::new(plan.seed, 5))),
         partitions,
+        balance_after_seconds: *random.pick(&[0, 1, 3, 10]),
     };
     let usual = Link {
         latency: Duration::from_micros(100)..Duration::from_micros(300 + random.below(3_000)),
         ..Link::default()
     };
-    let middlebox = random.one_in(2).then(|| {
-        let mischief = Mischief {
-            repeat_per_mille: random.below(150),
-            delay_per_mille: random.below(100),
-            lose_per_mille: random.below(30),
-        };
-        Middlebox::new(Random::new(plan.seed, 4), mischief)
-    });
+    // A favoured fault may need the middlebox.
+    let meddler = (random.one_in(2) || plan.favoured.is_some())
+        .then(|| Meddler::new(Random::new(plan.seed, 4)));
+    let mischief = Mischief {
+        repeat_per_mille: random.below(150),
+        delay_per_mille: random.below(100),
+        lose_per_mille: random.below(30),
+    };
+    // Isolation is probed before any mischief. In other worlds the cluster forms under mischief.
+    let probed = partitions > 1 && random.one_in(2);
+    if let Some(meddler) = meddler.as_ref().filter(|_| !probed) {
+        meddler.set_mischief(mischief);
+    }
     // Treasures are used only without retention, because their winners are read from the start
     // of the log, which retention would delete.
     let treasures = setup.retention_bytes.is_none();
-    let operators = (0..partitions).map(|_| operator(&mut random, treasures));
+    let operators = (0..partitions).map(|_| operator(&mut random, treasures, partitions));
     let operators = operators.collect();
-    let mut world = World::new(plan.seed, setup, usual, trace.clone(), operators, middlebox);
+    let mut world = World::new(
+        plan.seed,
+        setup,
+        usual,
+        trace.clone(),
+        operators,
+        meddler.clone(),
+    );
     let ids: Vec<u64> = (1..=nodes).collect();
     *world.common().members.lock() = ids.clone();
     let earlier = world.setup.upgraded_from;
@@ -110,12 +129,18 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         groups.all(|group| group.operator.is_set_up())
     });
     let mut stages = Stages {
-        nemesis: Nemesis::new(plan.seed, nodes, &world.setup),
+        nemesis: Nemesis::new(&world, plan.favoured),
         world,
         random,
         audiences: Vec::new(),
     };
     if ready {
+        stages.add_watcher();
+        if let Some(meddler) = meddler.filter(|_| probed) {
+            stages.probe_isolation(&meddler);
+            meddler.set_mischief(mischief);
+        }
+        stages.populate_across();
         for group in 0..stages.world.groups.len() {
             stages.populate(group);
         }
@@ -142,14 +167,15 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     };
     let judgement = judge(&history, minimum);
     let mut violations = std::mem::take(&mut world.violations);
+    for Group { shared, .. } in &world.groups {
+        let placed = |what: &String| format!("{what} (partition {})", shared.partition);
+        violations.extend(shared.seen.lock().violations.iter().map(placed));
+    }
     violations.extend(judgement.violations.iter().map(ToString::to_string));
     if violations.is_empty() {
         let too_little = judgement.insufficient.into_iter();
         let too_little = too_little.chain(not_judged(&world.common().coverage.lock()));
         violations.extend(too_little.map(|why| format!("no verdict: {why}")));
-    }
-    for Group { shared, .. } in &world.groups {
-        violations.extend(shared.seen.lock().violations.iter().cloned());
     }
     let (excused, panics): (Vec<_>, Vec<_>) =
         trace.panics().into_iter().partition(is_of_a_deposed_leader);
@@ -163,6 +189,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         trace: trace.digest(),
         simulated_ms: u64::try_from(world.now.as_millis()).unwrap_or(u64::MAX),
         nodes,
+        partitions,
         faults: coverage.faults(),
         ops: outcomes_of_all(judgement.counts.ops),
         coverage: coverage.rows(),
@@ -241,11 +268,21 @@ fn limits(random: &mut Random) -> Limits {
     limits
 }
 
-fn operator(random: &mut Random, treasures: bool) -> Arc<Operator> {
-    let count = if treasures { random.below(4) } else { 0 };
+/// Returns one partition's share of `count` clients or hunts, so that the cost of a world grows
+/// more slowly than its number of partitions.
+fn share(count: u64, partitions: u32) -> u64 {
+    count.div_ceil(partitions.into())
+}
+
+fn operator(random: &mut Random, treasures: bool, partitions: u32) -> Arc<Operator> {
+    let count = if treasures && random.one_in(partitions.into()) {
+        random.below(4)
+    } else {
+        0
+    };
     let limits = (0..count).map(|_| 1 + random.below(2)).collect();
     Arc::new(Operator {
-        keys: 1 + random.below(3),
+        keys: share(1 + random.below(3), partitions),
         limits,
         players: 2 + random.below(4),
         state: Mutex::new(clients::OperatorState::new(Random::new(random.next(), 0))),
@@ -280,26 +317,60 @@ impl Stages {
         Random::new(self.random.next(), 0)
     }
 
+    fn add_watcher(&mut self) {
+        let watcher = Watcher {
+            groups: self.world.all_shared(),
+            random: Mutex::new(self.own()),
+            questions: 1.into(),
+        };
+        self.world.add_client(0, Arc::new(watcher));
+    }
+
+    /// Runs a prober to its end, and takes its machine away again.
+    fn probe_isolation(&mut self, meddler: &Meddler) {
+        let prober = Prober {
+            groups: self.world.all_shared(),
+            middlebox: meddler.middlebox.clone(),
+            random: self.own(),
+            finished: Mutex::new(false),
+        };
+        let number = self.world.add_client(0, Arc::new(prober));
+        let done = |world: &mut World| world.clients[&number].program.done(Phase::Chaos);
+        if !self.world.run_until(RECOVERY, done) {
+            self.fault("I15: the prober comes to no end".to_owned());
+        }
+        self.world.clients.remove(&number);
+    }
+
+    /// Adds the clients that use several partitions.
+    fn populate_across(&mut self) {
+        let groups = self.world.all_shared();
+        if groups.len() == 1 {
+            return;
+        }
+        // These two rely on their sessions being remembered.
+        if !self.world.setup.expires_sessions() {
+            let router = Router::new(groups.clone(), self.own());
+            self.world.add_client(0, Arc::new(router));
+            let stray = Stray::new(groups.clone(), self.own());
+            self.world.add_client(0, Arc::new(stray));
+        }
+        // The collector expects every offset.
+        if self.world.setup.retention_bytes.is_none() {
+            let collector = Collector::new(groups, self.own());
+            self.world.add_client(0, Arc::new(collector));
+        }
+    }
+
     /// Adds the clients of a group.
     fn populate(&mut self, group: usize) {
         let Group {
             operator, shared, ..
         } = &self.world.groups[group];
         let (operator, forgets) = (operator.clone(), shared.forgotten.is_some());
-        if group > 0 {
-            // Transfer leadership, so that the partitions start with different leaders.
-            operator.order(Order::TransferLeader);
-        }
+        let partitions = self.world.setup.partitions;
         let (keys, claims) = (operator.keys, operator.limits.len() as u64);
-        let random = Mutex::new(self.own());
-        self.world.add_client(
-            group,
-            Arc::new(Watcher {
-                random,
-                questions: 1.into(),
-            }),
-        );
-        let producers = 2 + self.random.below(4);
+        let producers = share(2 + self.random.below(4), partitions);
         let mut sessions = 0;
         for serial in 0..producers {
             // Some producers share a session and fence each other, but not in worlds that
@@ -337,7 +408,7 @@ impl Stages {
             self.world.add_client(group, Arc::new(producer));
         }
         let mut readers = Vec::new();
-        for serial in 0..1 + self.random.below(3) {
+        for serial in 0..share(1 + self.random.below(3), partitions) {
             let reader = Arc::new(Reader {
                 serial,
                 keys,
@@ -376,7 +447,10 @@ impl Stages {
         }
         // Skip this client in worlds that forget sessions: its session could evict another
         // client's.
-        if !forgets && !self.world.setup.has_few_sessions() && self.random.one_in(6) {
+        if !forgets
+            && !self.world.setup.has_few_sessions()
+            && self.random.one_in(6 * u64::from(partitions))
+        {
             let disk = Mutex::new(clients::UnlockerDisk::new(self.own()));
             self.world.add_client(group, Arc::new(Unlocker { disk }));
         }
@@ -411,9 +485,11 @@ impl Stages {
         self.world.phase.send_replace(Phase::Draining);
         let settled = |world: &mut World| {
             let members = world.members();
+            let roster = world.common().seen.lock().roster();
             let come_to_the_same = |group: &Group| {
                 let acknowledged = group.acknowledged();
-                group.shared.seen.lock().settled(&members, acknowledged)
+                let seen = group.shared.seen.lock();
+                seen.settled(&members, acknowledged) && seen.roster() == roster
             };
             world.operator().leaves_members()
                 && world.operator().is_finalized()
@@ -460,11 +536,13 @@ impl Stages {
                     });
                 }
             }
-            audiences.iter().all(|audience| {
-                let mut subscribers = audience.subscribers.iter();
-                audience.reader.1.finished()
-                    && subscribers.all(|one| clients::Program::done(&**one, Phase::Draining))
-            })
+            audiences
+                .iter()
+                .all(|audience| audience.reader.1.finished())
+                && world
+                    .clients
+                    .values()
+                    .all(|client| client.program.done(Phase::Draining))
         };
         if !self.world.run_until(RECOVERY, drained) {
             let waiting = self.waiting(Phase::Draining);

@@ -117,7 +117,7 @@ fn reasons(response: &AppendResponse) -> Vec<Option<RejectReason>> {
 }
 
 /// Checks code, reason and disposition, and returns the reason's metadata.
-fn expect(
+pub(crate) fn expect(
     status: &Status,
     code: Code,
     reason: &str,

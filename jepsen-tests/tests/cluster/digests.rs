@@ -1,29 +1,23 @@
 //! I7: a node stops when its state differs from a digest in the log, and names the log
 //! index.
 
-use huntlog_jepsen::Cluster;
+use huntlog_jepsen::{Cluster, NodeProcess};
 use huntlog_machine::{Digest, DigestCheck, EntryBuilder, LATEST_LEVEL};
 use huntlog_storage::{LogEntry, LogId, Options, PartitionId, Storage};
 
 use crate::failover::Load;
 use crate::support::ended;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_differs_from_the_leader_s_digest_ends() {
-    let mut cluster = Cluster::start(1).await.expect("a cluster");
-    let load = Load::start(&cluster, 1).await;
-    load.progress(&cluster, 10).await;
-    load.finish().await;
-    cluster.node(1).stop().await.expect("stopped");
-
-    // Append an entry with a wrong digest, as a leader with a different state would.
-    let data_dir = cluster.node(1).spec().data_dir();
+/// Appends an entry with a wrong digest to a stopped node's log, as a leader with a different
+/// state would. Returns the entry before it, which the digest is about.
+pub(crate) fn append_wrong_digest(node: &NodeProcess, partition: u32) -> LogId {
+    let data_dir = node.spec().data_dir();
     let options = Options {
         data_version_max: LATEST_LEVEL,
         ..Options::default()
     };
     let (storage, _) = Storage::open(&data_dir, options).expect("it is closed");
-    let log = storage.partition(PartitionId(0));
+    let log = storage.partition(PartitionId(partition));
     let last = log.last().expect("it is not empty");
     let check = DigestCheck {
         index: last.index,
@@ -40,7 +34,18 @@ async fn a_node_that_differs_from_the_leader_s_digest_ends() {
     log.wait_durable(last.index + 1).expect("the disk works");
     drop(log);
     storage.close().expect("the disk works");
+    last
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_differs_from_the_leader_s_digest_ends() {
+    let mut cluster = Cluster::start(1).await.expect("a cluster");
+    let load = Load::start(&cluster, 1).await;
+    load.progress(&cluster, 10).await;
+    load.finish().await;
+    cluster.node(1).stop().await.expect("stopped");
+
+    let last = append_wrong_digest(cluster.node(1), 0);
     cluster.node(1).start().expect("started");
     let code = ended(cluster.node(1)).await;
     assert_ne!(code, 0);

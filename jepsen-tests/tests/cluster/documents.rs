@@ -18,7 +18,7 @@ const ACCESS_PAGE: &str = "cluster-configs/operating/access.md";
 /// answer, and a batch that breaks a rule.
 const PRODUCER_GOES_ON: &str = "python - 127.0.0.1:7650 <<'PYTHON'
 import grpc
-from producer import events, producer
+from producer import event_pb2, events, producer
 
 call, lost = producer.call, []
 
@@ -27,15 +27,15 @@ def lose_answer(*request):
     raise TimeoutError
 
 try:
-    producer.append()
+    producer.append(event_pb2.Event(hunt='pier'))
 except grpc.RpcError as error:
     assert error.code() == grpc.StatusCode.INVALID_ARGUMENT, error
 try:
     producer.call = lose_answer
-    producer.append(*events)
+    producer.append(events[0])
 except TimeoutError:
     producer.call = call
-assert producer.append(*events) == lost[0].outcomes
+assert producer.append(events[0]) == lost[0].outcomes
 PYTHON
 ";
 

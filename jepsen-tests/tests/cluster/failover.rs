@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::{Clue, EventOutcome, HuntDefinition};
-use huntlog_client::{Client, ClientOptions, event};
+use huntlog_client::{Client, ClientOptions, event, partition_of};
 use huntlog_jepsen::Cluster;
+use huntlog_jepsen::history::producer_name;
 use tokio::task::JoinSet;
 
 use crate::support::check_all_nodes;
@@ -17,7 +18,7 @@ pub(crate) const HUNT: &str = "pier";
 
 pub(crate) type Acknowledged = BTreeMap<(String, u64), Vec<u64>>;
 
-/// Several sessions that append until told to stop.
+/// Several sessions that append until told to stop, in rounds of one batch for each partition.
 pub(crate) struct Load {
     tasks: JoinSet<Acknowledged>,
     stop: Arc<AtomicBool>,
@@ -31,12 +32,14 @@ impl Load {
             ..ClientOptions::default()
         };
         let client = Client::connect(cluster.endpoints(), options).expect("addresses");
-        open_hunt(&client).await;
+        let hunts = hunt_of_each(cluster.partitions());
+        open_hunts(&client, &hunts).await;
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
         for number in 0..sessions {
             let client = client.clone();
+            let hunts = hunts.clone();
             let stop = stop.clone();
             let acknowledged = acknowledged.clone();
             tasks.spawn(async move {
@@ -44,16 +47,23 @@ impl Load {
                 let producer = client.session(&name).await.expect("a session");
                 let mut batches = Acknowledged::new();
                 while !stop.load(Ordering::Relaxed) {
-                    let position = event::custom(HUNT, "", "position", vec![7; 64]);
-                    let appended = producer
-                        .append_batch(vec![position.clone(), position])
-                        .await
-                        .expect("room")
-                        .await
-                        .expect("acknowledged within a minute, whoever dies");
-                    let outcomes = appended.outcomes.expect("a fresh outcome is kept");
-                    let offsets = outcomes.iter().map(accepted_offset).collect();
-                    batches.insert((name.clone(), appended.sequence), offsets);
+                    let mut tickets = Vec::new();
+                    for hunt in &hunts {
+                        let position = event::custom(hunt.as_str(), "", "position", vec![7; 64]);
+                        let batch = vec![position.clone(), position];
+                        tickets.push(producer.append_batch(batch).await.expect("room"));
+                    }
+                    for (partition, ticket) in (0..).zip(tickets) {
+                        let appended = ticket
+                            .await
+                            .expect("acknowledged within a minute, whoever dies");
+                        let outcomes = appended.outcomes.expect("a fresh outcome is kept");
+                        let offsets = outcomes.iter().map(accepted_offset).collect();
+                        batches.insert(
+                            (producer_name(&name, partition), appended.sequence),
+                            offsets,
+                        );
+                    }
                     acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
                 batches
@@ -66,7 +76,7 @@ impl Load {
         }
     }
 
-    /// Waits until `more` further batches are acknowledged.
+    /// Waits until `more` further rounds are acknowledged.
     pub(crate) async fn progress(&self, cluster: &Cluster, more: u64) {
         let wanted = self.acknowledged.load(Ordering::Relaxed) + more;
         cluster
@@ -89,16 +99,31 @@ impl Load {
 
 /// Creates the hunt that all appends go to, unless it exists.
 pub(crate) async fn open_hunt(client: &Client) {
+    open_hunts(client, &hunt_of_each(1)).await;
+}
+
+/// Returns the id of one hunt in each partition. [`HUNT`] is among them.
+pub(crate) fn hunt_of_each(partitions: u32) -> Vec<String> {
+    let hunt_in = |partition| {
+        let numbered = (1..u32::MAX).map(|number| format!("{HUNT}-{number}"));
+        let mut ids = std::iter::once(HUNT.to_owned()).chain(numbered);
+        ids.find(|id| partition_of(id, partitions) == partition)
+            .expect("each partition has slots")
+    };
+    (0..partitions).map(hunt_in).collect()
+}
+
+/// Creates these hunts, unless they exist.
+pub(crate) async fn open_hunts(client: &Client, hunts: &[String]) {
     let setup = client.session("setup").await.expect("a session");
-    setup
-        .append_batch(vec![
-            event::hunt_created(HUNT, definition()),
-            event::hunt_opened(HUNT),
-        ])
-        .await
-        .expect("room")
-        .await
-        .expect("the hunt is created");
+    for hunt in hunts.iter().map(String::as_str) {
+        let batch = vec![
+            event::hunt_created(hunt, definition()),
+            event::hunt_opened(hunt),
+        ];
+        let ticket = setup.append_batch(batch).await.expect("room");
+        ticket.await.expect("the hunt is created");
+    }
     setup.close().await.expect("nothing is open");
 }
 

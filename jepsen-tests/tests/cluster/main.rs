@@ -13,6 +13,7 @@ mod hostile;
 mod members;
 mod monitoring;
 mod openssl;
+mod partitions;
 mod paused_nodes;
 mod power_loss;
 mod python_client;

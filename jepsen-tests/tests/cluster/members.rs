@@ -27,6 +27,11 @@ impl Answer {
         self.json
     }
 
+    /// Whether a change of the members has begun, and was not finished in time.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.status != 0 && self.error.contains("CHANGE_UNFINISHED")
+    }
+
     /// The command's output, whether it succeeded or not.
     pub(crate) fn json(&self) -> &Value {
         &self.json
@@ -93,7 +98,7 @@ pub(crate) async fn start_waiting_with(cluster: &mut Cluster, id: u64, extra: &s
     spec
 }
 
-async fn waits(cluster: &Cluster, id: u64) {
+pub(crate) async fn waits(cluster: &Cluster, id: u64) {
     cluster
         .wait_for("a node that waits to be given a cluster", async || {
             let status = cluster.status(id).await?;
@@ -121,7 +126,7 @@ async fn voters(endpoints: &[String]) -> Vec<u64> {
 }
 
 /// Waits until the removed node has ended by itself and has logged the reason.
-async fn ends_removed(cluster: &mut Cluster, id: u64) {
+pub(crate) async fn ends_removed(cluster: &mut Cluster, id: u64) {
     assert_eq!(ended(cluster.node(id)).await, 4);
     let log = cluster.node(id).log();
     assert!(log.contains("was removed from cluster"), "{log}");

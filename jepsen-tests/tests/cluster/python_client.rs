@@ -45,6 +45,12 @@ async fn python_stubs_enter_by_a_certificate_or_by_a_token() {
     run("security_test.py", cluster).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn python_stubs_play_over_twelve_partitions() {
+    let cluster = Cluster::prepare(3, "").and_then(|cluster| cluster.with_partitions(12));
+    run("partitions_test.py", cluster.expect("files")).await;
+}
+
 /// Runs `program` in the directory of `cluster`, whose nodes it has to start.
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn run(program: &str, mut cluster: Cluster) {

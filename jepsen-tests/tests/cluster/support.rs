@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use huntlog_client::proto::event_service_client::EventServiceClient;
 use huntlog_client::proto::{CommittedEvent, Consistency, ReadRequest, Stale, consistency::Level};
+use huntlog_jepsen::history::producer_name;
 use huntlog_jepsen::{Cluster, NodeProcess, OPENRAFT_CORE_ENDED, binary};
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -101,7 +102,7 @@ pub(crate) async fn get(address: &str, path: &str) -> String {
 }
 
 /// Waits until the node `id` itself stores all events before `end_offset`. Then returns
-/// all events that it stores, in order.
+/// all events that it stores in partition 0, in order.
 pub(crate) async fn read_node(cluster: &Cluster, id: u64, end_offset: u64) -> Vec<CommittedEvent> {
     let read = try_read_node(cluster, id, end_offset).await;
     read.unwrap_or_else(|status| panic!("node {id} answers {status:?}"))
@@ -114,15 +115,16 @@ pub(crate) async fn try_read_node(
     end_offset: u64,
 ) -> Result<Vec<CommittedEvent>, Status> {
     let mut events = Vec::new();
-    each_event(cluster, id, 0..end_offset, |event| events.push(event)).await?;
+    each_event(cluster, id, 0, 0..end_offset, |event| events.push(event)).await?;
     Ok(events)
 }
 
 /// Waits until the node `id` itself stores all events in `offsets`. Then calls `take`
 /// with each event from the start of `offsets` to the end of the log.
-async fn each_event(
+pub(crate) async fn each_event(
     cluster: &Cluster,
     id: u64,
+    partition: u32,
     offsets: Range<u64>,
     mut take: impl FnMut(CommittedEvent),
 ) -> Result<(), Status> {
@@ -136,6 +138,7 @@ async fn each_event(
     let channel = cluster.channel(&address).await.expect("the node listens");
     let mut client = EventServiceClient::new(channel).max_decoding_message_size(16 << 20);
     let request = ReadRequest {
+        partition,
         from_offset: offsets.start,
         consistency: Some(Consistency {
             level: Some(Level::Stale(Stale {
@@ -151,15 +154,21 @@ async fn each_event(
     Ok(())
 }
 
-/// Asks the leader for the end of the log.
+/// Asks the leader of partition 0 for the end of its log.
 pub(crate) async fn end_offset(cluster: &Cluster) -> u64 {
-    let leader = cluster.leader().await.expect("a leader");
-    let status = cluster.status(leader).await.expect("the leader answers");
-    status.partitions[0].end_offset
+    end_offset_of(cluster, 0).await
 }
 
-/// Checks the events of every node against the acknowledged batches. `acknowledged` maps
-/// the session and the sequence of each batch to the offsets of its events.
+/// Asks the leader of `partition` for the end of its log.
+pub(crate) async fn end_offset_of(cluster: &Cluster, partition: u32) -> u64 {
+    let leader = cluster.leader_of(partition).await.expect("a leader");
+    let status = cluster.replica(leader, partition).await;
+    status.expect("the leader answers").end_offset
+}
+
+/// Checks the events of every node and partition against the acknowledged batches.
+/// `acknowledged` maps the [`producer_name`] and the sequence of each batch to the offsets of
+/// its events.
 ///
 /// # Panics
 /// When an acknowledged event is missing or at another offset (I2), a batch occurs twice
@@ -189,11 +198,14 @@ pub(crate) async fn check_all_nodes_from(
     from_offset: u64,
     acknowledged: &BTreeMap<(String, u64), Vec<u64>>,
 ) {
-    let end = end_offset(cluster).await;
+    let mut ranges = Vec::new();
+    for partition in 0..cluster.partitions() {
+        ranges.push(from_offset..end_offset_of(cluster, partition).await);
+    }
     let mut first: Option<Held> = None;
     for node in cluster.nodes().iter().filter(|node| node.runs()) {
         let id = node.spec().id;
-        let held = held_by(cluster, id, from_offset..end).await;
+        let held = held_by(cluster, id, &ranges).await;
         for (batch, offsets) in acknowledged {
             assert_eq!(
                 held.batches.get(batch),
@@ -222,22 +234,26 @@ struct Held {
     hash: u32,
 }
 
-async fn held_by(cluster: &Cluster, id: u64, offsets: Range<u64>) -> Held {
+/// Reads the events of the node `id`. `ranges` has the offsets of each partition.
+async fn held_by(cluster: &Cluster, id: u64, ranges: &[Range<u64>]) -> Held {
     let mut held = Held::default();
-    let read = each_event(cluster, id, offsets.clone(), |event| {
-        let expected = offsets.start + held.events;
-        assert_eq!(event.offset, expected, "I5: a gap on node {id}");
-        held.hash = crc32c::crc32c_append(held.hash, &event.encode_to_vec());
-        held.events += 1;
-        if !event.session.is_empty() {
-            held.batches
-                .entry((event.session, event.sequence))
-                .or_default()
-                .push(event.offset);
-        }
-    });
-    read.await
-        .unwrap_or_else(|status| panic!("node {id} answers {status:?}"));
+    for (partition, offsets) in (0..).zip(ranges) {
+        let mut expected = offsets.start;
+        let read = each_event(cluster, id, partition, offsets.clone(), |event| {
+            assert_eq!(event.offset, expected, "I5: a gap on node {id}");
+            expected += 1;
+            held.hash = crc32c::crc32c_append(held.hash, &event.encode_to_vec());
+            held.events += 1;
+            if !event.session.is_empty() {
+                held.batches
+                    .entry((producer_name(&event.session, partition), event.sequence))
+                    .or_default()
+                    .push(event.offset);
+            }
+        });
+        read.await
+            .unwrap_or_else(|status| panic!("node {id} answers {status:?}"));
+    }
     held
 }
 

@@ -222,7 +222,7 @@ pub(crate) fn old_release(name: &str) -> Option<PathBuf> {
 /// finalized. After that, the earlier release refuses the directory and says why.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_release_before_reads_a_directory_until_it_is_finalized() {
-    for (name, level) in [("v0.1.0", 1), ("v0.2.0", 2)] {
+    for (name, level) in [("v0.1.0", 1), ("v0.2.0", 2), ("v0.3.0", 3)] {
         match old_release(name) {
             Some(old) => give_directory_back(&old, level).await,
             None => eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds"),

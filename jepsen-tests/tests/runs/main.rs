@@ -26,8 +26,12 @@ fn refused(arguments: &[&str], code: i32) -> String {
 }
 
 fn run(out: &Path, seconds: u32, more: &[&str]) -> Command {
+    run_workload("log", out, seconds, more)
+}
+
+fn run_workload(workload: &str, out: &Path, seconds: u32, more: &[&str]) -> Command {
     let mut command = harness();
-    command.args(["run", "--workload", "log", "--rate", "50"]);
+    command.args(["run", "--workload", workload, "--rate", "50"]);
     command.arg("--time").arg(seconds.to_string());
     command.arg("--out").arg(out.join("run")).args(more);
     command
@@ -226,6 +230,28 @@ fn a_run_over_tls_is_valid_and_says_how_to_repeat_it() {
     assert!(dir.path().join("run/node1/node.pem").is_file());
     let page = fs::read_to_string(dir.path().join("run/summary.html")).expect("written");
     assert!(page.contains(" --loopback --tls --out DIR"));
+}
+
+#[test]
+fn sessions_that_route_write_to_every_partition() {
+    let dir = TempDir::new().expect("a directory");
+    let more = ["--nemesis", "none", "--loopback", "--partitions", "3"];
+    let output = run_workload("spread", dir.path(), 5, &more)
+        .output()
+        .expect("it starts");
+    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    let history = fs::read_to_string(dir.path().join("run/history.jsonl")).expect("written");
+    for suffix in ["@1\"", "@2\""] {
+        let mut answers = history.lines().filter(|line| line.contains("\"ok\""));
+        assert!(answers.any(|line| line.contains(suffix)), "{suffix}");
+    }
+}
+
+#[test]
+fn the_only_partition_cannot_be_singled_out() {
+    let nemesis = "--nemesis=one-partition-quorum";
+    let said = refused(&["run", "--workload", "log", nemesis, "--out", "x"], 2);
+    assert!(said.contains("--partitions 2 or more"), "{said}");
 }
 
 /// Lists what a run has left behind: namespaces, locks, mounts, data of nodes, and

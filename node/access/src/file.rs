@@ -8,12 +8,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use huntlog_ids::ID_BYTES_MAX;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use toml::Spanned;
 use toml::value::Datetime;
 
-use crate::identity::{ID_BYTES_MAX, Identity, Quota, Scope};
+use crate::identity::{Identity, Quota, Scope};
 use crate::methods::Role;
 
 /// Maximum number of identities in a file.

@@ -5,17 +5,14 @@ use std::fmt;
 use std::num::NonZeroU64;
 use std::time::SystemTime;
 
+use huntlog_ids::{ID_BYTES_MAX, composed};
 use serde::Deserialize;
-use unicode_normalization::UnicodeNormalization as _;
 
 use crate::methods::{Permission, Role};
 
 /// The name of callers that use neither TLS nor a token, where a node admits them. They have
 /// every right, unless the access file has an identity of this name.
 pub const LOCAL: &str = "local";
-
-/// Maximum length of the id of a hunt or a session.
-pub(crate) const ID_BYTES_MAX: usize = 128;
 
 /// A named caller with its rights.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,9 +39,9 @@ pub struct Identity {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Quota {
-    /// Events that a leader admits.
+    /// Events that all leaders together admit.
     pub events_per_second: Option<NonZeroU64>,
-    /// Bytes of encoded batches that a leader admits.
+    /// Bytes of encoded batches that all leaders together admit.
     pub bytes_per_second: Option<NonZeroU64>,
     /// Open subscriptions on each node.
     pub subscriptions: Option<NonZeroU64>,
@@ -60,6 +57,41 @@ impl Scope {
     #[must_use]
     pub fn is_everything(&self) -> bool {
         self.0.is_none()
+    }
+
+    /// Returns the rows of a sorted table that are in scope and follow the id `after`. It seeks
+    /// to each pattern, so the rows outside the scope cost nothing.
+    pub fn select_rows<'a, T, Rows: Iterator<Item = T>>(
+        &'a self,
+        after: Option<&'a str>,
+        row_at: impl Fn(&str) -> Option<T>,
+        rows_after: impl Fn(&'a str) -> Rows,
+        id_of: fn(&T) -> &str,
+    ) -> impl Iterator<Item = T> {
+        // Each pattern is a range of ids: its start, and whether that is its only id.
+        let mut ranges = match &self.0 {
+            None => vec![("", false)],
+            Some(patterns) => patterns
+                .iter()
+                .map(|it| (it.trim_end_matches('*'), !it.ends_with('*')))
+                .collect(),
+        };
+        let contains = |(start, exact): (&str, bool), id: &str| match exact {
+            true => id == start,
+            false => id.starts_with(start),
+        };
+        ranges.sort_unstable();
+        ranges.dedup_by(|next, earlier| contains(*earlier, next.0));
+        ranges.into_iter().flat_map(move |range| {
+            let (first, rest) = match after {
+                Some(after) if after >= range.0 => (None, rows_after(after)),
+                _ => (row_at(range.0), rows_after(range.0)),
+            };
+            first
+                .into_iter()
+                .chain(rest)
+                .take_while(move |row| contains(range, id_of(row)))
+        })
     }
 
     /// Returns the pattern that matches `id`.
@@ -170,7 +202,7 @@ impl Identity {
     pub fn reaches_hunt(&self, hunt: &str) -> bool {
         let matches = |id: &str| self.hunts.pattern_for(id).is_some();
         self.hunts.is_everything()
-            || matches(hunt) && (hunt.is_ascii() || matches(&cut_id(hunt).nfc().to_string()))
+            || matches(hunt) && (hunt.is_ascii() || matches(&composed(cut_id(hunt))))
     }
 
     /// Checks [`Self::reaches_hunt`].

@@ -15,6 +15,7 @@ pub const METHODS: &[(&str, Permission)] = &[
     ("huntlog.peer.v1.PeerService/Adopt", Peer),
     ("huntlog.peer.v1.PeerService/AppendEntries", Peer),
     ("huntlog.peer.v1.PeerService/AppendStream", Peer),
+    ("huntlog.peer.v1.PeerService/Beats", Peer),
     ("huntlog.peer.v1.PeerService/CompareAccess", Peer),
     ("huntlog.peer.v1.PeerService/CompareDigest", Peer),
     ("huntlog.peer.v1.PeerService/Hello", Peer),
@@ -36,6 +37,7 @@ pub const METHODS: &[(&str, Permission)] = &[
     ("huntlog.v1.AdminService/RemoveMember", Administer),
     ("huntlog.v1.AdminService/TakeSnapshot", Operate),
     ("huntlog.v1.AdminService/TransferLeader", Operate),
+    ("huntlog.v1.AdminService/WatchCluster", Connect),
     ("huntlog.v1.DebugService/DescribeHost", Operate),
     ("huntlog.v1.DebugService/GetDiagnostics", Operate),
     ("huntlog.v1.DebugService/ListAuditLines", Operate),
@@ -49,6 +51,7 @@ pub const METHODS: &[(&str, Permission)] = &[
     ("huntlog.v1.HuntService/GetPlayer", Read),
     ("huntlog.v1.HuntService/GetScoreboard", Watch),
     ("huntlog.v1.HuntService/ListHunts", Read),
+    ("huntlog.v1.HuntService/LocateHunt", Connect),
 ];
 
 /// A role of an identity. An identity can have several, and `admin` implies no other.
@@ -93,7 +96,7 @@ impl Role {
 /// The permission that a method needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Permission {
-    /// Finding the cluster's nodes and services. Every identity has it.
+    /// Finding the cluster's nodes, partitions and services. Every identity has it.
     Connect,
     /// Writing events.
     Produce,

@@ -101,3 +101,26 @@ fn the_hash_follows_every_rule_and_nothing_else() {
         changes.len()
     );
 }
+
+#[test]
+fn a_scope_selects_what_a_scan_finds_and_skips_the_rest() {
+    let names = ["a", "a!", "ab", "abc", "b", "ba", "z", "z!", "zz"].map(String::from);
+    let table: BTreeSet<_> = (0..100).map(|n| format!("m{n}")).chain(names).collect();
+    let patterns = ["a", "a!", "a*", "ab*", "b", "c*", "z", "z!*"];
+    let scope = Scope(Some(patterns.map(String::from).into()));
+    for after in table.iter().map(|id| Some(id.as_str())).chain([None]) {
+        let visited = std::cell::Cell::new(0);
+        let selected = Vec::from_iter(scope.select_rows(
+            after,
+            |id| table.get(id),
+            |id| {
+                let rows = table.iter().skip_while(move |row| row.as_str() <= id);
+                rows.inspect(|_| visited.set(visited.get() + 1))
+            },
+            |row| row.as_str(),
+        ));
+        let wanted = |id: &&String| Some(id.as_str()) > after && scope.pattern_for(id).is_some();
+        assert_eq!(selected, Vec::from_iter(table.iter().filter(wanted)));
+        assert!(visited.get() <= selected.len() + patterns.len());
+    }
+}

@@ -70,7 +70,7 @@ impl Severity {
 pub enum Readiness {
     /// The node is neither live nor ready.
     Failure,
-    /// The node is not ready.
+    /// The node is not ready, unless only some of its partitions lack a leader.
     Reason,
     /// The node stays ready.
     Warning,

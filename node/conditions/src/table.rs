@@ -80,8 +80,8 @@ conditions! {
     }
     NoLeader = "no_leader", Critical as Reason {
         meaning: "No node leads with a quorum behind it",
-        impact: "Appends and linearizable reads are refused. Nothing that was acknowledged \
-            is lost.",
+        impact: "The partition's appends and linearizable reads are refused. Nothing that \
+            was acknowledged is lost.",
         next_step: "Bring a majority of the voters up, and let them reach each other. If \
             they are, check their disks, and that `raft.election_max_ms` is twice their round \
             trip.",
@@ -89,8 +89,8 @@ conditions! {
     }
     LeaderSilent = "leader_silent", Warning as Reason {
         meaning: "A node has lost contact with its leader, or a leader with its quorum",
-        impact: "The node refuses appends and linearizable reads, so its clients have to use \
-            another one.",
+        impact: "The node refuses the partition's appends and linearizable reads, so its \
+            clients have to use another one. It stays ready while another partition has a leader.",
         next_step: "Check the network between its peer port and those of the others, in both \
             directions.",
         command: "huntctl cluster status",
@@ -167,6 +167,21 @@ conditions! {
         next_step: "Remove the cause that the log names. The node tries again by itself.",
         command: "huntctl debug log --node {address}",
     }
+    PartitionQuarantined = "partition_quarantined", Critical as Warning {
+        meaning: "A node has stopped a partition, because its state differs from another node's",
+        impact: "The partition has one replica less, and stops if a majority of them does. The \
+            node serves its other partitions.",
+        next_step: "Keep the data directories, and report it with a bundle. The node's \
+            message says how to tell which side is wrong, and how to repair it.",
+        command: "huntctl debug bundle huntlog.tar.gz",
+    }
+    PartitionsBehind = "partitions_behind", Warning as Warning {
+        meaning: "A change of the members has not reached all partitions",
+        impact: "These partitions keep their old members, and may still need a removed node.",
+        next_step: "Keep old and new nodes running. The change finishes by itself once each \
+            partition has a leader, and a new voter has caught up in it.",
+        command: "huntctl member list",
+    }
 
     // The members and the network between them.
     NoQuorum = "no_quorum", Critical {
@@ -185,7 +200,8 @@ conditions! {
     }
     DigestsDiffer = "digests_differ", Critical {
         meaning: "Two nodes have different states at the same log index",
-        impact: "One of them is wrong, and stops itself within a second.",
+        impact: "One of them is wrong, and stops that partition within a second. A node \
+            ends with its last partition.",
         next_step: "Keep both data directories, and report it with a bundle.",
         command: "huntctl debug bundle huntlog.tar.gz",
     }
@@ -241,6 +257,13 @@ conditions! {
         next_step: "Look for a slow disk, a lossy network or a starved process. Raise \
             `raft.election_min_ms` and `raft.election_max_ms` if such pauses are normal.",
         command: "huntctl top",
+    }
+    LeadersUneven = "leaders_uneven", Info {
+        meaning: "A voter leads at least two partitions more than another",
+        impact: "That node reaches its limits first, and its failure holds up more hunts.",
+        next_step: "If `cluster.balance_after_seconds` is 0, set it or move leaders with \
+            `huntctl leader transfer`. Otherwise check whether the node with the fewest lags.",
+        command: "huntctl cluster partitions",
     }
     PeerUnreachable = "peer_unreachable", Warning {
         meaning: "A node cannot reach a peer that runs",

@@ -3,7 +3,8 @@
 /// A clock's offset from the median of all clocks. A node's own warning starts at twice this
 /// value.
 pub const CLOCK_SKEW_SECONDS: f64 = 0.5;
-/// Changes of leader within ten minutes. A rolling restart of three nodes causes three at most.
+/// Changes of one partition's leader within ten minutes, apart from those that even out the
+/// leaders. A rolling restart of three nodes causes three at most.
 pub const LEADER_CHANGES: f64 = 3.0;
 /// Time without an answer from a peer: three rounds of hellos.
 pub const PEER_SILENCE_SECONDS: f64 = 3.0;

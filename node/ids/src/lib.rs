@@ -1,8 +1,12 @@
-//! The ids of nodes, partitions and log entries, which all parts of a node share.
+//! The ids of nodes, partitions, log entries and hunts, which nodes and clients share.
+
+mod hunt;
 
 use std::fmt;
 
 use serde::Serialize;
+
+pub use hunt::{ID_BYTES_MAX, PARTITIONS_MAX, SLOTS, composed, partition_of};
 
 /// The id of a node within its cluster, from 1. The id of a removed node is never used
 /// again.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use huntlog_ids::partition_of;
 use huntlog_planted::machine as planted;
 
 use crate::codec::batch::{BatchRef, Body, CommandRef};
@@ -169,6 +170,7 @@ impl<'e> Application<'_, 'e> {
         match command.decode().expect(VALIDATED) {
             CommandRef::Batch(batch) => CommandResult::Batch(self.batch(&batch, command)),
             CommandRef::RaiseLevel { level, .. } => self.raise_level(level),
+            CommandRef::Partitions { count } => self.set_partition_count(count),
             CommandRef::OpenSession { name, nonce, epoch } => {
                 self.open_session(&Opening { name, nonce, epoch })
             }
@@ -200,6 +202,15 @@ impl<'e> Application<'_, 'e> {
         CommandResult::Level(self.view.level)
     }
 
+    /// Sets the number of partitions, once: another number would move hunts.
+    fn set_partition_count(&mut self, count: u32) -> CommandResult {
+        if self.view.partition_count == 1 {
+            self.view.partition_count = count;
+        }
+        self.scratch.record.partitions(self.view.partition_count);
+        CommandResult::Partitions(self.view.partition_count)
+    }
+
     fn batch(&mut self, batch: &BatchRef<'e>, command: &EncodedCommandRef<'e>) -> BatchResult {
         let payload_hash = batch.payload_hash();
         match self.sessions().admit(batch, payload_hash) {
@@ -207,6 +218,11 @@ impl<'e> Application<'_, 'e> {
             Admission::Refused(refusal) => self.refuse(refusal),
             Admission::Duplicate(result) => self.tell_again(batch, result),
             Admission::DuplicateDropped(log_index) => {
+                // A batch of another partition cannot have been applied here, so it must not
+                // pass for a duplicate when its refusal is no longer stored.
+                if let Some(position) = self.foreign_hunt(command) {
+                    return self.refuse(self.not_here(batch, position));
+                }
                 self.scratch.record.duplicate(false);
                 BatchResult::DuplicateDropped { log_index }
             }
@@ -230,6 +246,9 @@ impl<'e> Application<'_, 'e> {
                 expectation,
                 actual,
             } => return self.refuse(mismatch(batch, *expectation, *actual)),
+            StoredOutcome::NotHere { position } => {
+                return self.refuse(self.not_here(batch, *position));
+            }
             StoredOutcome::Plain { base_revision, .. } => {
                 planted::outcomes_not_recorded(base_revision, || self.hunts[0].revision);
             }
@@ -260,17 +279,22 @@ impl<'e> Application<'_, 'e> {
             hunts.push(index);
         }
 
-        // Accepts or rejects each event, provided that all expected revisions match.
-        let kept = match self.unexpected_revision(&body, &hunts) {
-            None => self.events(body, &hunts, payload_hash),
-            Some((expectation, actual)) => {
-                let record = &mut self.scratch.record;
-                record.revision_mismatch(expectation, actual);
-                StoredOutcome::RevisionMismatch {
-                    expectation,
-                    actual,
-                }
+        // Accepts or rejects each event, provided that all hunts belong here and all expected
+        // revisions match.
+        let kept = if let Some(position) = self.foreign_hunt(command) {
+            self.scratch.record.not_here(position);
+            if planted::not_here_not_recorded() {
+                return BatchResult::Refused(self.not_here(batch, position));
             }
+            StoredOutcome::NotHere { position }
+        } else if let Some((expectation, actual)) = self.unexpected_revision(&body, &hunts) {
+            self.scratch.record.revision_mismatch(expectation, actual);
+            StoredOutcome::RevisionMismatch {
+                expectation,
+                actual,
+            }
+        } else {
+            self.events(body, &hunts, payload_hash)
         };
         self.scratch.hunts = hunts;
 
@@ -294,12 +318,43 @@ impl<'e> Application<'_, 'e> {
                 expectation,
                 actual,
             } => BatchResult::Refused(mismatch(batch, expectation, actual)),
+            StoredOutcome::NotHere { position } => {
+                BatchResult::Refused(self.not_here(batch, position))
+            }
             kept => BatchResult::Applied(BatchOutcome {
                 log_index,
                 time_ms,
                 kept,
                 body: self.bytes.slice_ref(batch.body),
             }),
+        }
+    }
+
+    /// Returns the position of the command's first hunt that belongs to another partition.
+    /// A hunt that exists here was checked when it was created, and is not hashed again.
+    fn foreign_hunt(&self, command: &EncodedCommandRef<'_>) -> Option<u32> {
+        let mut count = self.view.partition_count;
+        planted::slot_not_checked(&mut count);
+        if count == 1 {
+            return None;
+        }
+        let mut indexes = command.hunts;
+        let hunts = std::iter::from_fn(|| indexes.next().expect(VALIDATED));
+        (0..).zip(hunts).find_map(|(position, index)| {
+            let is_foreign = self.hunts[index].slot.is_none()
+                && partition_of(self.entry.hunts()[index], count) != self.view.partition;
+            is_foreign.then_some(position)
+        })
+    }
+
+    fn not_here(&self, batch: &BatchRef<'_>, position: u32) -> Refusal {
+        let body = Body::decode(batch.body).expect(VALIDATED);
+        let hunt = body.hunts.name(position as usize);
+        let partitions = self.view.partition_count;
+        Refusal::NotHere {
+            hunt: hunt.to_owned(),
+            partition: partition_of(hunt, partitions),
+            partitions,
         }
     }
 

@@ -1,18 +1,6 @@
 //! Unicode rules for ids, which people must be able to tell apart.
 
-use std::borrow::Cow;
-
 use unicode_normalization::UnicodeNormalization as _;
-
-/// Returns the id in Unicode's composed form (NFC), in which new ids are stored: an é is
-/// then one character, however it was typed.
-#[must_use]
-pub fn composed(id: &str) -> Cow<'_, str> {
-    match id.is_ascii() || unicode_normalization::is_nfc(id) {
-        true => id.into(),
-        false => id.nfc().collect::<String>().into(),
-    }
-}
 
 /// Returns the id in Unicode's decomposed form (NFD), which macOS uses: an é is then an e
 /// and an accent.

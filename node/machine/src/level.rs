@@ -10,6 +10,7 @@
 //! | 1 | 0.1.0 | everything not listed below |
 //! | 2 | 0.2.0 | the command that raises the level; event types numbered 15 (`Announced`) and above; digests that cover the level in force; snapshot format version 2 |
 //! | 3 | 0.3.0 | size limits on an entry's results; comparing answers by case folding; a batch that level 2 would encode differently carries its level 2 hash, so that retries match across the upgrade |
+//! | 4 | 0.4.0 | the command that sets the number of partitions; after it, the refusal of batches that name a hunt of another partition |
 //!
 //! Any change to the decisions, records or digests of apply needs a new level: the next
 //! number, a row here, and a release in [`RELEASES`].
@@ -17,13 +18,13 @@
 use std::fmt;
 
 /// The first release that reads each level, from level 1 on.
-const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 /// The level of an empty log.
 pub const FIRST_LEVEL: u32 = 1;
 
 /// The highest level that this release reads.
-pub const LATEST_LEVEL: u32 = 3;
+pub const LATEST_LEVEL: u32 = 4;
 
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 
@@ -32,6 +33,9 @@ pub(crate) const LEVELS: u32 = 2;
 
 /// The level that came with release 0.3.0.
 pub const RELEASE_0_3: u32 = 3;
+
+/// The level that came with release 0.4.0.
+pub const RELEASE_0_4: u32 = 4;
 
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.

@@ -55,7 +55,7 @@ pub use answer::{AnswerRule, answer_hash, derived_salt, normalise};
 pub use codec::DecodeError;
 pub use codec::batch::{
     BatchRef, CommandRef, EncodedCommand, Events, encode_batch, encode_open_session,
-    encode_raise_level, encode_reopen_session, encode_settled_batch,
+    encode_partitions, encode_raise_level, encode_reopen_session, encode_settled_batch,
 };
 pub use codec::definition::EncodedDefinition;
 pub use codec::entry::{Commands, EncodedCommandRef, EntryBuilder, EntryRef, Needs};
@@ -69,9 +69,9 @@ pub use hunt::{
     ClueStats, EntryIndex, Hunt, LastSolve, PlayerRef, PlayerStatus, Scoreboard, ScoreboardRow,
     TreasureStats,
 };
-pub use huntlog_ids::{LogId, NodeId, PartitionId};
-pub use id::{composed, decomposed, is_unseen};
-pub use level::{FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, release_of};
+pub use huntlog_ids::{LogId, NodeId, PartitionId, composed};
+pub use id::{decomposed, is_unseen};
+pub use level::{FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, release_of};
 pub use limits::Limits;
 pub use log::Timestamp;
 pub use machine::{ApplyError, Counters, Machine};

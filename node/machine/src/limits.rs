@@ -19,6 +19,8 @@
 //! The node has limits of its own, above all on messages and on memory: see the table of
 //! sizes in ARCHITECTURE.
 
+pub use huntlog_ids::ID_BYTES_MAX;
+
 /// The limits of the replicated state.
 ///
 /// Limits decide outcomes, so they belong to the log version: every replica, and every
@@ -108,8 +110,6 @@ pub const CLUES_MAX: usize = 4_096;
 pub const TREASURES_MAX: usize = 4_096;
 /// The most hints of a clue.
 pub const HINTS_PER_CLUE_MAX: usize = 256;
-/// The longest id of a clue, a hint or a treasure, in bytes.
-pub const ID_BYTES_MAX: usize = 128;
 /// The longest answer that is compared by case folding, in bytes. Folding takes place
 /// while the log is applied, so longer answers are compared by `AnswerRule::UpperCase`.
 pub const FOLDED_ANSWER_BYTES_MAX: usize = 512;

@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::codec::batch::{Body, Events};
 use crate::codec::runs::{Positioned, Run, RunReader};
 use crate::effect::{Effects, EventNames};
-use crate::{ExpectedRevision, LogId, RejectReason};
+use crate::{ExpectedRevision, LogId, PartitionId, RejectReason};
 
 /// The result of applying one entry.
 #[derive(Debug, Clone)]
@@ -53,6 +53,8 @@ pub enum CommandResult {
     /// The feature level in force from now on: the one requested, or a higher one that
     /// was in force already.
     Level(u32),
+    /// The number of partitions from now on: the one requested, or one that was set before.
+    Partitions(u32),
 }
 
 /// The result of a batch.
@@ -155,6 +157,19 @@ pub enum Refusal {
         /// The hunt's actual revision, 0 when it has no event.
         actual: u64,
     },
+    /// An event or an expected revision names a hunt of another partition. The sequence is
+    /// used up: a retry gets the same answer.
+    #[error(
+        "hunt {hunt} belongs to partition {partition} of {partitions}; the batch was not applied, and its sequence is used up; send the hunt's events in a session of that partition"
+    )]
+    NotHere {
+        /// The first such hunt of the batch.
+        hunt: String,
+        /// The hunt's partition.
+        partition: PartitionId,
+        /// The cluster's number of partitions.
+        partitions: u32,
+    },
 }
 
 /// The outcomes of an applied batch: compact, and cheap to clone.
@@ -190,6 +205,11 @@ pub(crate) enum StoredOutcome {
         expectation: u32,
         actual: u64,
     },
+    /// A hunt belongs to another partition.
+    NotHere {
+        /// The position of that hunt among the batch's hunts.
+        position: u32,
+    },
 }
 
 impl StoredOutcome {
@@ -208,6 +228,7 @@ impl StoredOutcome {
             Self::RevisionMismatch { expectation, .. } => {
                 (*expectation as usize) < body.expected.len()
             }
+            Self::NotHere { position } => (*position as usize) < hunts,
         }
     }
 }
@@ -302,13 +323,13 @@ impl<'a> Outcomes<'a> {
                     runs: outcomes.runs,
                 })
             }
-            StoredOutcome::Dropped | StoredOutcome::RevisionMismatch { .. } => {
-                Self(Source::Plain {
-                    offset: 0,
-                    revision: 0,
-                    remaining: 0,
-                })
-            }
+            StoredOutcome::Dropped
+            | StoredOutcome::RevisionMismatch { .. }
+            | StoredOutcome::NotHere { .. } => Self(Source::Plain {
+                offset: 0,
+                revision: 0,
+                remaining: 0,
+            }),
         }
     }
 }
@@ -413,5 +434,7 @@ mod tests {
             actual: 1,
         };
         assert!(!mismatch.fits(&two), "it expects nothing");
+        let not_here = StoredOutcome::NotHere { position: 1 };
+        assert!(!not_here.fits(&two), "it has one hunt");
     }
 }

@@ -19,6 +19,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct View {
     pub(crate) partition: PartitionId,
+    pub(crate) partition_count: u32,
     /// The feature level in force.
     pub(crate) level: u32,
     pub(crate) last_applied: Option<LogId>,
@@ -36,6 +37,7 @@ impl View {
     pub(crate) fn new(partition: PartitionId, limits: Limits) -> Self {
         Self {
             partition,
+            partition_count: 1,
             level: FIRST_LEVEL,
             last_applied: None,
             time_ms: 0,
@@ -57,6 +59,12 @@ impl View {
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         self.partition
+    }
+
+    /// Returns the cluster's number of partitions; 1 until a command in the log sets it.
+    #[must_use]
+    pub fn partition_count(&self) -> u32 {
+        self.partition_count
     }
 
     /// Returns the feature level in force, which decides what the log may hold from here

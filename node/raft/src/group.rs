@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_machine::{LogId, Machine};
 use huntlog_storage::Storage;
@@ -20,9 +22,10 @@ use tokio::sync::watch;
 
 use super::log_store::LogStore;
 use super::members::{Members, MembersChange, ProposeError};
-use super::network::{PeerNetwork, Peers};
+use super::network::PeerNetwork;
 use super::options::{RaftTimings, raft_options};
 use super::peer_service::PeerRaft;
+use super::peers::Peers;
 use super::proposal::{Proposal, Stopped, stopped};
 use super::state_machine::{ApplyObserver, MachineRules, Raft, StateMachine};
 use super::types::{
@@ -37,6 +40,8 @@ pub struct Group {
     raft: Raft,
     node_id: NodeId,
     peer_raft: PeerRaft,
+    /// Whether [`Self::pace_timers`] has the ticks on.
+    ticks: Arc<AtomicBool>,
     /// A channel that closes when the state machine is dropped, after which no more entries are
     /// applied.
     applying: watch::Receiver<()>,
@@ -254,15 +259,20 @@ impl Group {
         let applying = state_machine.watch();
         let lease = Duration::from_millis(parts.timings.election_max_ms);
         let term = log.vote().map_or(0, |vote| vote.term);
+        let is_paced = parts.peers.coalesces_beats();
         let raft = Raft::new(
             parts.node_id,
             options,
-            PeerNetwork::new(parts.peers, parts.partition, lease),
+            PeerNetwork::new(parts.peers.clone(), parts.partition, lease),
             LogStore::new(log),
             state_machine,
         )
         .await
         .map_err(|fatal| GroupStartError::Raft(fatal.to_string()))?;
+        if is_paced {
+            raft.runtime_config().heartbeat(false);
+            raft.runtime_config().tick(false);
+        }
         // Wait for the stored term to appear in the metrics. Until its core has run once, Raft
         // reports term 0, as if the node had forgotten its vote.
         raft.wait(None)
@@ -270,9 +280,10 @@ impl Group {
             .await
             .map_err(|error| GroupStartError::Raft(error.to_string()))?;
         Ok(Self {
-            peer_raft: PeerRaft::new(raft.clone(), snapshots, parts.partition),
+            peer_raft: PeerRaft::new(raft.clone(), snapshots, parts.partition, &parts.peers),
             raft,
             node_id: parts.node_id,
+            ticks: Arc::default(),
             applying,
         })
     }
@@ -401,6 +412,22 @@ impl Group {
             .transfer_leader(target)
             .await
             .map_err(stopped)
+    }
+
+    /// Drives the timers of one of several groups; to be called at the interval of heartbeats.
+    ///
+    /// A leader sends its heartbeats. openraft's ticks, five to a heartbeat, then serve only the
+    /// election timer, so they are off until half the `lease` has passed without a heartbeat.
+    pub fn pace_timers(&self, lease: Duration) {
+        let leads = self.state().leads();
+        if leads {
+            // A core whose queue is full misses the round, and does not hold up other groups.
+            let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
+        }
+        let ticks = !leads && !self.peer_raft.took_beat_within(lease / 2);
+        if self.ticks.swap(ticks, Ordering::Relaxed) != ticks {
+            self.raft.runtime_config().tick(ticks);
+        }
     }
 
     /// Starts an election now.

@@ -1,10 +1,32 @@
-//! Bytes received from the leader and not yet synced.
+//! Bytes received from leaders and not yet synced.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::limits;
+
+/// A node's budgets for the data that leaders send it. All its groups share them.
+#[derive(Debug, Clone)]
+pub(crate) struct Intake {
+    /// Permits for the bytes of entries.
+    pub(crate) bytes: Arc<Semaphore>,
+    /// Permits for receiving snapshots.
+    pub(crate) installs: Arc<Semaphore>,
+}
+
+impl Default for Intake {
+    fn default() -> Self {
+        Self {
+            bytes: Arc::new(Semaphore::new(
+                limits::REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX,
+            )),
+            installs: Arc::new(Semaphore::new(limits::SNAPSHOT_INSTALLS_MAX)),
+        }
+    }
+}
 
 /// The byte budget of one stream's unanswered requests.
 ///
@@ -14,16 +36,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(super) struct InFlight {
     room_bytes: u32,
     room: Arc<Semaphore>,
-    /// One permit for each unanswered request, oldest first.
-    taken: Arc<Mutex<VecDeque<OwnedSemaphorePermit>>>,
+    node_room: Arc<Semaphore>,
+    /// The stream's and the node's permit for each unanswered request, oldest first.
+    taken: Arc<Mutex<VecDeque<[OwnedSemaphorePermit; 2]>>>,
 }
 
 impl InFlight {
-    /// Creates a budget of `room_bytes`.
-    pub(super) fn new(room_bytes: u32) -> Self {
+    /// Creates a budget of `room_bytes`, which also count against `node_room`.
+    pub(super) fn new(room_bytes: u32, node_room: Arc<Semaphore>) -> Self {
         Self {
             room_bytes,
             room: Arc::new(Semaphore::new(room_bytes as usize)),
+            node_room,
             taken: Arc::default(),
         }
     }
@@ -32,11 +56,18 @@ impl InFlight {
     /// whole budget waits until no other is in flight. Returns `None` once [`InFlightAnswers`]
     /// is dropped.
     pub(super) async fn take(&self, bytes: usize) -> Option<()> {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = self.room.clone();
-        let permit = room.acquire_many_owned(bytes.min(self.room_bytes)).await;
-        self.taken.lock().push_back(permit.ok()?);
-        Some(())
+        let bytes = u32::try_from(bytes)
+            .unwrap_or(u32::MAX)
+            .min(self.room_bytes);
+        let own = self.room.clone().acquire_many_owned(bytes).await.ok()?;
+        let shared = self
+            .node_room
+            .clone()
+            .acquire_many_owned(bytes)
+            .await
+            .ok()?;
+        let mut taken = self.taken.lock();
+        (!self.room.is_closed()).then(|| taken.push_back([own, shared]))
     }
 
     /// Returns the handle for the stream's response side. Requests are answered in order, and
@@ -61,6 +92,8 @@ impl InFlightAnswers {
 impl Drop for InFlightAnswers {
     fn drop(&mut self) {
         self.0.room.close();
+        // The request side can outlive this one, and other groups need the node's bytes.
+        self.0.taken.lock().clear();
     }
 }
 
@@ -72,7 +105,7 @@ mod tests {
 
     #[test]
     fn requests_wait_until_those_before_them_are_answered() {
-        let requests = InFlight::new(100);
+        let requests = InFlight::new(100, Intake::default().bytes);
         let answers = requests.clone().answers();
         let takes = |bytes| requests.take(bytes).now_or_never();
         assert_eq!(takes(60), Some(Some(())));
@@ -89,7 +122,7 @@ mod tests {
 
     #[test]
     fn one_that_is_larger_than_the_room_goes_alone() {
-        let requests = InFlight::new(100);
+        let requests = InFlight::new(100, Intake::default().bytes);
         let answers = requests.clone().answers();
         assert_eq!(requests.take(1).now_or_never(), Some(Some(())));
         assert_eq!(requests.take(1_000).now_or_never(), None);
@@ -100,12 +133,30 @@ mod tests {
 
     #[test]
     fn nobody_waits_for_answers_that_do_not_come() {
-        let requests = InFlight::new(100);
+        let requests = InFlight::new(100, Intake::default().bytes);
         let answers = requests.clone().answers();
         assert_eq!(requests.take(100).now_or_never(), Some(Some(())));
         let mut waiting = Box::pin(requests.take(1));
         assert_eq!((&mut waiting).now_or_never(), None);
         drop(answers);
         assert_eq!(waiting.now_or_never(), Some(None));
+    }
+
+    #[test]
+    fn streams_share_the_node_s_room_and_give_it_back_when_they_end() {
+        let node = Arc::new(Semaphore::new(150));
+        let [first, second] = [(); 2].map(|()| InFlight::new(100, node.clone()));
+        assert_eq!(first.take(100).now_or_never(), Some(Some(())));
+        let mut waiting = Box::pin(second.take(100));
+        assert_eq!((&mut waiting).now_or_never(), None);
+        assert_eq!(
+            first.take(0).now_or_never(),
+            Some(Some(())),
+            "a heartbeat never waits"
+        );
+        drop(second.clone().answers());
+        drop(first.clone().answers());
+        assert_eq!(waiting.now_or_never(), Some(None));
+        assert_eq!(node.available_permits(), 150);
     }
 }

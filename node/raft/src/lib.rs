@@ -3,6 +3,7 @@
 //! The rest of the node sees a [`Group`] and plain types. Storage, apply and replication
 //! for openraft stay in this crate.
 
+mod beats;
 pub mod blocking;
 mod dial;
 mod entry;
@@ -20,12 +21,14 @@ mod options;
 mod peer_fuzz;
 mod peer_service;
 mod peer_wire;
+mod peers;
 mod proposal;
 mod runtime;
 mod snapshot;
 mod state_machine;
 mod types;
 
+pub use beats::gather_beats;
 pub use dial::{ByteStream, Dial, Tcp};
 pub use entry::{EntryFormatError, entry_data};
 pub use group::{
@@ -35,9 +38,9 @@ pub use group::{
 pub use huntlog_ids::{LogId, NodeId, PartitionId};
 pub use members::{Members, MembersChange, ProposeError};
 pub use membership_wire::{member_from_proto, member_to_proto};
-pub use network::{LocalIdentity, PROTOCOL_VERSION, Peers, Purpose};
 pub use options::RaftTimings;
 pub use peer_service::{LeaderConnection, PeerRaft};
+pub use peers::{LocalIdentity, PROTOCOL_VERSION, Peers, Purpose};
 pub use proposal::{Answered, Proposal, Stopped, Unanswered};
 pub use snapshot::SnapshotDescription;
 pub use state_machine::{AppliedEntry, ApplyObserver, MachineRules, warn_of_cut_record};

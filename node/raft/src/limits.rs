@@ -21,12 +21,25 @@ pub const REPLICATION_ENTRIES_MAX: u64 = 4096;
 /// Entry bytes that a follower has received from its leader and not yet synced; the rest
 /// waits at the leader.
 pub const REPLICATION_IN_FLIGHT_BYTES_MAX: u32 = 32 * 1024 * 1024;
+/// Entry bytes that a node has received from the leaders of all partitions and not yet synced.
+pub const REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX: usize = 64 * MIB;
+/// Entry bytes after which a state machine lets other tasks run.
+pub const APPLY_STEP_BYTES: usize = MIB;
 /// The largest message accepted on the peer port.
 pub const PEER_MESSAGE_BYTES_MAX: usize = REPLICATION_BYTES_MAX + ENTRY_BYTES_MAX + MIB;
-/// Flow-control window of one stream on the peer port.
+/// Flow-control window of one stream of a peer's answers.
 pub const PEER_STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// Flow-control window of one peer connection.
+/// Flow-control window of all of a peer's answers on one connection.
 pub const PEER_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+/// The smallest flow-control window of a stream on the peer port.
+const PEER_STREAM_WINDOW_BYTES_MIN: u32 = 1024 * 1024;
+/// Returns the flow-control windows on the peer port: of a stream, and of a connection. A
+/// connection has room left even if a stream of each partition is stalled.
+pub fn peer_port_window_bytes(partitions: u32) -> (u32, u32) {
+    let streams = partitions + 1;
+    let stream = (PEER_CONNECTION_WINDOW_BYTES / streams).max(PEER_STREAM_WINDOW_BYTES_MIN);
+    (stream, stream * streams)
+}
 /// Timeout of a new connection to a peer.
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay after which a second connection attempt starts alongside a slow first one.
@@ -49,6 +62,12 @@ pub const PEER_BACKOFF_DOUBLINGS_MAX: u32 = 4;
 /// The number of times that [`PEER_BACKOFF`] doubles, up to ten seconds, while the peer has
 /// no room for a snapshot.
 pub const PEER_FULL_DOUBLINGS_MAX: u32 = 9;
+/// The pause before entries are sent again to a peer that has stopped their partition.
+pub const STOPPED_REPLICA_BACKOFF: Duration = Duration::from_millis(500);
+/// Heartbeats, or answers to them, in one message.
+pub const BEATS_PER_MESSAGE_MAX: usize = huntlog_ids::PARTITIONS_MAX as usize;
+/// Heartbeats of one peer that wait for their answers, each for at most [`PEER_ANSWER_TIMEOUT`].
+pub const BEATS_UNANSWERED_MAX: usize = 16 * BEATS_PER_MESSAGE_MAX;
 /// The highest term or log index that is accepted from a peer. No cluster lives long enough
 /// to reach it, and it leaves room for arithmetic without overflow.
 pub const PEER_NUMBER_MAX: u64 = 1 << 62;
@@ -77,12 +96,16 @@ const _: () = assert!(ENTRY_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 // Raft.
 const _: () = assert!(4 * ENTRY_BYTES_MAX <= REPLICATION_IN_FLIGHT_BYTES_MAX as usize);
 const _: () = assert!(
-    2 * REPLICATION_IN_FLIGHT_BYTES_MAX as usize <= huntlog_storage::limits::QUEUE_BYTES_MAX
+    2 * REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX <= huntlog_storage::limits::QUEUE_BYTES_MAX
+);
+// One stalled stream leaves half of the node's budget to the others.
+const _: () = assert!(
+    2 * REPLICATION_IN_FLIGHT_BYTES_MAX as usize <= REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX
 );
 const _: () = assert!(PEER_STREAM_WINDOW_BYTES <= PEER_CONNECTION_WINDOW_BYTES);
-// A full message fits into the window; otherwise every full message would cost an extra
-// round trip.
-const _: () = assert!(REPLICATION_BYTES_MAX < PEER_STREAM_WINDOW_BYTES as usize);
+// With one partition a full message fits into the window; otherwise every full message would
+// cost an extra round trip.
+const _: () = assert!(REPLICATION_BYTES_MAX < PEER_CONNECTION_WINDOW_BYTES as usize / 2);
 const _: () = assert!(SNAPSHOT_CHUNK_BYTES < PEER_MESSAGE_BYTES_MAX);
 const _: () = assert!(SNAPSHOT_IDLE_TIMEOUT.as_millis() < SNAPSHOT_TRANSFER_TIMEOUT.as_millis());
 // The storage accepts the largest possible entry.

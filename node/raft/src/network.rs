@@ -1,7 +1,6 @@
 //! The leader's and candidate's side of the peer protocol: openraft's network
 //! over tonic.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +8,6 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
 use huntlog_ids::{NodeId, PartitionId};
-use huntlog_machine::LevelRange;
 use huntlog_proto::peer;
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use openraft::OptionalSend;
@@ -22,9 +20,8 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::peer_wire::{
@@ -34,196 +31,8 @@ use super::peer_wire::{
 };
 use super::snapshot::{Snapshot, SnapshotFile, chunks};
 use super::types::{MemberNode, TypeConfig, Vote};
-use crate::dial::{Dial, Tcp, connect_lazy};
 use crate::limits;
-
-/// The version of the peer protocol. It is raised by a release whose messages the previous
-/// release cannot understand.
-pub const PROTOCOL_VERSION: u32 = 1;
-
-/// This node's identity, as its peers check it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LocalIdentity {
-    /// The cluster's name, from the configuration.
-    pub cluster_name: String,
-    /// The cluster's id, minted when the cluster is formed; empty before.
-    pub cluster_id: String,
-    /// This node's id.
-    pub node_id: NodeId,
-    /// This data directory's uuid.
-    pub node_uuid: String,
-    /// The feature levels that this node's release reads.
-    pub levels: LevelRange,
-}
-
-/// The purpose of a connection to a peer. Each purpose has a connection of its own, so that
-/// a full replication window or a snapshot never delays a heartbeat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Purpose {
-    /// Streams of entries.
-    Replication,
-    /// Heartbeats, votes, read indexes, hellos.
-    Control,
-    /// Snapshots.
-    Snapshot,
-    /// Clients' requests on their way to the leader.
-    Forward,
-    /// Forwarded reads of data that only the peer stores. They flow only as fast as the clients
-    /// read.
-    Read,
-}
-
-/// The connections of this node to its peers, shared by all partitions.
-pub struct Peers {
-    identity: RwLock<LocalIdentity>,
-    dialer: Arc<dyn Dial>,
-    channels: Mutex<BTreeMap<Destination, Channel>>,
-    /// The peers for which this node's latest request failed.
-    lost: Mutex<BTreeMap<NodeId, Lost>>,
-}
-
-/// The address, the expected peer and the purpose of a connection.
-type Destination = (String, Option<NodeId>, Purpose);
-
-/// The reason why a peer does not answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Lost {
-    /// The peer is unreachable, busy or starting.
-    Away,
-    /// The peer rejects this node's requests because the cluster, the data directory or the
-    /// protocol version does not match.
-    Refusing,
-}
-
-impl Peers {
-    /// Creates the connections over `dialer`, or over TCP for `None`. Each connects on
-    /// first use.
-    pub fn new(identity: LocalIdentity, dialer: Option<Arc<dyn Dial>>) -> Self {
-        Self {
-            identity: RwLock::new(identity),
-            dialer: dialer.unwrap_or_else(|| Arc::new(Tcp)),
-            channels: Mutex::new(BTreeMap::new()),
-            lost: Mutex::default(),
-        }
-    }
-
-    /// Returns this node's identity.
-    pub fn identity(&self) -> LocalIdentity {
-        self.identity.read().clone()
-    }
-
-    /// Sets the cluster's id, once the cluster has been formed.
-    pub fn set_cluster_id(&self, cluster_id: &str) {
-        cluster_id.clone_into(&mut self.identity.write().cluster_id);
-    }
-
-    /// Returns the header of a request to `target`, which is reached at `node`.
-    pub fn header(&self, target: NodeId, node: &MemberNode) -> peer::Header {
-        let identity = self.identity.read();
-        peer::Header {
-            protocol_version: PROTOCOL_VERSION,
-            cluster_id: identity.cluster_id.clone(),
-            from_node_id: identity.node_id.0,
-            from_node_uuid: identity.node_uuid.clone(),
-            to_node_id: target.0,
-            to_node_uuid: node.uuid.clone(),
-            feature_level_max: identity.levels.max,
-        }
-    }
-
-    /// Returns the connection to `address` for `purpose`; it connects, and reconnects, by
-    /// itself. `peer` is as in [`Dial::dial`].
-    ///
-    /// # Errors
-    /// When `address` is not a `host:port`.
-    pub fn channel(
-        &self,
-        peer: Option<NodeId>,
-        address: &str,
-        purpose: Purpose,
-    ) -> Result<Channel, tonic::transport::Error> {
-        let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(&(address.to_owned(), peer, purpose)) {
-            return Ok(channel.clone());
-        }
-        let (stream_window_bytes, connection_window_bytes) = match purpose {
-            Purpose::Read => (
-                limits::FORWARDED_READ_WINDOW_BYTES,
-                limits::FORWARDED_READS_WINDOW_BYTES,
-            ),
-            _ => (
-                limits::PEER_STREAM_WINDOW_BYTES,
-                limits::PEER_CONNECTION_WINDOW_BYTES,
-            ),
-        };
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-            .connect_timeout(limits::PEER_CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(limits::PEER_KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(limits::PEER_KEEPALIVE_TIMEOUT)
-            .keep_alive_while_idle(true)
-            .initial_stream_window_size(stream_window_bytes)
-            .initial_connection_window_size(connection_window_bytes);
-        let channel = connect_lazy(&endpoint, self.dialer.clone(), peer);
-        channels.insert((address.to_owned(), peer, purpose), channel.clone());
-        Ok(channel)
-    }
-
-    /// Logs a change in a peer's state: it becomes unreachable, refuses this node, or answers
-    /// again. Repeated failures of the same kind are not logged.
-    fn note_answer(&self, peer: NodeId, node: &MemberNode, failed: Option<&Status>) {
-        let address = &node.peer_address;
-        let mut lost = self.lost.lock();
-        let Some(status) = failed else {
-            if lost.remove(&peer).is_some() {
-                tracing::info!(peer = peer.0, address, "a peer answers again");
-            }
-            return;
-        };
-        let how = match status.code() {
-            Code::FailedPrecondition => Lost::Refusing,
-            _ => Lost::Away,
-        };
-        if lost.insert(peer, how) == Some(how) {
-            return;
-        }
-        let reason = status.message();
-        match how {
-            Lost::Refusing => {
-                tracing::error!(peer = peer.0, address, reason, "a peer refuses this node")
-            }
-            Lost::Away => {
-                tracing::warn!(peer = peer.0, address, reason, "a peer cannot be reached")
-            }
-        }
-    }
-
-    /// Drops the connections and the state of `peer` at `address`, which is no longer a
-    /// member.
-    pub fn forget(&self, peer: NodeId, address: &str) {
-        self.lost.lock().remove(&peer);
-        self.channels
-            .lock()
-            .retain(|(known, ..), _| known != address);
-    }
-
-    /// Returns a client of the peer service of `peer`, at `address`.
-    ///
-    /// # Errors
-    /// When `address` is not a `host:port`.
-    pub fn client(
-        &self,
-        peer: NodeId,
-        address: &str,
-        purpose: Purpose,
-    ) -> Result<PeerServiceClient<Channel>, tonic::transport::Error> {
-        Ok(
-            PeerServiceClient::new(self.channel(Some(peer), address, purpose)?)
-                .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
-                .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX),
-        )
-    }
-}
+use crate::peers::{Peers, Purpose};
 
 /// openraft's network to the peers of one partition.
 #[derive(Clone)]
@@ -303,7 +112,7 @@ impl PeerLink {
     fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
         Timeout {
             action,
-            id: self.peers.identity.read().node_id,
+            id: self.peers.identity().node_id,
             target: self.target,
             timeout,
         }
@@ -341,6 +150,30 @@ impl PeerLink {
 
     fn note_answer(&self, failed: Option<&Status>) {
         self.peers.note_answer(self.target, &self.node, failed);
+    }
+
+    /// Returns the time to wait for a heartbeat's answer. A heartbeat renews the lease on
+    /// arrival, but a slow disk on the follower can delay the answer, and the next heartbeat has
+    /// to go out before the lease expires.
+    fn heartbeat_timeout(&self) -> Duration {
+        self.lease / 2
+    }
+
+    /// Sends a heartbeat over the stream that all groups share.
+    async fn send_beat(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let stream = self
+            .peers
+            .beat_stream(self.target, &self.node)
+            .map_err(|error| Unreachable::new(&error))?;
+        let request = append_to_proto(&request, None, self.partition);
+        let call = async { stream.send_beat(request).await.map(tonic::Response::new) };
+        let response = self
+            .within(RPCTypes::AppendEntries, self.heartbeat_timeout(), call)
+            .await?;
+        stream_result_from_proto(response).map_err(|error| malformed(&error).into())
     }
 
     /// Waits after a failed stream, with exponential backoff. Without this wait, openraft would
@@ -397,6 +230,12 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
+            let heartbeat = self.purpose == Purpose::Control;
+            if heartbeat && self.peers.coalesces_beats() {
+                let link = &*self;
+                return Ok(Box::pin(input.then(move |request| link.send_beat(request)))
+                    as BoxStream<'s, _>);
+            }
             let mut client = self.client(self.purpose)?;
             let partition = self.partition;
             let sent = Arc::new(AtomicU64::new(0));
@@ -408,12 +247,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                     append_to_proto(&request, header.take(), partition)
                 }
             });
-            // A heartbeat renews the lease on arrival, but a slow disk on the follower can
-            // delay the answer. Stop waiting after half the lease, so that the next heartbeat
-            // goes out before the lease expires.
-            let heartbeat = self.purpose == Purpose::Control;
             let limit = match heartbeat {
-                true => self.lease / 2,
+                true => self.heartbeat_timeout(),
                 false => limits::PEER_ANSWER_TIMEOUT,
             };
             let due = heartbeat.then(|| Instant::now() + limit);
@@ -516,7 +351,12 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => {
                     let reason = status.message();
-                    tracing::warn!(peer = self.target.0, reason, "a snapshot was not taken");
+                    tracing::warn!(
+                        partition = self.partition.0,
+                        peer = self.target.0,
+                        reason,
+                        "a snapshot was not taken"
+                    );
                     let doublings_max = match status.code() {
                         // The peer's disk is full, or it is receiving another snapshot.
                         Code::ResourceExhausted => limits::PEER_FULL_DOUBLINGS_MAX,
@@ -628,12 +468,15 @@ impl Answers<'_> {
                 Ok(Ok(None)) => return None,
                 Ok(Err(status)) => {
                     self.link.note_answer(Some(&status));
+                    if status.code() == Code::Aborted {
+                        tokio::time::sleep(limits::STOPPED_REPLICA_BACKOFF).await;
+                    }
                     return Some(Err(unreachable(&status).into()));
                 }
                 Err(_) => {
                     let owing = self.sent.load(Ordering::Relaxed) > self.received;
                     if self.due.is_some() || owing && self.silent {
-                        let waited = self.due.map_or(2 * idle, |_| self.link.lease / 2);
+                        let waited = self.due.map_or(2 * idle, |_| self.link.heartbeat_timeout());
                         let timeout = self.link.timed_out(RPCTypes::AppendEntries, waited);
                         return Some(Err(timeout.into()));
                     }

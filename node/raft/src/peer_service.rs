@@ -2,6 +2,7 @@
 //! messages for one partition. The sender's identity has been checked before.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
@@ -14,10 +15,12 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderError, TransferLeaderRequest,
 };
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-use super::in_flight::InFlight;
+use super::in_flight::{InFlight, Intake};
 use super::peer_wire::{
     PeerWireError, append_from_proto, log_id_to_proto, optional_log_id, snapshot_from_proto,
     vote_from_proto, vote_request_from_proto, vote_response_to_proto, vote_to_proto,
@@ -33,11 +36,14 @@ pub struct PeerRaft {
     raft: Raft,
     snapshots: huntlog_storage::SnapshotStore,
     partition: PartitionId,
-    /// Permits for receiving snapshots.
+    intake: Intake,
+    /// The permit of this group's one snapshot that is received, or waits for its turn.
     installs: Arc<Semaphore>,
     /// The connection on which the leader was last heard; `None` before the first contact.
     /// Other tasks watch it to learn when it closes.
     leader: watch::Sender<Option<LeaderConnection>>,
+    /// The arrival of the last heartbeat that [`Self::take_beat`] accepted.
+    last_beat: Arc<Mutex<Option<Instant>>>,
 }
 
 /// The connection on which a leader was last heard.
@@ -68,13 +74,16 @@ impl PeerRaft {
         raft: Raft,
         snapshots: huntlog_storage::SnapshotStore,
         partition: PartitionId,
+        peers: &crate::Peers,
     ) -> Self {
         Self {
             raft,
             snapshots,
             partition,
-            installs: Arc::new(Semaphore::new(limits::SNAPSHOT_INSTALLS_MAX)),
+            intake: peers.intake.clone(),
+            installs: Arc::new(Semaphore::new(1)),
             leader: watch::Sender::new(None),
+            last_beat: Arc::default(),
         }
     }
 
@@ -129,6 +138,40 @@ impl PeerRaft {
         Ok(append_response_to_proto(response, prev, last))
     }
 
+    /// Answers one of the heartbeats that came together under `header`. `connection` is as in
+    /// [`Self::append_stream`].
+    ///
+    /// # Errors
+    /// As [`Self::append_entries`].
+    pub async fn take_beat(
+        &self,
+        header: &peer::Header,
+        connection: Option<watch::Receiver<()>>,
+        request: peer::AppendEntriesRequest,
+    ) -> Result<peer::AppendEntriesResponse, Status> {
+        use peer::append_entries_response::Result::HigherVote;
+        let arrived = Instant::now();
+        let vote = vote_from_proto(request.vote).map_err(invalid)?;
+        self.check_term(&vote)?;
+        if let Some(end) = connection {
+            self.heard_on(LeaderConnection {
+                vote: ballot(&vote),
+                end,
+                feature_level_max: header.feature_level_max,
+            });
+        }
+        let response = self.append_entries(request).await?;
+        if !matches!(response.result, Some(HigherVote(_))) {
+            *self.last_beat.lock() = Some(arrived);
+        }
+        Ok(response)
+    }
+
+    /// Whether [`Self::take_beat`] has accepted a heartbeat that is younger than `age`.
+    pub fn took_beat_within(&self, age: Duration) -> bool {
+        self.last_beat.lock().is_some_and(|at| at.elapsed() < age)
+    }
+
     /// Answers a stream of AppendEntries requests, in order, until one does not match the log.
     /// Replication and heartbeats both use such streams. `connection` is a channel that closes
     /// when the underlying network connection ends.
@@ -138,7 +181,10 @@ impl PeerRaft {
         first: peer::AppendEntriesRequest,
         rest: impl Stream<Item = Result<peer::AppendEntriesRequest, Status>> + Send + 'static,
     ) -> BoxStream<'static, Result<peer::AppendEntriesResponse, Status>> {
-        let in_flight = InFlight::new(limits::REPLICATION_IN_FLIGHT_BYTES_MAX);
+        let in_flight = InFlight::new(
+            limits::REPLICATION_IN_FLIGHT_BYTES_MAX,
+            self.intake.bytes.clone(),
+        );
         let header = first.header.as_ref();
         let feature_level_max = header.map_or(0, |header| header.feature_level_max);
         // A message that does not parse, or a broken connection, ends the
@@ -164,7 +210,11 @@ impl PeerRaft {
                     Ok(request) => Some(request),
                     Err(status) => {
                         let reason = status.message();
-                        tracing::warn!(reason, "the leader's entries cannot be taken");
+                        tracing::warn!(
+                            partition = this.partition.0,
+                            reason,
+                            "the leader's entries cannot be taken"
+                        );
                         None
                     }
                 }
@@ -226,6 +276,9 @@ impl PeerRaft {
         })?;
         let (meta, vote) = snapshot_from_proto(start.meta, start.vote).map_err(invalid)?;
         self.check_term(&vote)?;
+        // Snapshots of different groups queue, held back by flow control. If they were refused,
+        // this node would sit idle while their senders back off.
+        let _turn = self.intake.installs.acquire().await;
         let mut reception =
             SnapshotReception::start(&self.snapshots, self.partition, start.size_bytes)?;
         loop {

@@ -136,6 +136,8 @@ pub struct StateMachine {
     /// The sender behind [`Self::watch`]. Dropping it tells the receivers that the state
     /// machine is gone.
     running: watch::Sender<()>,
+    /// Entry bytes applied since this task last yielded.
+    step_bytes: usize,
 }
 
 /// A snapshot in the catalogue, with openraft's metadata.
@@ -161,6 +163,7 @@ impl StateMachine {
             observer,
             newest: Arc::default(),
             running: watch::Sender::default(),
+            step_bytes: 0,
         }
     }
 
@@ -199,7 +202,7 @@ impl StateMachine {
         // storage's index.
         drop(machine);
         if level > level_before {
-            tracing::info!(%log_id, feature_level = level, "the feature level was raised");
+            tracing::info!(partition = self.log.id().0, %log_id, feature_level = level, "the feature level was raised");
             // The record stored below already uses the new level. Mark the data directory
             // first, so that releases without support for that level refuse to open it.
             let release = release_of(level).unwrap_or_default();
@@ -207,7 +210,7 @@ impl StateMachine {
                 .map_err(io::Error::other)?;
         }
         if applied.record_is_cut {
-            warn_of_cut_record(log_id.index);
+            warn_of_cut_record(self.log.id(), log_id.index);
         }
         let keep = || {
             let record = applied.record.clone();
@@ -244,8 +247,9 @@ impl StateMachine {
 
 /// Warns that an entry's record was truncated, so readers do not see all the clues that the
 /// entry unlocked.
-pub fn warn_of_cut_record(log_index: u64) {
+pub fn warn_of_cut_record(partition: PartitionId, log_index: u64) {
     tracing::warn!(
+        partition = partition.0,
         log_index,
         "the entry unlocked more clues than can be kept beside the log: its events are read without them, and players' open clues are as they were; from feature level 3 on, which `huntctl cluster finalize` brings, no entry comes to as much"
     );
@@ -267,9 +271,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
+            if let Payload::Normal(data) = &entry.payload {
+                self.step_bytes += data.0.len();
+            }
             let applied = self.apply_entry(entry)?;
             if let Some(responder) = responder {
                 responder.send(Response(applied));
+            }
+            // Entries in memory are always ready, so a backlog would keep the thread from
+            // other partitions.
+            if self.step_bytes >= crate::limits::APPLY_STEP_BYTES {
+                self.step_bytes = 0;
+                tokio::task::yield_now().await;
             }
         }
         Ok(())
@@ -362,7 +375,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         match found {
             Ok(found) => *known = found,
             Err(error) if known.is_some() => {
-                tracing::warn!(%error, "the newest snapshot cannot be read now");
+                tracing::warn!(partition = partition.0, %error, "the newest snapshot cannot be read now");
             }
             Err(error) => return Err(error),
         }

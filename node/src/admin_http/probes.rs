@@ -23,7 +23,7 @@ struct Readiness {
     ready: bool,
     /// Every reason why the node is not ready.
     reasons: Vec<Reason>,
-    /// Warnings that do not keep the node from serving.
+    /// Warnings, and troubles of single partitions, that do not keep the node from serving.
     warnings: Vec<Reason>,
 }
 
@@ -40,10 +40,14 @@ struct Reason {
 
 impl From<HealthState> for Readiness {
     fn from(state: HealthState) -> Self {
+        let concerns_node = state.concerns_node();
         let listed = |warnings: bool| {
             let reports = state.reports();
             reports
-                .filter(|(condition, ..)| state.warnings.contains_key(condition) == warnings)
+                .filter(|(condition, partition, _)| {
+                    warnings
+                        == (state.warnings.contains_key(condition) || !concerns_node(*partition))
+                })
                 .map(|(condition, partition, message)| Reason {
                     code: condition.row().id,
                     partition,

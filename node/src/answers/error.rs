@@ -9,7 +9,7 @@ use crate::limits;
 use crate::partition::{AdminError, ReadEventsError, ReadIndexError, WriteError};
 use crate::wire::InvalidRequest;
 use huntlog_machine::{Refusal, SessionRefusal};
-use huntlog_raft::NodeId;
+use huntlog_raft::{NodeId, PartitionId};
 
 /// The reason why a request failed. `table.rs` defines the answer that the caller gets for
 /// each.
@@ -28,8 +28,23 @@ pub(crate) enum ApiError {
     #[error("an operator has drained this node, taken it out of service")]
     Drained,
     /// There is no such partition.
-    #[error("there is no partition {0}")]
-    UnknownPartition(u32),
+    #[error("there is no partition {partition}: the cluster has {partitions}, numbered from 0")]
+    UnknownPartition {
+        partition: PartitionId,
+        partitions: u32,
+    },
+    /// This node has stopped its replica of the partition.
+    #[error("this node has stopped partition {0}, whose state differs from that of other nodes")]
+    Quarantined(PartitionId),
+    /// A filter names only hunts of other partitions. `hunt` is the first of them.
+    #[error(
+        "no hunt of the filter is in this partition: `{hunt}` belongs to partition {partition} of {partitions}"
+    )]
+    NotHere {
+        hunt: String,
+        partition: PartitionId,
+        partitions: u32,
+    },
     /// The request is not valid.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
@@ -241,6 +256,10 @@ pub(crate) enum Resource {
     AppendBytes,
     /// Bytes of appends in flight on one connection.
     ConnectionBytes,
+    /// One partition's part of the appends in flight on a connection or a stream.
+    PartitionShare,
+    /// `WatchCluster` streams.
+    Watchers,
     /// `Read` streams.
     Reads,
     /// Streams that this node relays from another one.
@@ -263,6 +282,15 @@ impl Resource {
             Self::ConnectionBytes => format!(
                 "this connection has {} MiB of appends in flight, its limit",
                 limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX >> 20
+            ),
+            Self::PartitionShare => format!(
+                "one partition may have {} MiB of appends in flight on a connection, and {} batches on a stream",
+                limits::CONNECTION_PARTITION_BYTES_MAX >> 20,
+                limits::APPEND_STREAM_PARTITION_BATCHES_MAX
+            ),
+            Self::Watchers => format!(
+                "this node has {} watchers of the cluster, its limit",
+                limits::CLUSTER_WATCHERS_MAX
             ),
             Self::ForwardedReads => format!(
                 "this node passes on {} reads of what only others keep, its limit",

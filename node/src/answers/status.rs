@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use huntlog_machine::{Refusal, SessionRefusal};
 use huntlog_proto::v1::Disposition;
 use huntlog_proto::{ERROR_DOMAIN, v1};
-use huntlog_raft::{MemberNode, NodeId};
+use huntlog_raft::{MemberNode, NodeId, PartitionId};
 use tonic::Status;
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt as _};
 
@@ -182,7 +182,18 @@ impl Told {
         match error {
             ApiError::Starting | ApiError::Waiting(_) => table::STARTING.into(),
             ApiError::Stopping | ApiError::Drained => table::DRAINING.into(),
-            ApiError::UnknownPartition(id) => table::UNKNOWN_PARTITION.with("partition", id),
+            ApiError::UnknownPartition {
+                partition,
+                partitions,
+            } => table::UNKNOWN_PARTITION
+                .with("partition", partition)
+                .with("partitions", partitions),
+            ApiError::Quarantined(id) => table::QUARANTINED.with("partition", id),
+            ApiError::NotHere {
+                hunt,
+                partition,
+                partitions,
+            } => Self::not_here(hunt, *partition, *partitions),
             ApiError::Invalid(_) => table::INVALID.into(),
             ApiError::NoLeader => table::NO_LEADER.into(),
             ApiError::NotLeader { leader, address } => Self::leader(*leader, address.as_deref()),
@@ -299,6 +310,13 @@ impl Told {
             .with_any("leader_address", address)
     }
 
+    fn not_here(hunt: &str, partition: PartitionId, partitions: u32) -> Self {
+        table::NOT_HERE
+            .with("hunt", hunt)
+            .with("partition", partition)
+            .with("partitions", partitions)
+    }
+
     fn time_jump(row: Row, jump: &TimeJump) -> Self {
         row.with("log_time", time_in_words(jump.log_ms))
             .with("clock_time", time_in_words(jump.clock_ms))
@@ -315,7 +333,9 @@ impl Told {
                 Self::leader(*leader, node.as_ref().map(client_address).as_deref())
             }
             WriteError::NoLeader => table::NO_LEADER.into(),
-            WriteError::Overloaded { .. } => table::OVERLOADED.into(),
+            WriteError::Overloaded { .. } | WriteError::PartitionOverloaded => {
+                table::OVERLOADED.into()
+            }
             WriteError::Stopping => table::DRAINING.into(),
             WriteError::FeatureLevel { have, need } => {
                 Self::level(table::LEVEL_TOO_LOW, *have, *need)
@@ -337,6 +357,11 @@ impl Told {
             Refusal::Fenced { epoch, actual } => {
                 table::FENCED.with("epoch", actual).with("actual", epoch)
             }
+            Refusal::NotHere {
+                hunt,
+                partition,
+                partitions,
+            } => Self::not_here(hunt, *partition, *partitions),
             Refusal::SessionUnknown => table::SESSION_UNKNOWN.into(),
             Refusal::RevisionMismatch {
                 hunt,

@@ -438,10 +438,34 @@ fn what_is_missing_is_named() {
         false,
         &[("missing", "player"), ("hunt", "h"), ("player", "p")],
     );
+}
+
+#[test]
+fn partitions_that_cannot_answer_are_named() {
+    let partition = PartitionId(7);
     write(
-        || ApiError::UnknownPartition(7),
+        || ApiError::UnknownPartition {
+            partition,
+            partitions: 4,
+        },
         (Code::NotFound, "UNKNOWN_PARTITION", "NOT_APPLIED", false),
+        &[("partition", "7"), ("partitions", "4")],
+    );
+    write(
+        || ApiError::Quarantined(partition),
+        (Code::Unavailable, "QUARANTINED", "NOT_APPLIED", true),
         &[("partition", "7")],
+    );
+    write(
+        || {
+            ApiError::Refused(Refusal::NotHere {
+                hunt: "h".into(),
+                partition,
+                partitions: 12,
+            })
+        },
+        (Code::FailedPrecondition, "NOT_HERE", "NOT_APPLIED", false),
+        &[("hunt", "h"), ("partition", "7"), ("partitions", "12")],
     );
 }
 

@@ -63,6 +63,8 @@ table! {
     OVERLOADED: Overloaded, ResourceExhausted, NOT, OVERLOAD, RETRY;
     INVALID: Invalid, InvalidArgument, NOT, NEVER, "correct the request";
     UNKNOWN_PARTITION: UnknownPartition, NotFound, NOT, NEVER, "AdminService.GetStatus lists the partitions";
+    NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "ask that partition";
+    QUARANTINED: Quarantined, Unavailable, NOT, LATER, "use another node";
     NOT_FOUND: NotFound, NotFound, NOT, NEVER, "";
     WRONG_CLUSTER: WrongCluster, FailedPrecondition, NOT, NEVER, "use a node of the cluster meant";
 

@@ -10,9 +10,10 @@ use huntlog_proto::v1::admin_service_server::AdminService;
 use huntlog_raft::{MemberNode, NodeId, PartitionId, Role};
 use tonic::{Request, Response, Status};
 
+use super::cluster_watch::{ClusterReports, ClusterWatch};
 use super::reading::{duration_to_proto, read_mark};
 use crate::answers::{ApiError, Operation};
-use crate::cluster::{MemberChanger, others_in_service, transfer_leader};
+use crate::cluster::{MemberChanger, drain_partitions, transfer_leader};
 use crate::gate::{Call, NodeContext, Route, forward_unary};
 use crate::partition::Partition;
 use crate::telemetry::{HealthState, Trouble};
@@ -22,12 +23,17 @@ use crate::wire::{ReadLevel, fill_page, page, session_to_proto, timestamp_of_ms}
 pub(crate) struct AdminApi {
     pub(super) context: Arc<NodeContext>,
     pub(super) changer: Arc<MemberChanger>,
+    watch: ClusterWatch,
 }
 
 impl AdminApi {
     /// Creates the service for `context`; `changer` changes the members.
     pub(crate) fn new(context: Arc<NodeContext>, changer: Arc<MemberChanger>) -> Self {
-        Self { context, changer }
+        Self {
+            context,
+            changer,
+            watch: ClusterWatch::default(),
+        }
     }
 
     async fn sessions(
@@ -39,16 +45,13 @@ impl AdminApi {
         let page = page(request.page_size, &request.page_token)?;
         read_mark(&partition, ReadLevel::Linearizable, &call).await?;
         let view = partition.replica().machine().view().clone();
-        let sessions = view
-            .sessions(page.after.as_deref(), usize::MAX)
-            .filter(|session| {
-                call.caller
-                    .identity
-                    .sessions
-                    .pattern_for(session.name)
-                    .is_some()
-            })
-            .map(|session| session_to_proto(&session));
+        let sessions = call.caller.identity.sessions.select_rows(
+            page.after.as_deref(),
+            |name| view.session(name),
+            |name| view.sessions(Some(name), usize::MAX),
+            |session| session.name,
+        );
+        let sessions = sessions.map(|session| session_to_proto(&session));
         let (sessions, next_page_token) =
             fill_page(sessions, page.size, |session| &session.session);
         Ok(v1::ListSessionsResponse {
@@ -122,39 +125,20 @@ impl AdminApi {
     }
 
     /// Takes the node out of service, or puts it back.
-    async fn drain(&self, undo: bool) -> Result<v1::DrainNodeResponse, ApiError> {
-        let context = &self.context;
+    async fn drain(
+        context: Arc<NodeContext>,
+        undo: bool,
+    ) -> Result<v1::DrainNodeResponse, ApiError> {
         let _changing = context.begin_change().await;
-        let back = || -> Result<(), ApiError> {
+        if undo {
             context.return_to_service()?;
             for partition in context.partitions().all().values() {
                 partition.lead().undrain();
             }
-            Ok(())
-        };
-        if undo {
-            back()?;
         } else {
-            // Find the nodes that can take over before leaving service. Leaving ends the
-            // subscriptions, which must not happen if the drain is refused.
-            let mut successors = Vec::new();
-            let all = context.partitions().all();
-            for partition in all
-                .values()
-                .filter(|partition| !partition.lead().is_drained())
-            {
-                let others = others_in_service(partition, context.peers()).await?;
-                successors.push((partition.clone(), others));
-            }
-            context.leave_service()?;
-            for (partition, others) in successors {
-                if let Err(error) = partition.lead().drain(&others).await {
-                    back()?;
-                    return Err(error.into());
-                }
-            }
-            // Notify the append streams again. They stayed open after the first
-            // `leave_service`, because this node was still the leader.
+            context.check_started()?;
+            // Leaving service ends the subscriptions, which must not happen if the drain fails.
+            drain_partitions(context.partitions(), context.peers()).await?;
             context.leave_service()?;
         }
         tracing::info!(undo, "an operator has drained this node, or undone it");
@@ -187,10 +171,20 @@ impl AdminService for AdminApi {
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
         let identity = self.context.peers().identity();
         let health = self.context.health().state();
-        let mut partitions = Vec::new();
-        for partition in self.context.partitions().all().values() {
-            partitions.push(partition_status(partition, &health).await);
-        }
+        let all = self.context.partitions().all();
+        let asked = all
+            .values()
+            .map(|partition| partition_status(partition, &health));
+        let mut partitions = futures::future::join_all(asked).await;
+        let quarantined = self.context.partitions().quarantined();
+        // A partition may have been stopped while the others were asked.
+        partitions.retain(|it| !quarantined.contains_key(&PartitionId(it.partition)));
+        let quarantined = quarantined
+            .into_iter()
+            .map(|(id, reason)| v1::QuarantinedPartition {
+                partition: id.0,
+                reason,
+            });
         Ok(Response::new(v1::GetStatusResponse {
             node_id: identity.node_id.0,
             node_uuid: identity.node_uuid,
@@ -201,7 +195,21 @@ impl AdminService for AdminApi {
             draining: self.context.service().is_draining(),
             feature_level_min: identity.levels.min,
             feature_level_max: identity.levels.max,
+            partition_count: self.context.partitions().count(),
+            quarantined: quarantined.collect(),
         }))
+    }
+
+    type WatchClusterStream = ClusterReports;
+
+    async fn watch_cluster(
+        &self,
+        _request: Request<v1::WatchClusterRequest>,
+    ) -> Result<Response<ClusterReports>, Status> {
+        self.watch
+            .open_stream(self.context.clone())
+            .map(Response::new)
+            .map_err(|error| error.into_status(Operation::Read))
     }
 
     async fn transfer_leader(
@@ -287,8 +295,10 @@ impl AdminService for AdminApi {
         request: Request<v1::DrainNodeRequest>,
     ) -> Result<Response<v1::DrainNodeResponse>, Status> {
         audited(request, async |request, _| {
-            self.drain(request.undo)
+            // A task of its own, so that a caller that goes away leaves no node half drained.
+            tokio::spawn(Self::drain(self.context.clone(), request.undo))
                 .await
+                .unwrap_or(Err(ApiError::Dropped))
                 .map(Response::new)
                 .map_err(|error| error.into_status(Operation::Write))
         })
@@ -340,7 +350,7 @@ async fn partition_status(partition: &Partition, health: &HealthState) -> v1::Pa
         role: role_to_proto(group.role).into(),
         term: vote.term,
         leader_id: leader.map_or(0, |id| id.0),
-        ready: is_ready(partition.id(), health),
+        ready: is_ready(partition.id(), health) && partition.is_founded(),
         members: members_to_proto(partition),
         last_log_index: progress.last_log_index.unwrap_or(0),
         durable_log_index: log.durable_index().unwrap_or(0),
@@ -356,6 +366,7 @@ async fn partition_status(partition: &Partition, health: &HealthState) -> v1::Pa
         digest_log_index: digest.map_or(0, |check| check.index),
         since_leader_contact: contact.and_then(duration_to_proto),
         feature_level: view.level(),
+        bytes_since_snapshot: replica.bytes_since_snapshot(),
     }
 }
 

@@ -53,13 +53,18 @@ pub(super) fn count_overload(context: &NodeContext, partition: PartitionId, erro
 
 /// Builds the command of a batch of `bytes` that this node is to propose.
 pub(super) fn batch_to_propose(
+    context: &NodeContext,
     partition: &Partition,
     caller: &Caller,
     batch: v1::Batch,
     bytes: usize,
 ) -> Result<NamedCommand, ApiError> {
     // The quota comes first, so that a caller beyond it costs the leader little.
-    caller.charge_write(batch.events.len().min(limits::BATCH_EVENTS_MAX), bytes)?;
+    caller.charge_write(
+        context.partitions(),
+        batch.events.len().min(limits::BATCH_EVENTS_MAX),
+        bytes,
+    )?;
     let command = match partition.level() < RELEASE_0_3 || is_settled(&batch) {
         true => batch_command(batch),
         false => {

@@ -101,7 +101,7 @@ impl EventService for EventApi {
             .map_err(refused)?;
         let (partition, route) = self.route(PartitionId(request.partition), &call)?;
         match route {
-            Route::Local => open_session_here(&partition, &call, &request)
+            Route::Local => open_session_here(&self.context, &partition, &call, &request)
                 .await
                 .map(Response::new)
                 .map_err(refused),
@@ -142,14 +142,13 @@ impl EventService for EventApi {
         if let Some(batch) = &request.batch {
             call.caller.check_batch(batch).map_err(refused)?;
         }
-        let untaken = self.context.untaken();
         let _counted = connection
-            .map(|connection| connection.count_append(untaken, trace.bytes))
+            .map(|connection| connection.count_append(&self.context, id, trace.bytes))
             .transpose()
             .map_err(refused)?;
         let (partition, route) = self.route(PartitionId(request.partition), &call)?;
         match route {
-            Route::Local => append_here(&partition, &call, request, trace)
+            Route::Local => append_here(&self.context, &partition, &call, request, trace)
                 .await
                 .map(Response::new)
                 .map_err(refused),
@@ -256,13 +255,15 @@ impl EventService for EventApi {
 }
 
 async fn open_session_here(
+    context: &NodeContext,
     partition: &Partition,
     call: &Call,
     request: &v1::OpenSessionRequest,
 ) -> Result<v1::OpenSessionResponse, ApiError> {
     let command = open_session_command(request)?;
     // An opening is written to the log like an event.
-    call.caller.charge_write(1, request.encoded_len())?;
+    call.caller
+        .charge_write(context.partitions(), 1, request.encoded_len())?;
     let receiver = partition.submit(command)?;
     match committed(receiver, call).await?.result {
         CommandResult::SessionOpened {
@@ -276,20 +277,21 @@ async fn open_session_here(
             fresh,
         )),
         CommandResult::SessionRefused(refusal) => Err(refusal.into()),
-        CommandResult::Batch(_) | CommandResult::Level(_) => {
+        CommandResult::Batch(_) | CommandResult::Level(_) | CommandResult::Partitions(_) => {
             unreachable!("an opening is answered as an opening")
         }
     }
 }
 
 async fn append_here(
+    context: &NodeContext,
     partition: &Partition,
     call: &Call,
     request: v1::AppendRequest,
     trace: Box<AppendTrace>,
 ) -> Result<v1::AppendResponse, ApiError> {
     let batch = request.batch.ok_or_else(missing_batch)?;
-    let named = batch_to_propose(partition, &call.caller, batch, trace.bytes)?;
+    let named = batch_to_propose(context, partition, &call.caller, batch, trace.bytes)?;
     let receiver = partition.submit_traced(named.command, Some(trace))?;
     let committed = committed(receiver, call).await?;
     batch_answer(

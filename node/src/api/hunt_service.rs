@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use futures::future::try_join_all;
+use huntlog_ids::partition_of;
 use huntlog_machine::View;
 use huntlog_proto::v1;
 use huntlog_proto::v1::hunt_service_server::HuntService;
@@ -13,9 +15,9 @@ use crate::answers::{ApiError, Operation};
 use crate::gate::{Call, NodeContext};
 use crate::limits;
 use crate::wire::{
-    Sight, clue_stats_to_proto, consistency_from_proto, fill_page, find_hunt, find_player, hunt_id,
-    hunt_to_proto, page, page_size_within, player_id, player_to_proto, row_to_proto,
-    summary_to_proto, timestamp_of_ms,
+    InvalidRequest, ReadLevel, Sight, clue_stats_to_proto, consistency_from_proto, fill_page,
+    find_hunt, find_player, hunt_id, hunt_to_proto, merge_by_id, page, page_size_within, player_id,
+    player_to_proto, row_to_proto, summary_to_proto, timestamp_of_ms,
 };
 
 /// The `HuntService` of a node.
@@ -51,6 +53,25 @@ impl HuntApi {
         Ok((view, as_of))
     }
 
+    /// Returns the partition of `hunt`. The partition that the request has `named` only has to
+    /// exist, so that a client which knows nothing of partitions can query every hunt.
+    fn route_query(&self, hunt: &str, named: u32) -> Result<PartitionId, ApiError> {
+        self.context.check_partition(PartitionId(named))?;
+        Ok(partition_of(hunt, self.context.partitions().count()))
+    }
+
+    /// Locates a hunt. No scope applies, since the answer follows from the id alone.
+    fn location(&self, hunt: &str) -> Result<v1::LocateHuntResponse, ApiError> {
+        hunt_id(hunt)?;
+        // A node that has not joined its cluster may be configured with the wrong count.
+        self.context.check_started()?;
+        let partition_count = self.context.partitions().count();
+        Ok(v1::LocateHuntResponse {
+            partition: partition_of(hunt, partition_count).0,
+            partition_count,
+        })
+    }
+
     async fn hunt(
         &self,
         request: v1::GetHuntRequest,
@@ -58,9 +79,8 @@ impl HuntApi {
     ) -> Result<v1::GetHuntResponse, ApiError> {
         hunt_id(&request.hunt)?;
         call.caller.check_hunt(&request.hunt, "hunt")?;
-        let (view, as_of) = self
-            .view(PartitionId(request.partition), request.consistency, &call)
-            .await?;
+        let partition = self.route_query(&request.hunt, request.partition)?;
+        let (view, as_of) = self.view(partition, request.consistency, &call).await?;
         let hunt = find_hunt(&view, &request.hunt).ok_or(ApiError::HuntUnknown(request.hunt))?;
         let mut hunt = hunt_to_proto(hunt);
         Sight::of(&call.caller.identity).redact_definition(&mut hunt.definition);
@@ -76,18 +96,40 @@ impl HuntApi {
         call: Call,
     ) -> Result<v1::ListHuntsResponse, ApiError> {
         let page = page(request.page_size, &request.page_token)?;
-        let (view, as_of) = self
-            .view(PartitionId(request.partition), request.consistency, &call)
-            .await?;
-        let hunts = view
-            .hunts(page.after.as_deref(), usize::MAX)
-            .filter(|hunt| call.caller.identity.reaches_hunt(hunt.id()))
-            .map(summary_to_proto);
+        let count = self.context.partitions().count();
+        let partitions = match request.every_partition {
+            true => (0..count).collect(),
+            false => vec![request.partition],
+        };
+        let several = partitions.len() > 1;
+        let level = consistency_from_proto(request.consistency);
+        if several && matches!(level, ReadLevel::Stale { min_offset: 1.. }) {
+            let message = "an offset belongs to one partition, so `every_partition` allows none";
+            return Err(InvalidRequest::of_field("consistency.stale.min_offset", message).into());
+        }
+        let view_of = |id| self.view(PartitionId(id), request.consistency, &call);
+        let views = try_join_all(partitions.into_iter().map(view_of)).await?;
+        let (views, mut as_of_partitions): (Vec<_>, Vec<_>) = views.into_iter().unzip();
+
+        let identity = &call.caller.identity;
+        let lists = views.iter().map(|view| {
+            let hunts = identity.hunts.select_rows(
+                page.after.as_deref(),
+                |id| view.hunt(id),
+                |id| view.hunts(Some(id), usize::MAX),
+                |hunt| hunt.id(),
+            );
+            hunts
+                .filter(|hunt| identity.reaches_hunt(hunt.id()))
+                .map(|hunt| summary_to_proto(view.partition(), hunt))
+        });
+        let hunts = merge_by_id(lists, |hunt| &hunt.id);
         let (hunts, next_page_token) = fill_page(hunts, page.size, |hunt| &hunt.id);
         Ok(v1::ListHuntsResponse {
             hunts,
             next_page_token,
-            as_of: Some(as_of),
+            as_of: as_of_partitions.pop_if(|_| !several),
+            as_of_partitions,
         })
     }
 
@@ -98,9 +140,8 @@ impl HuntApi {
     ) -> Result<v1::GetPlayerResponse, ApiError> {
         player_id(&request.hunt, &request.player)?;
         call.caller.check_hunt(&request.hunt, "hunt")?;
-        let (view, as_of) = self
-            .view(PartitionId(request.partition), request.consistency, &call)
-            .await?;
+        let partition = self.route_query(&request.hunt, request.partition)?;
+        let (view, as_of) = self.view(partition, request.consistency, &call).await?;
         let Some(hunt) = find_hunt(&view, &request.hunt) else {
             return Err(ApiError::HuntUnknown(request.hunt));
         };
@@ -124,9 +165,8 @@ impl HuntApi {
         hunt_id(&request.hunt)?;
         call.caller.check_hunt(&request.hunt, "hunt")?;
         let size = page_size_within(request.page_size, limits::SCOREBOARD_ROWS_MAX)?;
-        let (view, as_of) = self
-            .view(PartitionId(request.partition), request.consistency, &call)
-            .await?;
+        let partition = self.route_query(&request.hunt, request.partition)?;
+        let (view, as_of) = self.view(partition, request.consistency, &call).await?;
         let hunt = find_hunt(&view, &request.hunt).ok_or(ApiError::HuntUnknown(request.hunt))?;
         let scoreboard = hunt.scoreboard(request.skip, size);
         Ok(v1::GetScoreboardResponse {
@@ -161,6 +201,13 @@ impl HuntService for HuntApi {
     ) -> Result<Response<v1::ListHuntsResponse>, Status> {
         let call = Call::of(&request);
         answer(self.hunts(request.into_inner(), call).await)
+    }
+
+    async fn locate_hunt(
+        &self,
+        request: Request<v1::LocateHuntRequest>,
+    ) -> Result<Response<v1::LocateHuntResponse>, Status> {
+        answer(self.location(&request.get_ref().hunt))
     }
 
     async fn get_player(

@@ -15,7 +15,9 @@ use crate::cluster::{Change, Initialized, MemberError};
 use crate::gate::{Call, RemoteNode, Route, forward_unary};
 use crate::limits;
 use crate::partition::{Partition, WriteError};
-use crate::wire::{members_from_proto, node_from_proto, time_to_accept, timestamp_of_ms};
+use crate::wire::{
+    InvalidRequest, members_from_proto, node_from_proto, time_to_accept, timestamp_of_ms,
+};
 use huntlog_raft::{GroupState, MemberNode, NodeId, PartitionId};
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -39,6 +41,17 @@ fn in_words(members: &BTreeMap<NodeId, MemberNode>) -> String {
 }
 
 impl AdminApi {
+    /// Returns partition 0, whose members and feature level are the cluster's. The other
+    /// partitions follow it, so a change that has `named` one of them is refused.
+    fn partition_of_members(&self, named: u32) -> Result<Arc<Partition>, ApiError> {
+        self.context.check_partition(PartitionId(named))?;
+        if named != 0 {
+            let message = "this change is made for the whole cluster, so it takes partition 0";
+            return Err(InvalidRequest::of_field("partition", message).into());
+        }
+        self.context.to_write(PartitionId(0))
+    }
+
     pub(super) async fn init(
         &self,
         request: v1::InitClusterRequest,
@@ -75,8 +88,8 @@ impl AdminApi {
         })
     }
 
-    /// Waits until every group has its first membership and a leader. Returns the first
-    /// partition.
+    /// Waits until every group has its first membership and a leader, and takes writes. Returns
+    /// partition 0.
     async fn formed(&self) -> Result<Arc<Partition>, ApiError> {
         let partitions = tokio::select! {
             partitions = self.context.partitions().started() => partitions,
@@ -89,12 +102,12 @@ impl AdminApi {
             };
             let formed = partition.group().watch().wait_for(formed).await;
             formed.map_err(|_| ApiError::Dropped)?;
+            let mut marks = partition.replica().tail().watch();
+            while !partition.is_founded() {
+                marks.changed().await.map_err(|_| ApiError::Dropped)?;
+            }
         }
-        partitions
-            .values()
-            .next()
-            .cloned()
-            .ok_or(ApiError::Starting)
+        self.context.to_read(PartitionId(0))
     }
 
     pub(super) async fn list(
@@ -117,11 +130,17 @@ impl AdminApi {
         }
         let effective = partition.group().state().members();
         let committed = partition.group().state().committed_members();
+        let behind = self.changer.state().partitions_behind().into_iter();
+        let behind = behind.map(|(id, partitions)| v1::PartitionsBehind {
+            node_id: id.0,
+            partitions: partitions.iter().map(|id| id.0).collect(),
+        });
         Ok(Response::new(v1::ListMembersResponse {
             leader_id: self.context.peers().identity().node_id.0,
             members: members_to_proto(&partition),
             last_log_index: partition.group().progress().last_log_index.unwrap_or(0),
             change_in_progress: effective.joint || effective.log_id != committed.log_id,
+            behind: behind.collect(),
             retired_node_ids: effective
                 .retired
                 .iter()
@@ -137,8 +156,7 @@ impl AdminApi {
         call: Call,
     ) -> Answer<v1::AddMemberResponse> {
         let partition = self
-            .context
-            .to_write(PartitionId(request.partition))
+            .partition_of_members(request.partition)
             .map_err(refused)?;
         let (id, node) = node_from_proto(request.node.clone()).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
@@ -163,8 +181,7 @@ impl AdminApi {
         call: Call,
     ) -> Answer<v1::PromoteMemberResponse> {
         let partition = self
-            .context
-            .to_write(PartitionId(request.partition))
+            .partition_of_members(request.partition)
             .map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
             let send = async |channel, request| {
@@ -191,8 +208,7 @@ impl AdminApi {
         call: Call,
     ) -> Answer<v1::RemoveMemberResponse> {
         let partition = self
-            .context
-            .to_write(PartitionId(request.partition))
+            .partition_of_members(request.partition)
             .map_err(refused)?;
         let send = async |channel, request| {
             AdminServiceClient::new(channel)
@@ -231,8 +247,7 @@ impl AdminApi {
         call: Call,
     ) -> Answer<v1::FinalizeUpgradeResponse> {
         let partition = self
-            .context
-            .to_write(PartitionId(request.partition))
+            .partition_of_members(request.partition)
             .map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
             // A leader that supports only the first level does not know this call.

@@ -7,6 +7,7 @@
 mod admin_service;
 mod append;
 mod append_stream;
+mod cluster_watch;
 mod debug_service;
 mod event_service;
 mod forward_read;

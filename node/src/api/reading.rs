@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_ids::partition_of;
 use huntlog_machine::history::Filter;
 use huntlog_proto::encoded::PageHead;
 use huntlog_proto::v1;
@@ -91,6 +92,7 @@ pub(super) async fn start_read(
     let partition = context.to_read(PartitionId(request.partition))?;
     let filter = filter_from_proto(request.filter)?;
     call.caller.check_filter(asked.filter.as_ref())?;
+    check_any_hunt_here(&filter, &partition)?;
     let slot = OpenStream::new(context, context.reserve_read()?, Resource::Reads);
     let level = consistency_from_proto(request.consistency);
     let end = read_mark(&partition, level, &call).await?;
@@ -137,10 +139,14 @@ pub(super) async fn start_read(
         budget,
         head,
     );
+    let (context, id) = (context.clone(), partition.id());
     tokio::spawn(async move {
         let ended = tokio::select! {
             ended = follower.read_to(end) => ended,
             () = watch.abandoned() => return,
+            () = context.partitions().until_quarantined(id) => {
+                Err(Interruption::Failed(ApiError::Quarantined(id)))
+            }
             // The stream times out only if the client has set a deadline. The default deadline
             // limits only the time to open the stream.
             () = tokio::time::sleep_until(call.deadline), if call.deadline_named => {
@@ -166,6 +172,7 @@ pub(super) async fn start_subscribe(
     let start = request.start.ok_or_else(missing_start)?;
     let filter = filter_from_proto(request.filter)?;
     call.caller.check_filter(asked.filter.as_ref())?;
+    check_any_hunt_here(&filter, &partition)?;
     let slot = OpenStream::new(
         context,
         context.reserve_subscriber()?,
@@ -199,11 +206,14 @@ pub(super) async fn start_subscribe(
         budget,
         head,
     );
-    let context = context.clone();
+    let (context, id) = (context.clone(), partition.id());
     tokio::spawn(async move {
         let ended = tokio::select! {
             ended = follower.follow(&replica) => ended,
             () = watch.abandoned() => return,
+            () = context.partitions().until_quarantined(id) => {
+                Err(Interruption::Failed(ApiError::Quarantined(id)))
+            }
             () = context.drained() => Err(Interruption::Failed(context.why_draining())),
             () = tokio::time::sleep_until(call.deadline), if call.deadline_named => {
                 Err(Interruption::Failed(ApiError::Deadline))
@@ -212,6 +222,20 @@ pub(super) async fn start_subscribe(
         slot.conclude(&watch, ended);
     });
     Ok(Begun::Here(stream))
+}
+
+/// Refuses a filter that names only hunts of other partitions. No event could ever pass it.
+fn check_any_hunt_here(filter: &Filter, partition: &Partition) -> Result<(), ApiError> {
+    let partitions = partition.count();
+    let is_here = |hunt: &String| partition_of(hunt, partitions) == partition.id();
+    match filter.hunts.first() {
+        Some(hunt) if !filter.hunts.iter().any(is_here) => Err(ApiError::NotHere {
+            hunt: hunt.clone(),
+            partition: partition_of(hunt, partitions),
+            partitions,
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// Looks up the filter's ids in this node's state. For each id that is not found, adds its

@@ -61,14 +61,15 @@ impl Cluster {
                 node_id: NodeId(1),
                 node_uuid: "1".repeat(32),
                 levels: huntlog_machine::LevelRange::SUPPORTED,
+                partitions: 1,
             },
-            None,
+            Arc::new(huntlog_raft::Tcp),
         ));
         let metrics = Arc::new(Metrics::new("test", 1, "test"));
         let health = Health::starting();
-        let partitions = Arc::<Partitions>::default();
+        let partitions = Arc::new(Partitions::new(1));
         let levels = huntlog_machine::LevelRange::SUPPORTED;
-        let identity = load_or_mint(&storage, "test", NodeId(1), levels).expect("it is fresh");
+        let identity = load_or_mint(&storage, "test", NodeId(1), levels, 1).expect("it is fresh");
         let changer = Arc::new(MemberChanger::new(Arc::new(ClusterState::new(
             Arc::new(identity),
             peers.clone(),
@@ -82,6 +83,7 @@ impl Cluster {
         ));
         let parts = PartitionParts {
             id: PartitionId(0),
+            count: 1,
             node_id: NodeId(1),
             cluster_name: "test".to_owned(),
             timings: RaftTimings {
@@ -102,6 +104,7 @@ impl Cluster {
             storage,
             peers,
             append_budget: context.append_budget().clone(),
+            budgets: Default::default(),
             clock: Arc::new(LogClock::new(NodeId(1))),
             metrics: metrics.clone(),
         };
@@ -125,7 +128,9 @@ impl Cluster {
         }
         context.serve();
         health.resolve(Condition::Starting, None);
-        let channel = serve(&context, &changer).await.connect_lazy();
+        let channel = serve(&context, &changer, limits::CLIENT_CONNECTIONS_MAX)
+            .await
+            .connect_lazy();
         Self {
             context,
             changer,
@@ -191,7 +196,11 @@ impl Cluster {
     }
 }
 
-async fn serve(context: &Arc<NodeContext>, changer: &Arc<MemberChanger>) -> Endpoint {
+async fn serve(
+    context: &Arc<NodeContext>,
+    changer: &Arc<MemberChanger>,
+    connections_max: usize,
+) -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let security = Security::of_sample();
@@ -217,8 +226,8 @@ async fn serve(context: &Arc<NodeContext>, changer: &Arc<MemberChanger>) -> Endp
             context.clone(),
             changer.clone(),
         )));
-    let acceptor = Acceptor::new(Box::new(listener), limits::CLIENT_CONNECTIONS_MAX)
-        .for_clients(context.metrics().clone());
+    let acceptor =
+        Acceptor::new(Box::new(listener), connections_max).for_clients(context.metrics().clone());
     let connections = connections(acceptor, crate::host::Port::Client, security);
     tokio::spawn(server.serve_with_incoming(connections));
     Endpoint::from_shared(format!("http://{address}")).expect("an address")
@@ -697,6 +706,7 @@ async fn hunts_are_answered_and_what_is_missing_is_named() {
                 page_size: 2,
                 page_token,
                 consistency: None,
+                every_partition: false,
             })
             .await
             .expect("listed")
@@ -935,4 +945,30 @@ async fn garbage_is_refused_by_every_method() {
     }
     assert!(asked >= 19, "of {asked} methods");
     cluster.partition.shutdown().await;
+}
+
+/// D29: a connection that only watches the cluster is idle, and makes room on a full port.
+#[tokio::test]
+async fn watchers_of_the_cluster_lock_nobody_out() {
+    let cluster = Cluster::start().await;
+    let port = serve(&cluster.context, &cluster.changer, 2).await;
+    let mut watchers = Vec::new();
+    for _ in 0..3 {
+        let mut admin = AdminServiceClient::new(port.connect_lazy());
+        let opened = admin.watch_cluster(v1::WatchClusterRequest {});
+        let opened = tokio::time::timeout(limits::CONNECTION_SILENT_MIN / 2, opened).await;
+        watchers.push((admin, opened.expect("there is room").expect("open")));
+    }
+}
+
+#[tokio::test]
+async fn watchers_of_the_cluster_are_limited() {
+    let cluster = Cluster::start().await;
+    let watch = cluster_watch::ClusterWatch::default();
+    let open = || watch.open_stream(cluster.context.clone());
+    let mut watchers =
+        Vec::from_iter((0..limits::CLUSTER_WATCHERS_MAX).map(|_| open().expect("room")));
+    assert_eq!(open().err().map(|error| error.reason()), Some("OVERLOADED"));
+    watchers.pop();
+    assert!(open().is_ok());
 }

@@ -156,7 +156,12 @@ async fn answers_that_are_not_taken_are_bounded() {
     cluster
         .create_unlimited((epoch, 1), "large", "", hashes)
         .await;
-    let narrow = serve(&cluster.context, &cluster.changer).await;
+    let narrow = serve(
+        &cluster.context,
+        &cluster.changer,
+        limits::CLIENT_CONNECTIONS_MAX,
+    )
+    .await;
     let narrow = narrow.initial_stream_window_size(65_535).connect_lazy();
     let request = v1::GetHuntRequest {
         hunt: "large".to_owned(),

@@ -11,6 +11,7 @@ use huntlog_proto::peer;
 use huntlog_raft::{Leadership, NodeId, PartitionId, Peers, Purpose};
 use tonic::Status;
 
+use super::state::ClusterState;
 use crate::limits;
 use crate::partition::{Contradiction, Partition};
 
@@ -30,13 +31,26 @@ pub struct DiffersFromLeader {
 
 /// Compares this node's digest with the leader's periodically, while another node leads.
 /// Returns once they differ.
-pub async fn compare_digests(peers: Arc<Peers>, partition: Arc<Partition>) -> DiffersFromLeader {
+pub async fn compare_digests(
+    cluster: Arc<ClusterState>,
+    partition: Arc<Partition>,
+) -> DiffersFromLeader {
+    let mut told = None;
     let mut rounds = tokio::time::interval(limits::DIGEST_COMPARISON_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         rounds.tick().await;
-        match compare_with_leader(&peers, &partition).await {
-            Ok(None) => {}
+        // One hello has the digests of all partitions, and saves the calls where they agree. Each
+        // leader is told once all the same, so that it forgets an earlier contradiction.
+        let leader = partition.group().state().leader;
+        let theirs = leader.and_then(|leader| cluster.liveness().digest_of(leader, partition.id()));
+        let ours = |index| partition.replica().machine().view().digest_at(index);
+        if told == leader && theirs.is_some_and(|theirs| ours(theirs.index) == Some(theirs.digest))
+        {
+            continue;
+        }
+        match compare_with_leader(cluster.peers(), &partition).await {
+            Ok(None) => told = leader,
             Ok(Some(differs)) => return differs,
             // The next round tries again.
             Err(status) => {

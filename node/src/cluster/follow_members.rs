@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, future};
-use huntlog_raft::{GroupState, LogId, NodeId, PartitionId, Peers};
+use huntlog_raft::{GroupState, LogId, NodeId, PartitionId};
 
 use super::identity::{IdentityFault, NodeIdentity};
-use super::memory::PeerMemory;
-use crate::partition::Partition;
-use crate::partitions::{Partitions, Running};
+use super::roster::Roster;
+use super::state::ClusterState;
+use crate::partition::{LogClock, Partition};
+use crate::partitions::Running;
 use crate::telemetry::Attempts;
 
 /// Error of a node that was removed from its cluster.
@@ -46,20 +47,19 @@ pub enum FollowMembersError {
 }
 
 /// Follows the membership of every partition until Raft stops. On each change, updates the
-/// connections to the peers, the record of their progress, and the list of members on disk. At
-/// its next start, this node contacts the members on that list.
+/// roster, the clock's voters, the connections to the peers, the record of their progress, and the
+/// list of members on disk. At its next start, this node contacts the members on that list.
 ///
 /// # Errors
 /// - This node has been removed from the cluster.
 /// - The list of members cannot be stored, for a reason other than an I/O error. I/O errors are
 ///   retried.
 pub async fn follow_members(
-    identity: Arc<NodeIdentity>,
-    peers: Arc<Peers>,
-    memory: Arc<PeerMemory>,
-    partitions: Arc<Partitions>,
+    cluster: Arc<ClusterState>,
+    clock: Arc<LogClock>,
     mut attempts: Attempts,
 ) -> Result<(), FollowMembersError> {
+    let (identity, partitions) = (cluster.identity(), cluster.partitions());
     let own = identity.local();
     let all = partitions.all();
     // The memberships already handled, by partition.
@@ -70,24 +70,29 @@ pub async fn follow_members(
             return Ok(());
         };
         seen.insert(partition.id(), now);
-        if partition
-            .group()
-            .state()
-            .committed_members()
-            .has_removed(own.node_id)
-        {
-            return Err(RemovedFromCluster::of(&identity).into());
+        if partitions.have_removed(own.node_id) {
+            return Err(RemovedFromCluster::of(identity).into());
         }
-        let here = partition.group().state().members().nodes;
+        let state = partition.group().state();
+        if partition.id() == PartitionId(0) && own.partitions > 1 {
+            cluster
+                .liveness()
+                .note_roster(Roster::of(state.committed_members()));
+        }
+        // These are the voters of partition 0, unless it is quarantined.
+        if let Some(first) = partitions.all().values().next() {
+            clock.set_voters(first.group().state().voters());
+        }
+        let here = state.members().nodes;
         if here.is_empty() {
             continue;
         }
-        memory.keep_only(partition.id(), &here);
+        cluster.memory().keep_only(partition.id(), &here);
         let members = partitions.members();
         known.retain(|id, address| {
             let stays = members.contains_key(id);
             if !stays {
-                peers.forget(*id, address);
+                cluster.peers().forget(*id, address);
             }
             stays
         });
@@ -96,6 +101,14 @@ pub async fn follow_members(
                 .iter()
                 .map(|(id, node)| (*id, node.peer_address.clone())),
         );
+        // The stored members also give a group its first membership (`finish_forming`), so they
+        // stay as they are until every group has one.
+        if all
+            .values()
+            .any(|it| it.group().state().voters().is_empty())
+        {
+            continue;
+        }
         let identity = identity.clone();
         let written =
             huntlog_raft::blocking::spawn_blocking(move || identity.keep_members(&members)).await;
@@ -125,8 +138,8 @@ pub async fn follow_members(
 /// The log ids of a partition's newest membership and of its newest committed membership.
 type MembershipIds = [Option<LogId>; 2];
 
-/// Waits for a partition whose memberships are not those in `seen`. Returns `None` when Raft
-/// stops.
+/// Waits for a partition whose memberships are not those in `seen`. Returns `None` when all
+/// have stopped.
 async fn next_membership<'a>(
     all: &'a Running,
     seen: &BTreeMap<PartitionId, MembershipIds>,
@@ -138,8 +151,7 @@ async fn next_membership<'a>(
             (now != seen).then_some(now)
         };
         let mut group = partition.group().watch();
-        async move { (partition, group.wait_for(changed).await) }.boxed()
+        async move { group.wait_for(changed).await.map(|now| (partition, now)) }.boxed()
     });
-    let ((partition, now), ..) = future::select_all(changes).await;
-    Some((partition, now.ok()?))
+    Some(future::select_ok(changes).await.ok()?.0)
 }

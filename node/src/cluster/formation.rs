@@ -63,6 +63,18 @@ pub enum FormationError {
         /// The configured id.
         expected: NodeId,
     },
+    /// A peer is configured for another number of partitions.
+    #[error(
+        "the node at {address} has cluster.partitions = {found}, this node has {expected}; give all nodes the same number (releases before 0.4.0 always have 1)"
+    )]
+    Partitions {
+        /// The peer's address.
+        address: String,
+        /// The peer's number.
+        found: u32,
+        /// The configured number.
+        expected: u32,
+    },
     /// A peer speaks another version of the peer protocol.
     #[error(
         "the node at {address} speaks peer protocol {found}, this release speaks {supported}; run the same release on all nodes before the cluster is formed"
@@ -306,6 +318,13 @@ fn check_answer(
             expected: id,
         });
     }
+    if answer.partition_count.max(1) != own.partitions {
+        return Err(FormationError::Partitions {
+            address: address.to_owned(),
+            found: answer.partition_count.max(1),
+            expected: own.partitions,
+        });
+    }
     Ok(())
 }
 
@@ -364,6 +383,7 @@ pub async fn finish_forming(
             .map(|(id, node)| huntlog_raft::member_to_proto(*id, node))
             .collect(),
         exists: false,
+        partition_count: own.partitions,
         feature_level: identity.founding_level()?,
     };
     for (id, node) in members.iter().filter(|(id, _)| **id != own.node_id) {
@@ -380,11 +400,12 @@ pub async fn finish_forming(
             tokio::time::sleep(ROUND_PAUSE).await;
         }
     }
-    for partition in waiting {
+    let initialized = waiting.iter().map(async |partition| {
         if let Err(error) = partition.group().initialize(members.clone()).await {
             tracing::error!(partition = partition.id().0, %error, "the first membership was not written");
         }
-    }
+    });
+    futures::future::join_all(initialized).await;
     Ok(())
 }
 
@@ -428,6 +449,13 @@ pub fn take_adoption(
         return refuse(format!(
             "this node is configured for cluster `{}`",
             own.cluster_name
+        ));
+    }
+    if request.partition_count.max(1) != own.partitions {
+        return refuse(format!(
+            "this node has cluster.partitions = {}, the cluster has {}",
+            own.partitions,
+            request.partition_count.max(1)
         ));
     }
     let members: BTreeMap<NodeId, MemberNode> = request

@@ -2,15 +2,12 @@
 //! what they remember of each other's progress.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
-use std::sync::Arc;
-use std::time::Instant;
 
-use futures::{FutureExt as _, future};
+use futures::future;
 use huntlog_machine::{FIRST_LEVEL, LevelRange};
 use huntlog_proto::peer;
 use huntlog_raft::{
-    GroupState, LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, PartitionId, Peers, Purpose,
+    LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, PartitionId, Peers, Purpose,
 };
 use huntlog_storage::Storage;
 
@@ -18,9 +15,6 @@ use super::follow_members::RemovedFromCluster;
 use super::formation::{FormationError, check_membership};
 use super::identity::{IdentityFault, NodeIdentity};
 use crate::limits;
-use crate::partition::LogClock;
-use crate::partitions::Partitions;
-use crate::telemetry::Metrics;
 
 /// The intended recipient of a hello. If a hello names the recipient's id but a different uuid,
 /// the recipient learns that its data directory was emptied or replaced.
@@ -203,6 +197,8 @@ pub async fn refuse_stale_directory(
             // An added node stores the cluster's id before the log makes it a member, so the
             // peer may not list it yet.
             Err(FormationError::NotAMember { .. }) if was_added => {}
+            // A partition that the peer has quarantined may still need this node.
+            Err(FormationError::NotAMember { .. }) if own.partitions > 1 => {}
             // This node is a founding member, so if the peer does not list it, it was removed.
             // `asker_removed` can still be unset: a peer that has just started does not know
             // yet that the removal is committed.
@@ -256,105 +252,4 @@ fn check_remembered(
         });
     }
     Ok(())
-}
-
-/// Asks the members periodically for their clocks, the history they keep, and whether they
-/// are drained.
-///
-/// # Errors
-/// Once a member says that this node was removed.
-pub async fn exchange_hellos(
-    identity: Arc<NodeIdentity>,
-    peers: Arc<Peers>,
-    partitions: Arc<Partitions>,
-    clock: Arc<LogClock>,
-    metrics: Arc<Metrics>,
-) -> Result<Infallible, RemovedFromCluster> {
-    let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut contacts = BTreeMap::new();
-    loop {
-        rounds.tick().await;
-        let own = identity.local();
-        let all = partitions.all();
-        // A new cluster needs readings of the other nodes' clocks to time-stamp its first
-        // entries, so start the first round as soon as there are members.
-        let joined = |state: &GroupState| (!state.members().nodes.is_empty()).then_some(());
-        let joined = all.values().map(|partition| {
-            let mut group = partition.group().watch();
-            async move { group.wait_for(joined).await }.boxed()
-        });
-        let _ = future::select_all(joined).await;
-        let members = partitions.members();
-        let questions =
-            members
-                .iter()
-                .filter(|(id, _)| **id != own.node_id)
-                .map(async |(id, node)| {
-                    let asked = Instant::now();
-                    let answer = greet_member(&own, &peers, *id, node).await.ok()?;
-                    clock.observe(*id, answer.clock_unix_ms, asked.elapsed());
-                    metrics
-                        .peer(*id)
-                        .round_trip_seconds
-                        .observe(asked.elapsed());
-                    for partition in all.values() {
-                        partition.lead().note_drained(*id, answer.draining);
-                    }
-                    for history in &answer.histories {
-                        if let Some(partition) = all.get(&PartitionId(history.partition)) {
-                            partition.note_history(*id, history.earliest_offset);
-                        }
-                    }
-                    Some(answer)
-                });
-        let answers = future::join_all(questions).await;
-        if answers.iter().flatten().any(|answer| answer.asker_removed) {
-            return Err(RemovedFromCluster::of(&identity));
-        }
-        let answered = answers
-            .iter()
-            .flatten()
-            .map(|answer| NodeId(answer.node_id));
-        let reached: BTreeSet<NodeId> = answered.chain([own.node_id]).collect();
-        for partition in all.values() {
-            let voters = partition.group().state().voters();
-            let up = voters.iter().filter(|id| reached.contains(id)).count();
-            // Only voters report this metric. A learner's count could mislead, since it may
-            // reach voters that cannot reach each other.
-            if voters.contains(&own.node_id) {
-                partition.metrics().set_voters_reached(up, voters.len());
-            }
-        }
-        let others = members.into_keys().filter(|id| *id != own.node_id);
-        record_contacts(&mut contacts, &others.collect(), &reached, &metrics);
-        #[expect(
-            clippy::cast_precision_loss,
-            reason = "a skew of 2^53 ms is not told finer"
-        )]
-        let ahead_seconds = clock.skew().ahead_ms as f64 / 1_000.0;
-        metrics.node.clock_skew_seconds.set(ahead_seconds);
-    }
-}
-
-/// Updates the time of the last contact with each of the `others`, and each peer's
-/// `last_contact_seconds` gauge.
-fn record_contacts(
-    contacts: &mut BTreeMap<NodeId, Instant>,
-    others: &BTreeSet<NodeId>,
-    reached: &BTreeSet<NodeId>,
-    metrics: &Metrics,
-) {
-    for (removed, _) in contacts.extract_if(.., |id, _| !others.contains(id)) {
-        metrics.forget_peer(removed);
-    }
-    let now = Instant::now();
-    for id in others {
-        let last = contacts.entry(*id).or_insert(now);
-        if reached.contains(id) {
-            *last = now;
-        }
-        let silence = (now - *last).as_secs_f64();
-        metrics.peer(*id).last_contact_seconds.set(silence);
-    }
 }

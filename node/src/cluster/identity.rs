@@ -1,7 +1,7 @@
 //! The identity kept in a data directory.
 
 use bytes::Bytes;
-use huntlog_machine::{FIRST_LEVEL, LevelRange};
+use huntlog_machine::{FIRST_LEVEL, LevelRange, RELEASE_0_4, release_of};
 use huntlog_proto::peer;
 use huntlog_storage::{Identity, IdentityError, Storage};
 use parking_lot::Mutex;
@@ -25,6 +25,16 @@ pub enum IdentityFault {
         /// The value in the configuration.
         configured: String,
     },
+    /// The directory's cluster has another number of partitions.
+    #[error(
+        "this node's cluster was formed with cluster.partitions = {found}, the configuration says {configured}; the number cannot be changed: set it to {found}, or form a new cluster with {configured} in empty data directories and create new hunts there"
+    )]
+    Partitions {
+        /// The number in the directory.
+        found: u32,
+        /// The number in the configuration.
+        configured: u32,
+    },
     /// The members in the directory do not decode.
     #[error("the members in the data directory do not decode: {0}; restore the identity file")]
     Members(#[from] prost::DecodeError),
@@ -38,6 +48,7 @@ pub struct NodeIdentity {
     storage: Storage,
     /// The feature levels that this release reads.
     levels: LevelRange,
+    partitions: u32,
     /// The current identity. This lock is never held during a disk write, because some tasks
     /// that take it must not wait for the disk.
     current: Mutex<Identity>,
@@ -61,12 +72,14 @@ impl IdentityFault {
 /// Reads the directory's identity, or mints one for a fresh directory.
 ///
 /// # Errors
-/// When the directory belongs to another node or cluster.
+/// When the directory belongs to another node or cluster, or to one of another number of
+/// `partitions`.
 pub fn load_or_mint(
     storage: &Storage,
     cluster_name: &str,
     node_id: NodeId,
     levels: LevelRange,
+    partitions: u32,
 ) -> Result<NodeIdentity, IdentityFault> {
     let identity = match storage.identity() {
         Some(identity) => identity,
@@ -93,7 +106,17 @@ pub fn load_or_mint(
     if identity.cluster_name != cluster_name {
         return Err(foreign("cluster", &identity.cluster_name, &cluster_name));
     }
+    let found = peer::AdoptRequest::decode(identity.members.clone())?
+        .partition_count
+        .max(1);
+    if !identity.cluster_id.is_empty() && found != partitions {
+        return Err(IdentityFault::Partitions {
+            found,
+            configured: partitions,
+        });
+    }
     Ok(NodeIdentity {
+        partitions,
         storage: storage.clone(),
         levels,
         current: Mutex::new(identity),
@@ -115,6 +138,7 @@ impl NodeIdentity {
             node_id: identity.node_id,
             node_uuid: identity.node_uuid.clone(),
             levels: self.levels,
+            partitions: self.partitions,
         }
     }
 
@@ -180,7 +204,16 @@ impl NodeIdentity {
                 configured: cluster_id.to_owned(),
             });
         }
+        let has_several = self.partitions > 1;
+        if has_several {
+            // An earlier release would take partition 0 for the whole cluster.
+            let release = release_of(RELEASE_0_4).expect("this release reads it");
+            self.storage
+                .raise_data_version(RELEASE_0_4, release)
+                .map_err(IdentityError::Fatal)?;
+        }
         let message = peer::AdoptRequest {
+            partition_count: if has_several { self.partitions } else { 0 },
             members,
             exists,
             // Omit the field at the first level, so that the bytes match those written by

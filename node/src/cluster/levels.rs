@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use huntlog_machine::{CommandResult, FIRST_LEVEL, LevelRange, encode_raise_level};
+use huntlog_machine::{
+    CommandResult, FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_4, encode_raise_level,
+};
 use huntlog_proto::peer;
 
 use super::hello::{greet_member, levels_told};
@@ -18,6 +20,11 @@ use super::members::{Change, MemberChanger};
 use crate::limits;
 use crate::partition::Partition;
 use huntlog_raft::{GroupState, Members, NodeId, Stopped};
+
+const _: () = assert!(
+    LATEST_LEVEL == RELEASE_0_4,
+    "several partitions begin at level 4; `finalize` has to bring a later level to all of them"
+);
 
 /// Outcome of raising the feature level.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -233,6 +240,10 @@ async fn wait_to_lead(partition: &Partition) -> Result<(), Stopped> {
 /// Raises the feature level to the cluster's founding level as soon as this node leads.
 /// Returns once that level is in force, or when Raft stops.
 pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc<Partition>) {
+    if partition.count() > 1 {
+        // No member needs to be asked: a release that does not read the level cannot be one.
+        return partition.found_partition().await;
+    }
     while wait_to_lead(&partition).await.is_ok() {
         let founding = changer.state().identity().founding_level();
         let founding = founding.unwrap_or_else(|_| partition.level());

@@ -18,6 +18,7 @@ use super::hello::{Whom, greet_member, levels_told, say_hello};
 use super::levels::level_in_force;
 use super::member_error::MemberError;
 use super::quorum::keeps_quorum;
+use super::roster::{Stage, is_retired, removal};
 use super::state::ClusterState;
 use crate::limits;
 use crate::partition::{AdminError, Partition};
@@ -44,7 +45,8 @@ pub struct Added {
     pub warnings: Vec<String>,
 }
 
-/// The executor of membership changes for the groups that this node leads.
+/// The executor of membership changes while this node leads partition 0, whose members are the
+/// cluster's.
 pub struct MemberChanger {
     state: Arc<ClusterState>,
     /// The permit to change members, held while a change is under way.
@@ -82,6 +84,8 @@ impl MemberChanger {
         let own = self.state.identity().local();
         if let Some(known) = members.nodes.get(&id) {
             let change = self.added_before(&own, id, known, &node).await?;
+            drop(permit);
+            self.state.wait_for_stage(id, Stage::Learner).await?;
             let warnings = Vec::new();
             return Ok(Added { change, warnings });
         }
@@ -134,6 +138,7 @@ impl MemberChanger {
             members: everyone,
             exists: true,
             feature_level: 0,
+            partition_count: own.partitions,
         };
         give_cluster(self.state.peers(), id, &node, &adoption)
             .await
@@ -151,6 +156,7 @@ impl MemberChanger {
         let change = MembersChange::Add(id, node);
         self.propose(permit, partition, change, &members).await?;
         tracing::info!(node = id.0, ?warnings, "a learner was added");
+        self.state.wait_for_stage(id, Stage::Learner).await?;
         let change = Change::Made;
         Ok(Added { change, warnings })
     }
@@ -225,6 +231,8 @@ impl MemberChanger {
             });
         }
         if members.voters.contains(&id) {
+            drop(permit);
+            self.state.wait_for_stage(id, Stage::Voter).await?;
             return Ok(Change::AlreadyMade);
         }
         if members.voters.len() >= limits::VOTERS_MAX {
@@ -241,6 +249,7 @@ impl MemberChanger {
                 return Err(MemberError::Silent(id));
             }
             check_caught_up(partition, id)?;
+            self.check_replicas(id, &members.nodes[&id]).await?;
             check_quorum(&members, &voters, &answering, || {
                 format!("promoting node {id}")
             })?;
@@ -248,7 +257,33 @@ impl MemberChanger {
         let change = MembersChange::Promote(id);
         self.propose(permit, partition, change, &members).await?;
         tracing::info!(node = id.0, "a learner was made a voter");
+        self.state.wait_for_stage(id, Stage::Voter).await?;
         Ok(Change::Made)
+    }
+
+    /// Checks that the learner has nearly caught up in each of several partitions. Other nodes
+    /// lead most of them, so the learner itself is asked.
+    async fn check_replicas(&self, id: NodeId, node: &MemberNode) -> Result<(), MemberError> {
+        let own = self.state.identity().local();
+        if own.partitions == 1 {
+            return Ok(());
+        }
+        let answer = greet_member(&own, self.state.peers(), id, node).await;
+        let replicas = answer.map_err(|_| MemberError::Silent(id))?.replicas;
+        for partition in self.state.partitions().all().values() {
+            let replica = replicas.iter().find(|it| it.partition == partition.id().0);
+            let matched = replica.map_or(0, |replica| replica.applied_log_index);
+            let last = partition
+                .replica()
+                .tail()
+                .mark()
+                .next_index
+                .saturating_sub(1);
+            if replica.is_none() || !lags_little(matched, last) {
+                return Err(MemberError::CatchingUp { id, matched, last });
+            }
+        }
+        Ok(())
     }
 
     /// Removes the member `id` for ever. With `force`, it is removed even if the cluster loses
@@ -265,6 +300,8 @@ impl MemberChanger {
     ) -> Result<Change, MemberError> {
         let (permit, members) = self.begin(partition).await?;
         if members.has_removed(id) {
+            drop(permit);
+            self.state.wait_for_stage(id, Stage::Removed).await?;
             return Ok(Change::AlreadyMade);
         }
         if !members.nodes.contains_key(&id) {
@@ -289,6 +326,7 @@ impl MemberChanger {
         let change = removal(&members, id);
         self.propose(permit, partition, change, &members).await?;
         tracing::info!(node = id.0, "a member was removed");
+        self.state.wait_for_stage(id, Stage::Removed).await?;
         Ok(Change::Made)
     }
 
@@ -406,39 +444,6 @@ async fn half_changed(partition: &Partition) -> Result<(), Stopped> {
     partition.group().watch().wait_for(half_changed).await
 }
 
-/// Builds the change that removes `id`. One member's entry in the membership holds the list of
-/// all removed ids. The change adds `id` to that list, and assigns the list to a remaining
-/// member.
-fn removal(members: &Members, id: NodeId) -> MembersChange {
-    let mut retired = members.retired.clone();
-    retired.insert(id);
-    while retired.len() > limits::RETIRED_IDS_MAX {
-        retired.pop_first();
-    }
-    let stays = |other: &&NodeId| **other != id;
-    let keeper = members
-        .nodes
-        .iter()
-        .filter(|(other, _)| stays(other))
-        .max_by_key(|(_, node)| node.retired_ids.len());
-    let keeper = keeper.map(|(keeper, node)| {
-        let node = MemberNode {
-            retired_ids: retired,
-            ..node.clone()
-        };
-        (*keeper, node)
-    });
-    MembersChange::Remove { id, keeper }
-}
-
-/// Returns whether `id` belonged to a removed member. The list of removed ids is bounded. Once
-/// full, it keeps only the highest ids, and every id below the lowest listed one counts as
-/// retired too.
-fn is_retired(members: &Members, id: NodeId) -> bool {
-    let full = members.retired.len() >= limits::RETIRED_IDS_MAX;
-    members.retired.contains(&id) || full && members.retired.first().is_some_and(|low| id < *low)
-}
-
 fn check_new(members: &Members, id: NodeId, node: &MemberNode) -> Result<(), MemberError> {
     if is_retired(members, id) {
         return Err(MemberError::IdRetired(id));
@@ -489,6 +494,13 @@ fn check_newcomer(
             answer.cluster_name, own.cluster_name
         ));
     }
+    if answer.partition_count.max(1) != own.partitions {
+        return wrong(format!(
+            "has cluster.partitions = {}, this cluster has {}",
+            answer.partition_count.max(1),
+            own.partitions
+        ));
+    }
     if answer.node_id != id.0 {
         return wrong(format!("is node {}, not node {id}", answer.node_id));
     }
@@ -510,7 +522,7 @@ fn check_newcomer(
 
 /// Checks that the learner has nearly caught up, so that it will not delay commits once it is a
 /// voter.
-fn check_caught_up(partition: &Partition, id: NodeId) -> Result<(), MemberError> {
+pub(super) fn check_caught_up(partition: &Partition, id: NodeId) -> Result<(), MemberError> {
     let progress = partition.group().progress();
     let members = progress.members;
     let members = members.ok_or(MemberError::NotLeader(partition.id()))?;

@@ -109,6 +109,7 @@ fn ids_and_addresses_are_new() {
 #[test]
 fn only_a_fresh_node_of_this_cluster_is_taken() {
     let own = LocalIdentity {
+        partitions: 1,
         cluster_name: "harbour".to_owned(),
         cluster_id: "c".repeat(32),
         node_id: NodeId(1),

@@ -101,10 +101,14 @@ fn leader_id(term: u64, node_id: NodeId) -> Option<peer::LeaderId> {
 pub async fn remember_peers(partition: Arc<Partition>, memory: Arc<PeerMemory>) {
     let mut group = partition.group().watch();
     loop {
+        let noted = partition.group().progress().vote;
         memory.note(&partition);
+        // A follower has only the vote to note, once that is on its disk.
+        let state = group.state();
+        let progresses = state.leads() || noted != state.vote;
         tokio::select! {
             changed = group.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(NOTE_INTERVAL) => {}
+            () = tokio::time::sleep(NOTE_INTERVAL), if progresses => {}
         }
     }
 }

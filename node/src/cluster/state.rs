@@ -11,6 +11,7 @@ use tonic::Status;
 
 use super::formation::KnownOtherwise;
 use super::identity::NodeIdentity;
+use super::liveness::Liveness;
 use super::memory::PeerMemory;
 use crate::partition::Partition;
 use crate::partitions::{Absent, Partitions};
@@ -24,6 +25,7 @@ pub struct ClusterState {
     otherwise: watch::Sender<Option<KnownOtherwise>>,
     forming: tokio::sync::Mutex<()>,
     memory: Arc<PeerMemory>,
+    liveness: Liveness,
 }
 
 impl ClusterState {
@@ -42,12 +44,18 @@ impl ClusterState {
             otherwise: watch::Sender::new(None),
             forming: tokio::sync::Mutex::new(()),
             memory: Arc::default(),
+            liveness: Liveness::default(),
         }
     }
 
     /// Returns this node's record of the other nodes' progress.
     pub fn memory(&self) -> &Arc<PeerMemory> {
         &self.memory
+    }
+
+    /// Returns what the other nodes have told in their hellos.
+    pub(crate) fn liveness(&self) -> &Liveness {
+        &self.liveness
     }
 
     /// Returns a watch that changes whenever the node has become a member of a cluster.
@@ -106,6 +114,7 @@ impl ClusterState {
     pub(crate) fn partition(&self, id: PartitionId) -> Result<Arc<Partition>, Status> {
         self.partitions.get(id).map_err(|absent| match absent {
             Absent::Starting => Status::unavailable("this node is starting; retry"),
+            Absent::Quarantined => Status::aborted(format!("this node has stopped partition {id}")),
             Absent::Unknown => {
                 Status::failed_precondition(format!("this node has no partition {id}"))
             }
@@ -123,7 +132,8 @@ impl ClusterState {
         Ok(partition.group().peer_raft().clone())
     }
 
-    /// Returns the header, if the request is from a peer and meant for this node.
+    /// Returns the header, if the request is from a peer and meant for this node. ABORTED
+    /// refuses it for this partition alone.
     pub(crate) fn check<'h>(
         &self,
         header: Option<&'h peer::Header>,
@@ -171,10 +181,14 @@ impl ClusterState {
                 .committed_members()
                 .has_removed(NodeId(header.from_node_id)) =>
             {
-                refuse(format!(
-                    "node {} was removed from the cluster",
-                    header.from_node_id
-                ))
+                let sender = NodeId(header.from_node_id);
+                match self.partitions.have_removed(sender) {
+                    true => refuse(format!("node {sender} was removed from the cluster")),
+                    false => Err(Status::aborted(format!(
+                        "node {sender} has left partition {}",
+                        partition.id()
+                    ))),
+                }
             }
             Some(known) if known.uuid != header.from_node_uuid => refuse(format!(
                 "node {} is known with data directory {}, the sender has {}",

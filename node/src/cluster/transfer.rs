@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 
 use super::hello::greet_member;
+use crate::limits;
 use crate::partition::{AdminError, Partition};
+use crate::partitions::Partitions;
 use huntlog_raft::{NodeId, Peers};
 
 /// The other voters, grouped by their answers.
@@ -103,16 +105,18 @@ pub async fn transfer_leader(
     partition.lead().transfer(&successors).await
 }
 
-/// Returns the other voters in service, which can lead once this node is drained.
+/// Drains this node in all its partitions, see [`crate::partition::Lead::drain`].
 ///
 /// # Errors
-/// When this node is a voter and no other voter is in service.
-pub async fn others_in_service(
-    partition: &Partition,
-    peers: &Peers,
-) -> Result<BTreeSet<NodeId>, AdminError> {
-    let others = Others::ask(partition, peers).await;
-    let votes = partition
+/// When this node is a voter and no other voter is in service, or when no node takes a
+/// leadership over. The node then stays in service in all partitions.
+pub async fn drain_partitions(partitions: &Partitions, peers: &Peers) -> Result<(), AdminError> {
+    let all: Vec<_> = partitions.all().values().cloned().collect();
+    let Some(first) = all.iter().find(|partition| !partition.lead().is_drained()) else {
+        return Ok(());
+    };
+    let others = Others::ask(first, peers).await;
+    let votes = first
         .group()
         .state()
         .voters()
@@ -120,5 +124,18 @@ pub async fn others_in_service(
     if votes && others.in_service.is_empty() {
         return Err(AdminError::LastInService(others.unfit()));
     }
-    Ok(others.in_service)
+    for some in all.chunks(limits::TRANSFERS_MAX) {
+        let drained = some
+            .iter()
+            .map(|partition| partition.lead().drain(&others.in_service));
+        if let Some(error) = futures::future::join_all(drained)
+            .await
+            .into_iter()
+            .find_map(Result::err)
+        {
+            all.iter().for_each(|partition| partition.lead().undrain());
+            return Err(error);
+        }
+    }
+    Ok(())
 }

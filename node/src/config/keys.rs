@@ -139,6 +139,12 @@ keys! {
         /// The nodes that form the cluster; without it the node waits for `huntctl cluster
         /// init` or `huntctl member add`.
         initial_members: Vec<Member> = Ok(Vec::new()), members;
+        /// The number of partitions, each with a leader of its own. It is the same on all nodes,
+        /// and cannot be changed once the cluster is formed.
+        partitions: u64 = Ok(1), number(1, huntlog_ids::PARTITIONS_MAX.into());
+        /// Seconds for which a node has to be ready before it is given leaderships, and for which
+        /// a new leader keeps its partition; 0 leaves the leaders where they are.
+        balance_after_seconds: u64 = Ok(10), number(0, 24 * 3600);
     }
     /// The node's listening addresses. Port 0 is any port that the system finds free.
     listen: ListenConfig {

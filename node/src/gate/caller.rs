@@ -1,5 +1,6 @@
 //! The caller of a request, and the checks of its scopes and quotas. Each refusal is recorded.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use super::audit::{Audit, AuditLine};
 use super::quota::SubscriptionPermit;
 use super::security::Security;
 use crate::answers::{ApiError, Operation, Unauthenticated};
+use crate::partitions::Partitions;
 use crate::telemetry::Method;
 use crate::wire::check_scopes;
 
@@ -107,11 +109,21 @@ impl Caller {
         check_scopes(&self.identity, batch).map_err(|(lack, field)| self.forbid(lack, Some(field)))
     }
 
-    /// Charges a write to the caller's quota. Only the leader does, which sees all writes.
-    pub(crate) fn charge_write(&self, events: usize, bytes: usize) -> Result<(), ApiError> {
+    /// Charges a write to the caller's quota. Only the leader of its partition does.
+    pub(crate) fn charge_write(
+        &self,
+        partitions: &Partitions,
+        events: usize,
+        bytes: usize,
+    ) -> Result<(), ApiError> {
+        let count_leaders = || {
+            let all = partitions.all();
+            let leaders = all.values().filter_map(|it| it.group().state().leader);
+            leaders.collect::<BTreeSet<_>>().len().max(1) as u64
+        };
         let charged = self
             .security
-            .charge_batch(&self.identity.name, events, bytes);
+            .charge_batch(&self.identity.name, events, bytes, count_leaders);
         charged.map_err(|error| self.refuse(error))
     }
 

@@ -194,8 +194,33 @@ impl NodeContext {
     pub(crate) fn to_read(&self, id: PartitionId) -> Result<Arc<Partition>, ApiError> {
         self.partitions.get(id).map_err(|absent| match absent {
             Absent::Starting => self.why_starting(),
-            Absent::Unknown => ApiError::UnknownPartition(id.0),
+            Absent::Unknown => self.unknown_partition(id),
+            Absent::Quarantined => ApiError::Quarantined(id),
         })
+    }
+
+    /// Checks that the cluster has the partition, whether it runs on this node or not.
+    pub(crate) fn check_partition(&self, id: PartitionId) -> Result<(), ApiError> {
+        match id.0 < self.partitions.count() {
+            true => Ok(()),
+            false => Err(self.unknown_partition(id)),
+        }
+    }
+
+    fn unknown_partition(&self, partition: PartitionId) -> ApiError {
+        let partitions = self.partitions.count();
+        ApiError::UnknownPartition {
+            partition,
+            partitions,
+        }
+    }
+
+    /// Checks that the node has started its partitions.
+    pub(crate) fn check_started(&self) -> Result<(), ApiError> {
+        match self.service() {
+            Service::Starting => Err(self.why_starting()),
+            _ => Ok(()),
+        }
     }
 
     /// Returns a partition to write to. A drained node still accepts writes while it leads,
@@ -227,7 +252,7 @@ impl NodeContext {
     }
 
     /// Whether append streams can stay open. A stopping node refuses every append, and so
-    /// does a drained node that does not lead.
+    /// does a drained node that leads no partition.
     pub(crate) fn takes_appends(&self) -> bool {
         let leads = |partition: &Arc<Partition>| partition.group().state().leads();
         match self.service() {

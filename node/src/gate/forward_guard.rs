@@ -55,13 +55,15 @@ mod tests {
     #[test]
     fn only_what_is_meant_for_this_node_passes() {
         let identity = LocalIdentity {
+            partitions: 1,
             cluster_name: "c".into(),
             cluster_id: "1234".into(),
             node_id: NodeId(2),
             node_uuid: "abcd".into(),
             levels: huntlog_machine::LevelRange::SUPPORTED,
         };
-        let mut guard = ForwardGuard::new(Arc::new(Peers::new(identity, None)));
+        let mut guard =
+            ForwardGuard::new(Arc::new(Peers::new(identity, Arc::new(huntlog_raft::Tcp))));
         for (cluster, uuid, passes) in [
             ("1234", "abcd", true),
             ("1234", "other", false),

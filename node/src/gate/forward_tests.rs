@@ -14,7 +14,7 @@ fn peers() -> Peers {
         node_id: NodeId(1),
         ..LocalIdentity::default()
     };
-    Peers::new(identity, None)
+    Peers::new(identity, std::sync::Arc::new(huntlog_raft::Tcp))
 }
 
 async fn append_to(leader: &RemoteNode) -> ApiError {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use http::Uri;
-use huntlog_raft::{NodeId, Tcp};
+use huntlog_raft::NodeId;
 use huntlog_tls::{Chain, Holder, Refused, TlsRefused};
 use tokio::time::{Instant, timeout_at};
 
@@ -73,16 +73,9 @@ pub(super) async fn accept_tls(
     Ok(())
 }
 
-/// Returns the transport to other nodes: `inner`, which is TCP if `None`, with TLS unless that
-/// is off.
-pub(crate) fn secure_dialer(
-    inner: Option<Arc<dyn Dial>>,
-    security: Arc<Security>,
-) -> Arc<dyn Dial> {
-    Arc::new(SecureDialer {
-        inner: inner.unwrap_or_else(|| Arc::new(Tcp)),
-        security,
-    })
+/// Returns the transport to other nodes: `inner`, with TLS unless that is off.
+pub(crate) fn secure_dialer(inner: Arc<dyn Dial>, security: Arc<Security>) -> Arc<dyn Dial> {
+    Arc::new(SecureDialer { inner, security })
 }
 
 #[derive(Clone)]

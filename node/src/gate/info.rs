@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use http::Extensions;
+use huntlog_ids::PartitionId;
 use tokio::sync::watch;
 
 use super::passes::Pass;
 use super::slots::{OpenRequest, Subscribed, Usage};
-use super::untaken::Untaken;
-use super::{ConnectionShare, CountedAppend};
+use super::{ConnectionShare, CountedAppend, NodeContext};
 use crate::answers::{ApiError, Resource};
 use crate::telemetry::Metrics;
 
@@ -29,17 +29,19 @@ impl ConnectionInfo {
     /// the peer port are not counted.
     pub(crate) fn count_append(
         &self,
-        untaken: &Untaken,
+        context: &NodeContext,
+        partition: PartitionId,
         bytes: usize,
     ) -> Result<Option<CountedAppend>, ApiError> {
         let Some(share) = &self.share else {
             return Ok(None);
         };
-        if !untaken.may_append(&self.usage) {
+        if !context.untaken().may_append(&self.usage) {
             let resource = Resource::Answers;
             return Err(ApiError::TooMuch { resource });
         }
-        share.count(bytes).map(Some)
+        let several = context.partitions().count() > 1;
+        share.count(several.then_some(partition), bytes).map(Some)
     }
 
     /// Counts a subscription on the request's connection, as [`Usage::count_subscription`].

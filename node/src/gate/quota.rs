@@ -4,6 +4,9 @@
 //! batches. A batch is admitted whatever its size, and paid for afterwards, so that small ones
 //! cannot starve it. A refusal lasts for a while, so that it also covers the batches right
 //! behind: they would only be refused as gaps, after they had used the quota up.
+//!
+//! The nodes that lead partitions share each rate equally. So the cluster admits no more than
+//! the quota, although no node knows what the others have admitted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,11 +60,13 @@ fn refusal(identity: &Identity, limit: &'static str, retry_after: Duration) -> A
 
 impl Quotas {
     /// Charges a batch to `identity`, or refuses it with the time until there is room.
+    /// `count_leaders` tells how many nodes share the rates.
     pub(super) fn charge_batch(
         &self,
         identity: &Identity,
         events: usize,
         bytes: usize,
+        count_leaders: impl FnOnce() -> u64,
     ) -> Result<(), ApiError> {
         let rates = [
             identity.quota.events_per_second,
@@ -70,6 +75,7 @@ impl Quotas {
         if rates == [None; 2] {
             return Ok(());
         }
+        let leaders = count_leaders();
         let mut accounts = self.0.lock();
         let account = accounts.entry(identity.name.clone()).or_default();
         let now = Instant::now();
@@ -83,7 +89,7 @@ impl Quotas {
         }
         for ((paid_at, rate), amount) in account.paid_at.iter_mut().zip(rates).zip([events, bytes])
         {
-            let cost_ns = rate.map_or(0, |rate| amount as u64 * 1_000_000_000 / rate);
+            let cost_ns = rate.map_or(0, |rate| amount as u64 * leaders * 1_000_000_000 / rate);
             *paid_at = now.max(*paid_at) + Duration::from_nanos(cost_ns);
         }
         Ok(())
@@ -134,21 +140,28 @@ mod tests {
         let mut identity = Identity::default();
         identity.quota.events_per_second = 100.try_into().ok();
         identity.quota.bytes_per_second = 1_000.try_into().ok();
-        for (events, bytes, batches, tighter) in
-            [(1, 1, 10_000, 0), (500, 1, 20, 0), (1, 100, 1_000, 1)]
-        {
+        for (events, bytes, leaders, batches, tighter) in [
+            (1, 1, 1, 10_000, 0),
+            (500, 1, 1, 20, 0),
+            (1, 100, 1, 1_000, 1),
+            (100, 1, 5, 20, 0),
+        ] {
             let (quotas, began) = (Quotas::default(), Instant::now());
             for _ in 0..=batches {
-                let charged = quotas.charge_batch(&identity, events, bytes);
+                let charged = quotas.charge_batch(&identity, events, bytes, || leaders);
                 if let Err(ApiError::Quota {
                     limit, retry_after, ..
                 }) = charged
                 {
                     assert_eq!(limit, LIMITS[tighter]);
                     tokio::time::advance(retry_after / 2).await;
-                    quotas.charge_batch(&identity, 1, 1).expect_err("too early");
+                    quotas
+                        .charge_batch(&identity, 1, 1, || leaders)
+                        .expect_err("too early");
                     tokio::time::advance(retry_after / 2).await;
-                    quotas.charge_batch(&identity, events, bytes).expect("room");
+                    quotas
+                        .charge_batch(&identity, events, bytes, || leaders)
+                        .expect("room");
                 }
             }
             assert_eq!((began.elapsed() + limits::QUOTA_BURST).as_secs(), 100);

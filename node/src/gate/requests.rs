@@ -48,8 +48,8 @@ struct Count {
     method: Method,
     arrived: Instant,
     outcome: Option<Code>,
-    /// The guard that counts the request as open on its connection; `None` in tests without
-    /// connections.
+    /// The guard that counts the request as open on its connection; `None` for a watcher of
+    /// the cluster, and in tests without connections.
     open: Option<OpenRequest>,
 }
 
@@ -128,6 +128,10 @@ where
         let mut count = this.count.take().expect("a future ends once");
         // An answer without a body carries its status in these headers.
         count.record_outcome(response.headers());
+        // Idle clients watch the cluster too. Their connections must still make room (D29).
+        if count.method.watches_cluster() {
+            count.open = None;
+        }
         Poll::Ready(Ok(response.map(|inner| OpenBody { inner, count })))
     }
 }

@@ -71,8 +71,9 @@ fn layer() -> (Layers, Arc<Metrics>) {
                 node_id: NodeId(1),
                 node_uuid: "1".repeat(32),
                 levels: huntlog_machine::LevelRange::SUPPORTED,
+                partitions: 1,
             },
-            None,
+            Arc::new(huntlog_raft::Tcp),
         )),
         untaken: Untaken::default(),
     };

@@ -67,8 +67,10 @@ impl EventService for ScriptedLeader {
         assert!(is_forwarded(request.metadata()));
         self.streams.fetch_add(1, Ordering::Relaxed);
         let answers = request.into_inner().take(self.answers).map(|request| {
-            let batch = request?.batch.unwrap_or_default();
+            let v1::AppendRequest { partition, batch } = request?;
+            let batch = batch.unwrap_or_default();
             Ok(v1::AppendStreamResponse {
+                partition,
                 session: batch.session,
                 epoch: batch.epoch,
                 sequence: batch.sequence,

@@ -163,9 +163,12 @@ impl Security {
         name: &str,
         events: usize,
         bytes: usize,
+        count_leaders: impl FnOnce() -> u64,
     ) -> Result<(), ApiError> {
         match self.policy.read().access.identities().get(name) {
-            Some(identity) => self.quotas.charge_batch(identity, events, bytes),
+            Some(identity) => self
+                .quotas
+                .charge_batch(identity, events, bytes, count_leaders),
             None => Ok(()),
         }
     }

@@ -4,19 +4,37 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use huntlog_ids::{PARTITIONS_MAX, PartitionId};
+
 use crate::answers::{ApiError, Resource};
 use crate::limits;
 
 /// The unanswered appends of one connection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ConnectionShare {
-    in_flight_bytes: Arc<AtomicUsize>,
+    in_flight: Arc<InFlightBytes>,
+}
+
+#[derive(Debug)]
+struct InFlightBytes {
+    total: AtomicUsize,
+    by_partition: [AtomicUsize; PARTITIONS_MAX as usize],
+}
+
+impl Default for InFlightBytes {
+    fn default() -> Self {
+        Self {
+            total: AtomicUsize::new(0),
+            by_partition: std::array::from_fn(|_| AtomicUsize::new(0)),
+        }
+    }
 }
 
 /// An append that counts towards its connection's share until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct CountedAppend {
     share: ConnectionShare,
+    partition: Option<PartitionId>,
     bytes: usize,
 }
 
@@ -24,28 +42,58 @@ impl ConnectionShare {
     /// Counts an append of `bytes`. The append is refused only if the limit is already reached.
     /// One append may thus overshoot the limit, so that even the largest batch is admitted
     /// whenever there is any room.
-    pub(crate) fn count(&self, bytes: usize) -> Result<CountedAppend, ApiError> {
+    ///
+    /// A `partition`, given if there are several, never gets the whole share: it may be stuck.
+    pub(crate) fn count(
+        &self,
+        partition: Option<PartitionId>,
+        bytes: usize,
+    ) -> Result<CountedAppend, ApiError> {
         let bytes = bytes.max(limits::IN_FLIGHT_BYTES_PER_APPEND_MIN);
         let counted = |in_flight: usize| {
             (in_flight < limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX).then_some(in_flight + bytes)
         };
-        self.in_flight_bytes
+        self.in_flight
+            .total
             .try_update(Ordering::Relaxed, Ordering::Relaxed, counted)
             .map_err(|_| ApiError::TooMuch {
                 resource: Resource::ConnectionBytes,
             })?;
-        Ok(CountedAppend {
+        let append = CountedAppend {
             share: self.clone(),
+            partition,
             bytes,
-        })
+        };
+        let held = append
+            .partition_bytes()
+            .map(|held| held.fetch_add(bytes, Ordering::Relaxed));
+        match held.is_some_and(|held| held + bytes > limits::CONNECTION_PARTITION_BYTES_MAX) {
+            true => Err(ApiError::TooMuch {
+                resource: Resource::PartitionShare,
+            }),
+            false => Ok(append),
+        }
+    }
+}
+
+impl CountedAppend {
+    fn partition_bytes(&self) -> Option<&AtomicUsize> {
+        self.share
+            .in_flight
+            .by_partition
+            .get(self.partition?.0 as usize)
     }
 }
 
 impl Drop for CountedAppend {
     fn drop(&mut self) {
         self.share
-            .in_flight_bytes
+            .in_flight
+            .total
             .fetch_sub(self.bytes, Ordering::Relaxed);
+        if let Some(held) = self.partition_bytes() {
+            held.fetch_sub(self.bytes, Ordering::Relaxed);
+        }
     }
 }
 
@@ -58,20 +106,32 @@ mod tests {
     #[test]
     fn a_connection_is_refused_what_is_beyond_its_share() {
         let share = ConnectionShare::default();
-        let first = share.count(MAX - 1).expect("there is room");
+        let first = share.count(None, MAX - 1).expect("there is room");
         // The largest batch is admissible at any load below the limit.
-        let second = share.count(limits::CLIENT_MESSAGE_BYTES_MAX).expect("room");
-        assert!(share.count(1).is_err(), "the share is used up");
+        let second = share
+            .count(None, limits::CLIENT_MESSAGE_BYTES_MAX)
+            .expect("room");
+        assert!(share.count(None, 1).is_err(), "the share is used up");
         drop(first);
-        share.count(1).expect("room again");
+        share.count(None, 1).expect("room again");
         drop(second);
-        assert_eq!(share.in_flight_bytes.load(Ordering::Relaxed), 0);
+        assert_eq!(share.in_flight.total.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn one_partition_leaves_room_for_the_others() {
+        let share = ConnectionShare::default();
+        for bytes in [1, MAX / 2, limits::CLIENT_MESSAGE_BYTES_MAX] {
+            let count = |partition| share.count(Some(PartitionId(partition)), bytes).ok();
+            let held: Vec<_> = std::iter::from_fn(|| count(0)).collect();
+            assert!(!held.is_empty() && count(1).is_some(), "{bytes}");
+        }
     }
 
     #[test]
     fn many_small_appends_count_more_than_their_bytes() {
         let share = ConnectionShare::default();
-        let all: Vec<_> = std::iter::from_fn(|| share.count(1).ok()).collect();
+        let all: Vec<_> = std::iter::from_fn(|| share.count(None, 1).ok()).collect();
         assert_eq!(all.len(), MAX / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN);
     }
 }

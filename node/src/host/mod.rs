@@ -72,9 +72,9 @@ pub trait Host: Send + Sync + 'static {
         })
     }
 
-    /// Returns the dialer for connections to other computers; `None` means TCP.
-    fn dialer(&self) -> Option<Arc<dyn Dial>> {
-        None
+    /// Returns the dialer for connections to other computers.
+    fn dialer(&self) -> Arc<dyn Dial> {
+        Arc::new(huntlog_raft::Tcp)
     }
 
     /// Returns the number of files and connections that the process may have open.
@@ -111,12 +111,6 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the feature levels that this node's release can read.
     fn feature_levels(&self) -> LevelRange {
         LevelRange::SUPPORTED
-    }
-
-    /// Returns the cluster's number of partitions. It must be the same on all its nodes,
-    /// and must never change.
-    fn partitions(&self) -> u32 {
-        1
     }
 
     /// Creates the data directory if it is missing, and opens it. Blocks.

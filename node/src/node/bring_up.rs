@@ -9,19 +9,20 @@ use huntlog_storage::Storage;
 
 use super::error::NodeError;
 use super::scrub::{scrub, watch_segments};
+use super::supervise::{report_quarantine, supervise_partition};
 use super::tasks::Tasks;
 use super::watchers::{
     become_ready, keep_earlier_metrics, measure_log, sample, watch_clock, watch_digests,
-    watch_host, watch_jobs, watch_leader, watch_raft, watch_tasks, watch_writes,
+    watch_host, watch_jobs, watch_leader, watch_members, watch_raft, watch_tasks, watch_writes,
 };
 use crate::cluster::{
-    MemberChanger, exchange_hellos, finish_forming, follow_members, form, raise_to_founding_level,
-    refuse_stale_directory, remember_peers,
+    MemberChanger, balance_leaders, exchange_hellos, finish_forming, follow_members, form,
+    pace_beats, raise_to_founding_level, reconcile_members, refuse_stale_directory, remember_peers,
 };
 use crate::config::Config;
 use crate::gate::NodeContext;
 use crate::host::Host;
-use crate::partition::{LogClock, Partition, PartitionParts, Retention, SnapshotEvery};
+use crate::partition::{Budgets, LogClock, Partition, PartitionParts, Retention, SnapshotEvery};
 use crate::telemetry::{Condition, Job};
 
 /// The parts of a node that is being brought up.
@@ -37,13 +38,24 @@ impl BringUp {
     /// Joins the cluster, starts the partitions, and watches over them until an error ends
     /// the node.
     pub(super) async fn run(self) -> Result<(), NodeError> {
+        let was_formed = self.changer.state().identity().formed();
         self.join_cluster().await?;
         let clock = Arc::new(LogClock::new(NodeId(self.config.node.id)));
         self.start_partitions(&clock).await?;
         let mut tasks = Tasks::default();
         let partitions = self.changer.state().partitions();
         for partition in partitions.all().values() {
-            self.attend(&mut tasks, partition);
+            let mut own = Tasks::default();
+            self.attend(&mut own, partition);
+            tasks.spawn(supervise_partition(
+                partition.clone(),
+                own,
+                self.context.clone(),
+            ));
+        }
+        if partitions.count() > 1 {
+            let is_new = !was_formed && !self.changer.state().identity().was_added()?;
+            self.attend_several(&mut tasks, is_new);
         }
         self.watch_node(&mut tasks, clock);
         Err(tasks.failed().await)
@@ -79,8 +91,9 @@ impl BringUp {
     }
 
     async fn start_partitions(&self, clock: &Arc<LogClock>) -> Result<(), NodeError> {
-        let parts = (0..self.host.partitions())
-            .map(|id| self.partition_parts(PartitionId(id), clock.clone()));
+        let budgets = Budgets::default();
+        let parts = (0..self.context.partitions().count())
+            .map(|id| self.partition_parts(PartitionId(id), clock.clone(), budgets.clone()));
         let partitions = self.changer.state().partitions();
         partitions.start(parts).await?;
         let health = self.context.health();
@@ -90,6 +103,10 @@ impl BringUp {
                 Some(*id),
                 "what was committed before the start is not all applied yet",
             );
+        }
+        health.set_partitions(partitions.all().len());
+        for (id, reason) in partitions.quarantined() {
+            report_quarantine(&self.context, id, &reason);
         }
         self.context.serve();
         Ok(())
@@ -109,15 +126,32 @@ impl BringUp {
         ));
         tasks.spawn(watch_raft(partition(), peers(), health()));
         tasks.spawn(watch_leader(partition(), health()));
-        tasks.spawn(watch_digests(partition(), peers()));
+        tasks.spawn(watch_digests(partition(), cluster.clone()));
         tasks.spawn(watch_tasks(partition()));
         tasks.spawn(remember_peers(partition(), cluster.memory().clone()));
         tasks.spawn(raise_to_founding_level(changer(), partition()));
-        tasks.spawn(changer().finish_changes(partition()));
+        match partition().id() {
+            PartitionId(0) => tasks.spawn(changer().finish_changes(partition())),
+            _ => tasks.spawn(reconcile_members(cluster.clone(), partition())),
+        }
         let aside = partition();
         tasks.spawn(async move { aside.lead().avoid_leadership().await });
         let successor = partition();
         tasks.spawn(async move { successor.lead().succeed_leaders().await });
+    }
+
+    /// Spawns the tasks that only a node with several partitions needs.
+    fn attend_several(&self, tasks: &mut Tasks, is_new: bool) {
+        let cluster = self.changer.state();
+        tasks.spawn(pace_beats(cluster.partitions().clone(), self.timings()));
+        tasks.spawn(watch_members(
+            cluster.clone(),
+            self.context.health().clone(),
+        ));
+        let cool_down = Duration::from_secs(self.config.cluster.balance_after_seconds);
+        if !cool_down.is_zero() {
+            tasks.spawn(balance_leaders(cluster.clone(), cool_down, is_new));
+        }
     }
 
     /// Spawns the tasks that the node needs once, however many partitions it has.
@@ -130,19 +164,10 @@ impl BringUp {
         let health = || self.context.health().clone();
         let metrics = || self.context.metrics().clone();
         tasks.spawn(finish_forming(identity(), peers(), partitions()));
-        tasks.spawn(exchange_hellos(
-            identity(),
-            peers(),
-            partitions(),
-            clock.clone(),
-            metrics(),
-        ));
-        let memory = cluster.memory().clone();
+        tasks.spawn(exchange_hellos(cluster.clone(), clock.clone(), metrics()));
         tasks.spawn(follow_members(
-            identity(),
-            peers(),
-            memory,
-            partitions(),
+            cluster.clone(),
+            clock.clone(),
             metrics().attempts(Job::Members),
         ));
         tasks.spawn(watch_clock(clock, health()));
@@ -168,17 +193,27 @@ impl BringUp {
         tasks.spawn(watch_segments(storage(), health(), metrics()));
     }
 
-    fn partition_parts(&self, id: PartitionId, clock: Arc<LogClock>) -> PartitionParts {
+    fn timings(&self) -> RaftTimings {
+        RaftTimings {
+            heartbeat_ms: self.config.raft.heartbeat_ms,
+            election_min_ms: self.config.raft.election_min_ms,
+            election_max_ms: self.config.raft.election_max_ms,
+        }
+    }
+
+    fn partition_parts(
+        &self,
+        id: PartitionId,
+        clock: Arc<LogClock>,
+        budgets: Budgets,
+    ) -> PartitionParts {
         let limit = |configured: u64| Some(configured).filter(|limit| *limit > 0);
         PartitionParts {
             id,
             node_id: NodeId(self.config.node.id),
             cluster_name: self.config.cluster.name.clone(),
-            timings: RaftTimings {
-                heartbeat_ms: self.config.raft.heartbeat_ms,
-                election_min_ms: self.config.raft.election_min_ms,
-                election_max_ms: self.config.raft.election_max_ms,
-            },
+            count: self.context.partitions().count(),
+            timings: self.timings(),
             snapshot_every: SnapshotEvery {
                 bytes: self.config.snapshot.every_bytes,
                 interval: Duration::from_secs(self.config.snapshot.every_seconds),
@@ -195,6 +230,7 @@ impl BringUp {
             storage: self.storage.clone(),
             peers: self.context.peers().clone(),
             append_budget: self.context.append_budget().clone(),
+            budgets,
             clock,
             metrics: self.context.metrics().clone(),
         }

@@ -78,6 +78,21 @@ pub enum NodeError {
     Panicked(String),
 }
 
+impl NodeError {
+    /// Whether the state of one partition differs from that of other nodes (I7).
+    pub(super) fn is_divergence(&self) -> bool {
+        matches!(
+            self,
+            Self::Differs(_)
+                | Self::Contradicted(_)
+                | Self::Apply {
+                    source: ApplyError::DigestMismatch { .. },
+                    ..
+                }
+        )
+    }
+}
+
 impl From<HostStorageError> for NodeError {
     fn from(error: HostStorageError) -> Self {
         match error {

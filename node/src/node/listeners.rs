@@ -105,13 +105,19 @@ impl GrpcServers {
         ));
 
         let peers = forwarded_routes(&context, &changer).add_service(
-            PeerServiceServer::new(PeerServer::new(changer.state().clone(), stop.clone()))
-                .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
-                .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX),
+            PeerServiceServer::new(PeerServer::new(
+                changer.state().clone(),
+                context.health().clone(),
+                stop.clone(),
+            ))
+            .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX),
         );
+        let (stream_window_bytes, connection_window_bytes) =
+            limits::peer_port_window_bytes(context.peers().identity().partitions);
         let peer_server = Server::builder()
-            .initial_stream_window_size(limits::PEER_STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW_BYTES)
+            .initial_stream_window_size(stream_window_bytes)
+            .initial_connection_window_size(connection_window_bytes)
             .max_concurrent_streams(limits::PEER_STREAMS_PER_CONNECTION_MAX)
             .http2_max_pending_accept_reset_streams(Some(limits::RESETS_PENDING_MAX))
             .http2_max_local_error_reset_streams(Some(limits::RESETS_OF_ERRORS_MAX))

@@ -27,6 +27,7 @@ mod listeners;
 mod scrub;
 mod security;
 mod storage;
+mod supervise;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -116,6 +117,7 @@ impl Node {
             &config.cluster.name,
             NodeId(config.node.id),
             host.feature_levels(),
+            u32::try_from(config.cluster.partitions).expect("it is validated"),
         )?);
         metrics
             .node
@@ -123,8 +125,8 @@ impl Node {
             .set(host.feature_levels().max.into());
         // Serve clients and peers. Partitions start in the background.
         let dialer = secure_dialer(host.dialer(), security.clone());
-        let peers = Arc::new(Peers::new(identity.local(), Some(dialer)));
-        let partitions = Arc::<Partitions>::default();
+        let peers = Arc::new(Peers::new(identity.local(), dialer));
+        let partitions = Arc::new(Partitions::new(identity.local().partitions));
         let context = Arc::new(NodeContext::new(
             peers.clone(),
             partitions.clone(),

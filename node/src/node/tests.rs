@@ -23,6 +23,8 @@ mod distance;
 mod levels;
 mod members;
 mod partitions;
+mod retention;
+mod routing;
 mod sight;
 mod silence;
 mod snapshots;
@@ -163,7 +165,15 @@ impl Nodes {
         let founding = self.running[&id].cluster.identity().founding_level();
         let replica = self.partition(id).replica().clone();
         let level = founding.expect("it decodes");
-        assert!(replica.wait_level(level, Instant::now() + PATIENCE).await);
+        let deadline = Instant::now() + PATIENCE;
+        assert!(replica.wait_level(level, deadline).await);
+        for partition in self.running[&id].cluster.partitions().all().values() {
+            let mut applied = partition.replica().tail().watch();
+            while !partition.is_founded() {
+                let changed = tokio::time::timeout_at(deadline.into(), applied.changed());
+                changed.await.expect("in time").expect("it runs");
+            }
+        }
     }
 
     pub(super) fn partition(&self, id: NodeId) -> Arc<Partition> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use huntlog_storage::{PartitionLog, Storage};
 
 use super::error::NodeError;
-use crate::cluster::{NodeIdentity, compare_digests, compare_with_leader};
+use crate::cluster::{ClusterState, NodeIdentity, compare_digests, compare_with_leader};
 use crate::host::Host;
 use crate::limits;
 use crate::partition::{AppendBudget, LogClock, Partition};
@@ -37,6 +37,9 @@ pub(super) async fn become_ready(
     loop {
         let deadline = Instant::now() + limits::READ_INDEX_TIMEOUT;
         match partition.linearizable(deadline).await {
+            Ok(_) if !partition.is_founded() => {
+                tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await
+            }
             Ok(mark) => {
                 let founding = identity.founding_level()?;
                 let deadline = Instant::now() + limits::MEMBER_CHANGE_TIMEOUT;
@@ -130,10 +133,10 @@ pub(super) async fn watch_leader(partition: Arc<Partition>, health: Health) {
 /// Returns an error once this node's state differs from its leader's, or from a quorum's.
 pub(super) async fn watch_digests(
     partition: Arc<Partition>,
-    peers: Arc<Peers>,
+    cluster: Arc<ClusterState>,
 ) -> Result<(), NodeError> {
     tokio::select! {
-        differs = compare_digests(peers, partition.clone()) => Err(differs.into()),
+        differs = compare_digests(cluster, partition.clone()) => Err(differs.into()),
         contradicted = partition.contradicted() => Err(contradicted.into()),
     }
 }
@@ -145,6 +148,26 @@ pub(super) async fn watch_tasks(partition: Arc<Partition>) -> Result<(), NodeErr
         partition: partition.id(),
         reason,
     })
+}
+
+/// Warns while partitions take long to follow a change of the members.
+pub(super) async fn watch_members(cluster: Arc<ClusterState>, health: Health) {
+    let mut followed = Instant::now();
+    loop {
+        tokio::time::sleep(METRICS_INTERVAL).await;
+        let behind = cluster.partitions_behind();
+        if behind.is_empty() {
+            followed = Instant::now();
+        }
+        let late = behind
+            .first_key_value()
+            .filter(|_| followed.elapsed() > limits::PARTITIONS_BEHIND_WARNING);
+        let message = late.map(|(node, partitions)| {
+            let partitions: Vec<_> = partitions.iter().map(|id| id.0).collect();
+            format!("partitions {partitions:?} have not followed the last change of node {node}; see `huntctl member list`")
+        });
+        health.set_warning(Condition::PartitionsBehind, message);
+    }
 }
 
 /// Warns while this node's clock is far from the others', or all clocks are far from the
@@ -282,7 +305,8 @@ pub(super) async fn watch_writes(
             }
             _ => {}
         }
-        for partition in partitions.all().values().filter(|_| hangs) {
+        let all = partitions.all();
+        let handed = all.values().filter(|_| hangs).map(async |partition| {
             if partition.lead().others_are_ahead() {
                 let id = partition.id();
                 tracing::warn!(
@@ -295,7 +319,8 @@ pub(super) async fn watch_writes(
                     tracing::debug!(partition = id.0, %error, "no other leader is seen yet");
                 }
             }
-        }
+        });
+        futures::future::join_all(handed).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Updates of a partition's gauges, and of the clock's list of voters.
+//! Updates of a partition's gauges.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use huntlog_raft::{Group, GroupState, NodeId, Progress};
 /// Interval at which the gauges are updated.
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps the clock's voters and the replica's gauges up to date.
+/// Keeps the replica's gauges up to date.
 pub(super) async fn follow_group(group: Group, replica: Arc<Replica>, metrics: PartitionMetrics) {
     let mut watch = group.watch();
     let mut leader = None;
@@ -22,8 +22,6 @@ pub(super) async fn follow_group(group: Group, replica: Arc<Replica>, metrics: P
     sample.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let state = watch.state();
-        let voters = state.voters().into_iter().collect();
-        replica.clock().set_voters(replica.log().id(), voters);
         if state.leader != leader {
             leader = state.leader;
             if leader.is_some() && leader != last_leader {
@@ -35,7 +33,12 @@ pub(super) async fn follow_group(group: Group, replica: Arc<Replica>, metrics: P
                 last_leader = leader;
             }
             let id = leader.map(|leader| leader.0);
-            tracing::info!(term = state.vote.term, leader = id, "the leader changed");
+            tracing::info!(
+                partition = replica.log().id().0,
+                term = state.vote.term,
+                leader = id,
+                "the leader changed"
+            );
         }
         let progress = group.progress();
         if snapshot.0 != progress.snapshot_log_index {

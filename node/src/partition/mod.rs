@@ -7,6 +7,7 @@
 //! | `lead` | leadership |
 //! | `keep` | snapshots and retention |
 
+mod budgets;
 mod error;
 mod gauges;
 mod keep;
@@ -17,10 +18,14 @@ mod replica;
 mod write;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use huntlog_machine::{ApplyError, Digest, DigestCheck, EncodedCommand, FIRST_LEVEL};
+use huntlog_machine::{
+    ApplyError, Digest, DigestCheck, EncodedCommand, FIRST_LEVEL, RELEASE_0_4, encode_partitions,
+    encode_raise_level,
+};
 use huntlog_planted::{Bug, is_planted};
 use huntlog_raft::{
     Group, GroupParts, GroupStartError, GroupState, MachineRules, NodeId, PartitionId, Peers,
@@ -31,9 +36,10 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+pub(crate) use budgets::Budgets;
 pub(crate) use error::AdminError;
 pub(crate) use keep::{RederiveError, Retention, SnapshotEvery, SnapshotTaken};
-pub(crate) use lead::{Contradiction, Lead, QuorumContradicts};
+pub(crate) use lead::{Contradiction, Lead, QuorumContradicts, turn_of};
 pub(crate) use quorum_contact::QuorumContact;
 pub(crate) use read::{
     AppliedMark, EventReader, Flow, HistoryElsewhere, ReadEventsError, ReadIndexError,
@@ -55,6 +61,8 @@ use write::{Proposer, ProposerParts};
 pub struct PartitionParts {
     /// The partition's number.
     pub id: PartitionId,
+    /// The cluster's number of partitions.
+    pub count: u32,
     /// This node's id.
     pub node_id: NodeId,
     /// The cluster's name.
@@ -73,6 +81,8 @@ pub struct PartitionParts {
     pub peers: Arc<Peers>,
     /// The node's budget for appends.
     pub append_budget: AppendBudget,
+    /// The node's other budgets.
+    pub budgets: Budgets,
     /// The clock that stamps this partition's entries.
     pub clock: Arc<LogClock>,
     /// The node's metrics.
@@ -104,6 +114,17 @@ pub enum PartitionStartError {
 }
 
 impl PartitionStartError {
+    /// Returns whether the replica's state differs from the digest in an entry (I7).
+    pub fn is_divergence(&self) -> bool {
+        matches!(
+            self,
+            Self::Apply {
+                source: ApplyError::DigestMismatch { .. },
+                ..
+            }
+        )
+    }
+
     /// Returns whether another start would fail in the same way, because the stored data is
     /// damaged or comes from a later release.
     pub fn is_lasting(&self) -> bool {
@@ -118,6 +139,9 @@ impl PartitionStartError {
 /// A running partition.
 pub struct Partition {
     id: PartitionId,
+    count: u32,
+    /// Whether [`Self::is_founded`] was true once. It saves each append the machine's lock.
+    founded: AtomicBool,
     group: Group,
     replica: Arc<Replica>,
     lead: Lead,
@@ -147,13 +171,19 @@ impl Partition {
         keep::bring_snapshot_to_log(log.clone(), snapshots.clone(), &parts.rules).await?;
         match keep::fill_missing_records(log.clone(), snapshots.clone(), &parts.rules).await {
             Err(error) if !error.is_lasting() => {
-                tracing::warn!(%error, "outcomes could not be derived again; other nodes answer for them, and the next start tries again");
+                tracing::warn!(partition = parts.id.0, %error, "outcomes could not be derived again; other nodes answer for them, and the next start tries again");
             }
             filled => filled?,
         }
 
         let machine = Arc::new(RwLock::new(parts.rules.empty(parts.id)));
-        let replica = Replica::new(machine.clone(), log, parts.clock.clone(), metrics.clone());
+        let replica = Replica::new(
+            machine.clone(),
+            log,
+            parts.clock.clone(),
+            parts.budgets,
+            metrics.clone(),
+        );
         let replica = Arc::new(replica);
         let started = Group::start(GroupParts {
             partition: parts.id,
@@ -166,7 +196,8 @@ impl Partition {
             rules: parts.rules,
             observer: replica.clone(),
         });
-        let group = started.await.map_err(|source| match replica.failure() {
+        let started = started.await.inspect_err(|_| replica.release_budgets());
+        let group = started.map_err(|source| match replica.failure() {
             // Raft applies committed entries again when it starts, so applying can fail
             // here.
             Some(failure) => PartitionStartError::Apply {
@@ -183,11 +214,14 @@ impl Partition {
         let time_ms = replica.machine().view().time_ms();
         parts.clock.note_applied(parts.id, time_ms);
 
-        let proposer = Proposer::new(parts.append_budget, metrics.clone());
+        let proposer = Proposer::new(parts.append_budget, parts.count, metrics.clone());
         let quorum = QuorumContact::new(group.clone(), parts.timings);
         let partition = Arc::new(Self {
             id: parts.id,
+            count: parts.count,
+            founded: AtomicBool::new(false),
             lead: Lead::new(
+                parts.count > 1,
                 group.clone(),
                 replica.clone(),
                 proposer.clone(),
@@ -210,6 +244,8 @@ impl Partition {
             replica: partition.replica.clone(),
             snapshots,
             retention: parts.retention,
+            shares_segments: parts.count > 1,
+            snapshot_every_bytes: parts.snapshot_every.bytes,
         };
         partition.spawn_tasks(parts.peers, parts.snapshot_every, keeper, &parts.metrics);
         Ok(partition)
@@ -254,6 +290,43 @@ impl Partition {
     /// Returns the partition's number.
     pub fn id(&self) -> PartitionId {
         self.id
+    }
+
+    /// Returns the cluster's number of partitions.
+    pub fn count(&self) -> u32 {
+        self.count
+    }
+
+    /// Whether the machine knows the number of partitions. Until then it would take any hunt,
+    /// so nothing of a client's is proposed (I13).
+    pub fn is_founded(&self) -> bool {
+        if self.founded.load(Ordering::Relaxed) {
+            return true;
+        }
+        let founded = self.replica.machine().view().partition_count() == self.count;
+        self.founded.store(founded, Ordering::Relaxed);
+        founded
+    }
+
+    /// Founds one of several partitions whenever this node leads it: raises its feature level,
+    /// then tells its machine their number. Returns once that is applied, or when Raft stops.
+    pub async fn found_partition(&self) {
+        let mut group = self.group.watch();
+        while group
+            .wait_for(|state| state.leads().then_some(()))
+            .await
+            .is_ok()
+            && !self.is_founded()
+        {
+            let command = match self.level() < RELEASE_0_4 {
+                true => encode_raise_level(RELEASE_0_4),
+                false => encode_partitions(self.count),
+            };
+            let applied = async { self.proposer.submit(command, None).ok()?.await.ok()?.ok() };
+            if applied.await.is_none() {
+                tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
+            }
+        }
     }
 
     /// Returns the partition's Raft group.
@@ -306,8 +379,12 @@ impl Partition {
     /// Checks that the log may hold commands of the feature level `need`.
     ///
     /// # Errors
-    /// [`WriteError::FeatureLevel`], when a lower one is in force.
+    /// [`WriteError::FeatureLevel`], when a lower one is in force. [`WriteError::NoLeader`], while
+    /// that is not certain, or the partition is not founded.
     pub fn check_level(&self, need: u32) -> Result<(), WriteError> {
+        if !self.is_founded() {
+            return Err(WriteError::NoLeader);
+        }
         if need == FIRST_LEVEL || is_planted(Bug::AppliedBelowLevel) {
             return Ok(());
         }
@@ -484,10 +561,17 @@ impl Partition {
                 tracing::warn!(partition = self.id.0, %error, "leadership was not handed over");
             }
         }
+        self.stop_at_once().await;
+    }
+
+    /// Stops the partition without proposing or handing over anything more.
+    pub async fn stop_at_once(&self) {
+        self.proposer.close();
         self.read_index.close();
         if let Err(error) = self.group.shutdown().await {
             tracing::error!(partition = self.id.0, %error, "raft did not stop cleanly");
         }
         self.proposer.refuse_queued();
+        self.replica.release_budgets();
     }
 }

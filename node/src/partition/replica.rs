@@ -9,8 +9,9 @@ use huntlog_machine::{ApplyError, DigestCheck, Machine};
 use huntlog_planted::{Bug, is_planted};
 use huntlog_storage::PartitionLog;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
+use super::budgets::Budgets;
 use super::read::{AppliedMark, Tail};
 use super::write::{LogClock, Stamp, TimeJump, time_in_words};
 use crate::limits;
@@ -25,7 +26,7 @@ pub struct Replica {
     clock: Arc<LogClock>,
     metrics: PartitionMetrics,
     /// Payload bytes applied since the newest snapshot.
-    bytes_since_snapshot: AtomicU64,
+    bytes_since_snapshot: Arc<AtomicU64>,
     /// Payload bytes that the snapshot being built covers.
     bytes_in_snapshot: AtomicU64,
     /// The feature level of the machine.
@@ -34,11 +35,9 @@ pub struct Replica {
     failure: OnceLock<ApplyError>,
     /// The error of the last attempt to write a snapshot; cleared by a success.
     snapshot_failure: watch::Sender<Option<String>>,
-    /// Permits to read the log from the disk.
-    disk_reads: Arc<Semaphore>,
-    /// The budget, in bytes, for entries that readers keep in memory from one message to
-    /// the next.
-    entries_kept: Arc<Semaphore>,
+    pub(super) budgets: Budgets,
+    /// The log index and the offset at which the history began when that was last read.
+    pub(super) earliest_read: Mutex<Option<(u64, u64)>>,
     /// The next offset of each subscriber.
     subscribers: Mutex<Vec<Weak<AtomicU64>>>,
 }
@@ -49,28 +48,38 @@ impl Replica {
         machine: Arc<RwLock<Machine>>,
         log: PartitionLog,
         clock: Arc<LogClock>,
+        budgets: Budgets,
         metrics: PartitionMetrics,
     ) -> Self {
         let (mark, level) = {
             let machine = machine.read();
             (mark_of(&machine), machine.view().level())
         };
-        let tail = Tail::new(mark);
+        let tail = Tail::new(budgets.tails.clone(), log.id(), mark);
+        let bytes_since_snapshot = budgets.snapshots.track_partition(log.id());
         Self {
             machine,
             tail,
             log,
             clock,
             metrics,
-            bytes_since_snapshot: AtomicU64::new(0),
+            bytes_since_snapshot,
             bytes_in_snapshot: AtomicU64::new(0),
             level: AtomicU32::new(level),
             failure: OnceLock::new(),
             snapshot_failure: watch::Sender::new(None),
-            disk_reads: Arc::new(Semaphore::new(limits::DISK_READS_MAX)),
-            entries_kept: Arc::new(Semaphore::new(limits::ENTRIES_KEPT_BYTES_MAX)),
+            budgets,
+            earliest_read: Mutex::default(),
             subscribers: Mutex::default(),
         }
+    }
+
+    /// Gives back this replica's part of all that the node's partitions share. Called once it
+    /// applies no more entries.
+    pub(super) fn release_budgets(&self) {
+        self.tail.reset(self.tail.mark());
+        self.budgets.snapshots.forget_partition(self.log.id());
+        self.clock.forget_partition(self.log.id());
     }
 
     /// Returns the state machine under a lock that blocks apply. For short queries only;
@@ -100,7 +109,7 @@ impl Replica {
     /// Waits for a permit to read the log from the disk. The caller holds it as long as it
     /// has the entries in memory.
     pub(super) async fn place_to_read(&self) -> OwnedSemaphorePermit {
-        let place = self.disk_reads.clone().acquire_owned().await;
+        let place = self.budgets.disk_reads.clone().acquire_owned().await;
         place.expect("it is never closed")
     }
 
@@ -108,7 +117,11 @@ impl Replica {
     /// `None` if there is too little.
     pub(super) fn room_to_keep(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let bytes = u32::try_from(bytes).ok()?;
-        self.entries_kept.clone().try_acquire_many_owned(bytes).ok()
+        self.budgets
+            .entries_kept
+            .clone()
+            .try_acquire_many_owned(bytes)
+            .ok()
     }
 
     /// Returns the cell in which a subscriber keeps its next offset. The subscriber counts
@@ -320,12 +333,12 @@ impl ApplyObserver for Replica {
         self.metrics.replica.snapshot_build_seconds.observe(took);
         self.snapshot_failure
             .send_if_modified(|failure| failure.take().is_some());
-        tracing::info!(%log_id, size_bytes, seconds = took.as_secs_f64(), "snapshot written");
+        tracing::info!(partition = self.log.id().0, %log_id, size_bytes, seconds = took.as_secs_f64(), "snapshot written");
     }
 
     fn snapshot_failed(&self, error: &io::Error) {
         self.metrics.snapshot(SnapshotKind::Failed).inc();
-        tracing::warn!(%error, "a snapshot could not be written; the last one stays, and it is tried again later");
+        tracing::warn!(partition = self.log.id().0, %error, "a snapshot could not be written; the last one stays, and it is tried again later");
         self.snapshot_failure.send_replace(Some(error.to_string()));
     }
 }

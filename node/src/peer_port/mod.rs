@@ -1,6 +1,8 @@
 //! The peer port's service. It checks the sender of each message, then hands the message to
 //! its partition.
 
+mod beats;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,19 +18,26 @@ use crate::cluster::{ClusterState, answer_comparison, take_adoption};
 use crate::gate::{Caller, ConnectionInfo};
 use crate::limits;
 use crate::partition::{Partition, wall_clock_ms};
+use crate::partitions::Running;
+use crate::telemetry::{Condition, Health};
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};
 
 /// The gRPC service of the peer port.
 #[derive(Clone)]
 pub(crate) struct PeerServer {
     state: Arc<ClusterState>,
+    health: Health,
     stop: CancellationToken,
 }
 
 impl PeerServer {
     /// Creates the service for `state`. Its streams end once `stop` is cancelled.
-    pub(crate) fn new(state: Arc<ClusterState>, stop: CancellationToken) -> Self {
-        Self { state, stop }
+    pub(crate) fn new(state: Arc<ClusterState>, health: Health, stop: CancellationToken) -> Self {
+        Self {
+            state,
+            health,
+            stop,
+        }
     }
 
     /// Returns the partition's Raft for a message of a leader or a candidate.
@@ -81,6 +90,22 @@ fn check_sender(
     caller.check_sender(|node| sender.into_iter().chain(leader).all(|named| named == node))
 }
 
+/// Returns the applied state of each of several partitions.
+fn replica_reports(partitions: &Running) -> Vec<peer::ReplicaReport> {
+    let reports = partitions
+        .values()
+        .filter(|it| it.count() > 1)
+        .filter_map(|partition| {
+            let applied = partition.replica().digest_check()?;
+            Some(peer::ReplicaReport {
+                partition: partition.id().0,
+                applied_log_index: applied.index,
+                digest: applied.digest.0.to_vec().into(),
+            })
+        });
+    reports.collect()
+}
+
 #[tonic::async_trait]
 impl PeerService for PeerServer {
     type AppendStreamStream =
@@ -115,6 +140,15 @@ impl PeerService for PeerServer {
             Ok(raft.append_stream(connection, first, requests))
         });
         Ok(Response::new(Box::pin(answers.try_flatten())))
+    }
+
+    type BeatsStream = futures::stream::BoxStream<'static, Result<peer::BeatsResponse, Status>>;
+
+    async fn beats(
+        &self,
+        request: Request<Streaming<peer::BeatsRequest>>,
+    ) -> Result<Response<Self::BeatsStream>, Status> {
+        Ok(Response::new(self.answer_beats(request)))
     }
 
     async fn append_entries(
@@ -214,10 +248,9 @@ impl PeerService for PeerServer {
     ) -> Result<Response<peer::CompareAccessResponse>, Status> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         check_sender(&caller, &request.header, &None)?;
-        self.state.check(
-            request.header.as_ref(),
-            &*self.state.partition(PartitionId(0))?,
-        )?;
+        let first = self.state.partitions().all().keys().next().copied();
+        let first = self.state.partition(first.unwrap_or_default())?;
+        self.state.check(request.header.as_ref(), &first)?;
         let access = caller.security.policy().access;
         let digests = access
             .digests()
@@ -254,13 +287,7 @@ impl PeerService for PeerServer {
             false => Vec::new(),
         };
         let partitions = self.state.partitions().all();
-        let has_removed = |partition: &Arc<Partition>| {
-            partition
-                .group()
-                .state()
-                .committed_members()
-                .has_removed(NodeId(asker.node_id))
-        };
+        let health = self.health.state();
         let levels = partitions.values().map(|partition| peer::PartitionLevel {
             partition: partition.id().0,
             feature_level: partition.level(),
@@ -282,7 +309,12 @@ impl PeerService for PeerServer {
             release: env!("CARGO_PKG_VERSION").to_owned(),
             levels: levels.collect(),
             histories,
-            asker_removed: same_cluster && partitions.values().any(has_removed),
+            asker_removed: same_cluster
+                && self.state.partitions().have_removed(NodeId(asker.node_id)),
+            partition_count: own.partitions,
+            replicas: replica_reports(&partitions),
+            roster: self.state.liveness().roster_to_tell(),
+            fit_to_lead: health.is_ready() && !health.warnings.contains_key(&Condition::DiskHangs),
             draining: partitions
                 .values()
                 .any(|partition| partition.lead().is_drained()),

@@ -49,6 +49,13 @@ impl Attempts {
     }
 }
 
+impl Drop for Attempts {
+    /// Stops counting the job as failing, since its partition can end before the node does.
+    fn drop(&mut self) {
+        self.note_success();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::time::Instant;

@@ -4,7 +4,8 @@
 //! over. The reports are watched by the admin port, the gRPC health service and the shutdown
 //! code.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use huntlog_conditions::{Condition, Readiness};
 use huntlog_raft::PartitionId;
@@ -24,10 +25,12 @@ pub struct Trouble {
 pub struct HealthState {
     /// The cause of a permanent failure. The node must be stopped.
     pub failure: Option<String>,
-    /// The reasons why the node does not serve for now.
+    /// The reasons why the node, or one of its partitions, does not serve for now.
     pub troubles: BTreeMap<Trouble, String>,
     /// The warnings, which do not keep the node from serving.
     pub warnings: BTreeMap<Condition, String>,
+    /// The number of partitions that run on the node.
+    partitions: usize,
 }
 
 impl HealthState {
@@ -51,9 +54,28 @@ impl HealthState {
         failure.chain(troubles).chain(warnings)
     }
 
+    /// Returns the partitions that have no working leader, as this node sees it.
+    pub fn leaderless(&self) -> BTreeSet<PartitionId> {
+        let troubles = self.troubles.keys();
+        troubles
+            .filter(|it| matches!(it.kind, Condition::NoLeader | Condition::LeaderSilent))
+            .filter_map(|it| it.partition)
+            .collect()
+    }
+
+    /// Returns a test of whether a report concerns the whole node, by the report's partition.
+    /// The troubles of a leaderless partition do not while another partition has a leader.
+    /// Otherwise one stuck partition would take all nodes out of service.
+    pub fn concerns_node(&self) -> impl Fn(Option<PartitionId>) -> bool {
+        let leaderless = self.leaderless();
+        let none_is_led = leaderless.len() >= self.partitions;
+        move |partition| none_is_led || partition.is_none_or(|id| !leaderless.contains(&id))
+    }
+
     /// Whether the node serves.
     pub fn is_ready(&self) -> bool {
-        self.is_live() && self.troubles.is_empty()
+        let mut troubled = self.troubles.keys().map(|it| it.partition);
+        self.is_live() && !troubled.any(self.concerns_node())
     }
 }
 
@@ -70,8 +92,24 @@ impl Health {
         let health = Self {
             state: Arc::new(watch::Sender::new(HealthState::default())),
         };
+        health.set_partitions(1);
         health.report(Condition::Starting, None, "the node is starting");
         health
+    }
+
+    /// Sets the number of partitions that run on the node.
+    pub fn set_partitions(&self, running: usize) {
+        self.change(|state| std::mem::replace(&mut state.partitions, running) != running);
+    }
+
+    /// Withdraws all troubles of a partition that has stopped. The number of running
+    /// partitions stays until [`Self::set_partitions`].
+    pub fn forget_partition(&self, id: PartitionId) {
+        self.change(|state| {
+            let before = state.troubles.len();
+            state.troubles.retain(|it, _| it.partition != Some(id));
+            state.troubles.len() < before
+        });
     }
 
     /// Reports trouble, or changes the message of trouble already reported.
@@ -188,7 +226,28 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_in_trouble_makes_the_node_unready() {
+    fn leaderless_partitions_make_the_node_unready_only_if_all_are() {
+        let health = Health::starting();
+        health.resolve(Condition::Starting, None);
+        health.set_partitions(2);
+        for (kind, partition, ready) in [
+            (Condition::CatchingUp, 0, false),
+            (Condition::NoLeader, 0, true),
+            (Condition::LeaderSilent, 0, true),
+            (Condition::LeaderSilent, 1, false),
+        ] {
+            health.report(kind, Some(PartitionId(partition)), "");
+            assert_eq!(health.state().is_ready(), ready, "{kind:?} {partition}");
+        }
+        health.set_partitions(1);
+        health.forget_partition(PartitionId(0));
+        assert!(!health.state().is_ready());
+        health.resolve(Condition::LeaderSilent, Some(PartitionId(1)));
+        assert!(health.state().is_ready());
+    }
+
+    #[test]
+    fn a_partition_that_catches_up_makes_the_node_unready() {
         let health = Health::starting();
         health.resolve(Condition::Starting, None);
         health.report(

@@ -142,7 +142,7 @@ metric_set! {
     /// settings.
     Listings {
         health: Levels<2> = "health",
-            "1 while /readyz reports this condition, else 0";
+            "1 while /readyz reports this condition for the node as a whole, else 0";
         cluster: Family<[(&'static str, String); 1], Level> = "cluster_member",
             "1, with the id of the cluster that this node belongs to";
         limit: Levels<1> = "limit",
@@ -238,6 +238,11 @@ impl Metrics {
         self.partitions.handles(partition)
     }
 
+    /// Marks a partition as quarantined, and removes the gauges of its stopped replica.
+    pub fn quarantine(&self, partition: PartitionId) {
+        self.partitions.quarantine(partition);
+    }
+
     /// Returns the handles of a peer's metrics, which are exposed until [`Self::forget_peer`].
     pub fn peer(&self, id: NodeId) -> PeerMetrics {
         self.peers.handles(&PeerLabel { peer: id.0 })
@@ -282,10 +287,14 @@ impl Metrics {
     /// Sets the gauges of readiness and of every condition that a node can report.
     pub fn set_health(&self, state: &HealthState) {
         self.node.ready.set(state.is_ready().into());
+        self.partitions.set_leaderless(&state.leaderless());
+        let concerns_node = state.concerns_node();
         for condition in Condition::ALL {
             let row = condition.row();
             if let Some(kind) = row.readiness {
-                let holds = state.reports().any(|(it, ..)| it == *condition);
+                let holds = state
+                    .reports()
+                    .any(|(it, of, _)| it == *condition && concerns_node(of));
                 let labels = [("kind", kind.name()), ("code", row.id)];
                 self.listings
                     .health

@@ -1,7 +1,9 @@
 //! The metrics of a partition. All carry the label `partition`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use huntlog_ids::PARTITIONS_MAX;
 use huntlog_machine::RejectReason;
 use huntlog_raft::PartitionId;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -47,12 +49,16 @@ metric_set! {
             "The node that leads, 0 when none is known";
         is_leader: Level = "is_leader",
             "1 while this node leads, else 0";
+        leaderless: Level = "leaderless",
+            "1 while /readyz reports no_leader or leader_silent for this partition, else 0";
         voters: Level = "voters",
             "Members that vote, in the newest membership here";
         learners: Level = "learners",
             "Members that receive the log and do not vote";
         leader_changes: Counter = "leader_changes",
             "Times this replica saw another leader than before";
+        leaders_balanced: Counter = "leaders_balanced",
+            "Times this replica handed leadership over to even out the leaders";
         successions_begun: Counter = "successions_begun",
             "Times this replica asked for votes because its leader's connection broke";
         last_log_index: Level = "last_log_index",
@@ -102,7 +108,7 @@ type Label = (&'static str, &'static str);
 type Counters = Family<(PartitionLabel, [Label; 1]), Counter>;
 
 metric_set! {
-    /// Metrics that have a label besides `partition`, or are absent until they are first set.
+    /// Metrics that have a label besides `partition`, or another lifetime than the replica's.
     Labelled {
         proposals: Counters = "proposals",
             "Batches proposed here or refused for lack of room, by what became of them";
@@ -114,6 +120,8 @@ metric_set! {
             "Events that the rules of their hunt refused; every replica counts them, so use huntlog:events_rejected:rate1m";
         matched_log_index: Family<PeerLabels, Level> = "peer_matched_log_index",
             "The last entry a peer is known to have; told by the leader";
+        quarantined: Family<PartitionLabel, Level> = "quarantined",
+            "1 once this node has stopped its replica because its state differs, else 0";
         failure_tolerance: Family<PartitionLabel, Gauge> = "failure_tolerance",
             "Voters beyond a majority that this voter reaches, itself included; negative without a majority";
     }
@@ -212,11 +220,30 @@ impl PartitionFamilies {
         }
     }
 
+    pub(super) fn set_leaderless(&self, leaderless: &BTreeSet<PartitionId>) {
+        for partition in 0..PARTITIONS_MAX {
+            if let Some(gauge) = self.replicas.leaderless.get(&PartitionLabel { partition }) {
+                gauge.set(leaderless.contains(&PartitionId(partition)).into());
+            }
+        }
+    }
+
+    pub(super) fn quarantine(&self, PartitionId(partition): PartitionId) {
+        let of = PartitionLabel { partition };
+        self.proposers.remove(&of);
+        self.replicas.remove(&of);
+        self.labelled.failure_tolerance.remove(&of);
+        // A family cannot be searched by one label. The other partitions set theirs every second.
+        self.labelled.matched_log_index.clear();
+        self.labelled.quarantined.get_or_create(&of).set(1);
+    }
+
     pub(super) fn handles(&self, partition: PartitionId) -> PartitionMetrics {
         let of = PartitionLabel {
             partition: partition.0,
         };
         let all = &self.labelled;
+        drop(all.quarantined.get_or_create(&of));
         PartitionMetrics {
             partition,
             proposer: self.proposers.handles(&of),

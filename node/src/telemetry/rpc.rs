@@ -30,11 +30,13 @@ impl Method {
     pub fn is_stream(self) -> bool {
         let streams = [
             "/AppendStream",
+            "/Beats",
             "/InstallSnapshot",
             "/Read",
             "/ServerReflectionInfo",
             "/Subscribe",
             "/Watch",
+            "/WatchCluster",
         ];
         streams.iter().any(|name| self.0.ends_with(name))
     }
@@ -57,6 +59,11 @@ impl Method {
     /// snapshots and membership changes.
     pub fn is_administrative(self) -> bool {
         self.0.starts_with("huntlog.v1.AdminService/")
+    }
+
+    /// Whether the method is `WatchCluster`.
+    pub fn watches_cluster(self) -> bool {
+        self.0.ends_with("/WatchCluster")
     }
 
     /// Whether the method appends events.

@@ -117,6 +117,36 @@ fn a_peer_that_is_no_longer_followed_disappears() {
 }
 
 #[test]
+fn a_quarantined_partition_leaves_no_stale_gauges() {
+    let metrics = metrics();
+    let partition = metrics.partition(PartitionId(1));
+    partition.set_matched_log_index(2, 41);
+    partition.set_voters_reached(3, 3);
+    metrics.quarantine(PartitionId(1));
+    metrics.set_health(&Health::starting().state());
+    let text = metrics.encode();
+    let left = text
+        .lines()
+        .filter(|it| it.contains("partition=") && !it.contains("_total"));
+    assert_eq!(
+        Vec::from_iter(left),
+        ["huntlog_quarantined{partition=\"1\"} 1"]
+    );
+}
+
+#[test]
+fn the_diagnostics_of_the_most_partitions_fit_grpc_s_default_limit() {
+    let metrics = metrics();
+    for partition in 0..huntlog_ids::PARTITIONS_MAX {
+        metrics.partition(PartitionId(partition));
+    }
+    // Diagnostics hold two scrapes, and each value may grow by twelve digits.
+    let text = metrics.encode();
+    let bytes = 2 * (text.len() + 12 * text.lines().count());
+    assert!(bytes < 3 << 20, "{bytes} bytes leave no MiB for the rest");
+}
+
+#[test]
 fn handles_of_one_partition_are_the_same_metric() {
     let metrics = metrics();
     metrics.partition(PartitionId(0)).replica.term.set(5);

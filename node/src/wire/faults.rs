@@ -19,6 +19,16 @@ pub struct FieldFault {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct InvalidRequest(pub Vec<FieldFault>);
 
+impl InvalidRequest {
+    /// Creates the error of a request with one faulty field.
+    pub(crate) fn of_field(path: &str, message: impl Into<String>) -> Self {
+        Self(vec![FieldFault {
+            path: path.to_owned(),
+            message: message.into(),
+        }])
+    }
+}
+
 /// The number of faults that the message itself spells out; the others are in the details.
 const FAULTS_IN_MESSAGE: usize = 3;
 

@@ -33,7 +33,7 @@ pub use filter::{ReadLevel, consistency_from_proto, filter_from_proto};
 pub use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_command};
 pub use member::{members_from_proto, node_from_proto};
 pub use outcome::{append_response, effect_to_proto};
-pub use page::{fill_page, page, page_size_within};
+pub use page::{fill_page, merge_by_id, page, page_size_within};
 pub(crate) use rights::{Sight, check_scopes};
 pub use session::{open_session_command, open_session_response, session_id};
 pub use time::{time_to_accept, timestamp_of_ms};

@@ -3,7 +3,7 @@
 use prost::Message;
 use prost::encoding::message;
 
-use super::faults::{FieldFault, InvalidRequest};
+use super::faults::InvalidRequest;
 use crate::limits;
 
 /// The version of the token format, so that tokens of later formats can be recognised.
@@ -28,7 +28,7 @@ pub fn page(page_size: u32, page_token: &str) -> Result<Page, InvalidRequest> {
         None
     } else {
         Some(decode_token(page_token).ok_or_else(|| {
-            fault(
+            InvalidRequest::of_field(
                 "page_token",
                 "it is not the `next_page_token` of a page before".to_owned(),
             )
@@ -45,11 +45,26 @@ pub fn page_size_within(page_size: u32, max: usize) -> Result<usize, InvalidRequ
     match usize::try_from(page_size) {
         Ok(0) => Ok(limits::PAGE_ITEMS_DEFAULT),
         Ok(size) if size <= max => Ok(size),
-        _ => Err(fault(
+        _ => Err(InvalidRequest::of_field(
             "page_size",
             format!("{page_size} items are too many for a page, at most {max} are possible"),
         )),
     }
+}
+
+/// Merges lists that are sorted by `id`. Each is read one item ahead at most.
+pub fn merge_by_id<T>(
+    lists: impl Iterator<Item = impl Iterator<Item = T>>,
+    id: impl Fn(&T) -> &str,
+) -> impl Iterator<Item = T> {
+    let mut lists: Vec<_> = lists.map(Iterator::peekable).collect();
+    std::iter::from_fn(move || {
+        let heads = lists.iter_mut().enumerate();
+        let (_, first) = heads
+            .filter_map(|(at, list)| Some((id(list.peek()?), at)))
+            .min()?;
+        lists[first].next()
+    })
 }
 
 /// Fills a page from the start of `items`. Returns the page and the next page's token. The
@@ -82,13 +97,6 @@ fn decode_token(token: &str) -> Option<String> {
     let bytes = hex::decode(token.strip_prefix(TOKEN_PREFIX)?).ok()?;
     let after = String::from_utf8(bytes).ok()?;
     (!after.is_empty() && after.len() <= limits::ID_BYTES_MAX).then_some(after)
-}
-
-fn fault(path: &str, message: String) -> InvalidRequest {
-    InvalidRequest(vec![FieldFault {
-        path: path.to_owned(),
-        message,
-    }])
 }
 
 #[cfg(test)]

@@ -201,14 +201,17 @@ fn pages_of_hunts_are_bounded_and_lead_on() {
     loop {
         let asked = super::page(1_000, &page_token).expect("it is ours");
         let hunts = view.hunts(asked.after.as_deref(), asked.size + 1);
-        let (hunts, next) = fill_page(hunts.map(summary_to_proto), asked.size, |hunt| &hunt.id);
+        let (hunts, next) = fill_page(
+            hunts.map(|hunt| summary_to_proto(view.partition(), hunt)),
+            asked.size,
+            |hunt| &hunt.id,
+        );
         (listed, pages, page_token) = (listed + hunts.len(), pages + 1, next);
-        let as_of = None;
         let next_page_token = page_token.clone();
         let answer = v1::ListHuntsResponse {
             hunts,
             next_page_token,
-            as_of,
+            ..Default::default()
         };
         let bytes_max = limits::PAGE_BYTES_MAX + limits::ANSWER_HEAD_BYTES_MAX;
         assert!(answer.encoded_len() <= bytes_max);

@@ -1,5 +1,6 @@
 //! The answers about hunts, players and sessions.
 
+use huntlog_ids::PartitionId;
 use huntlog_machine::{
     ClueStats, Hunt, PlayerRef, PlayerStatus, ScoreboardRow, SessionInfo, TreasureStats,
 };
@@ -50,9 +51,10 @@ pub fn hunt_to_proto(hunt: &Hunt) -> v1::Hunt {
 }
 
 /// Converts a hunt to its entry in a list.
-pub fn summary_to_proto(hunt: &Hunt) -> v1::HuntSummary {
+pub fn summary_to_proto(partition: PartitionId, hunt: &Hunt) -> v1::HuntSummary {
     let title = beginning(hunt.title());
     v1::HuntSummary {
+        partition: partition.0,
         id: hunt.id().to_owned(),
         title: title.to_owned(),
         title_cut: title.len() < hunt.title().len(),

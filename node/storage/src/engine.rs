@@ -16,6 +16,7 @@ use crate::segment::{
 use crate::state::PartitionState;
 use bytes::BytesMut;
 use huntlog_ids::PartitionId;
+use huntlog_planted::{Bug, is_planted};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
@@ -198,6 +199,8 @@ impl Engine {
         }
         let mut operations = Vec::with_capacity(frames.len());
         for frame in frames {
+            let misfiled = misfiled_vote(frame);
+            let frame = misfiled.as_ref().unwrap_or(frame);
             let position = builder.push(frame);
             let state = self.states.entry(frame.partition).or_default();
             take_in(
@@ -223,6 +226,10 @@ impl Engine {
             },
         });
         for (partition, state) in &self.states {
+            let was_idle = |last: &ClosedSegment| !last.footer.0.contains_key(partition);
+            if is_planted(Bug::CheckpointOmitsIdle) && self.closed.back().is_some_and(was_idle) {
+                continue;
+            }
             builder.push(&state.checkpoint(*partition));
         }
     }
@@ -283,6 +290,16 @@ impl Engine {
     pub(crate) fn put_back(&mut self, released: ClosedSegment) {
         self.closed.push_front(released);
     }
+}
+
+/// Returns a vote as if it were partition 0's. This is a planted bug, which tests switch on to
+/// prove that they detect it.
+fn misfiled_vote(frame: &Frame) -> Option<Frame> {
+    let misfiled = is_planted(Bug::VotesUnderOneKey) && matches!(frame.kind, FrameKind::Vote(_));
+    misfiled.then(|| Frame {
+        partition: PartitionId(0),
+        kind: frame.kind.clone(),
+    })
 }
 
 /// Applies a frame to its partition's state and its segment's counts, and adds the

@@ -52,7 +52,7 @@ struct QueueState {
 /// The index changes that follow from one batch of the log.
 pub(crate) struct UnindexedBatch {
     pub updates: IndexUpdates,
-    /// Stamp (sequence number) of the last operation in the batch.
+    /// Stamp (sequence number) through which every operation is in this batch or an earlier one.
     pub stamp: u64,
     pub bytes: usize,
 }

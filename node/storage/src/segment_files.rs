@@ -154,10 +154,16 @@ impl SegmentFiles {
             read_up_to(&*file, span.start, length).map_err(|error| self.io(segment, error))?,
         );
         let seed = self.seed(segment);
+        // A slice keeps the whole buffer in memory, which may be mostly other partitions' entries.
+        let own_bytes = group
+            .iter()
+            .map(|(_, place)| FRAME_HEADER_BYTES + place.length as usize);
+        let is_sparse = 2 * own_bytes.sum::<usize>() < length;
         for (index, location) in group {
             let from = usize::try_from(location.position.offset - span.start).unwrap_or(usize::MAX);
             let to = from + FRAME_HEADER_BYTES + location.length as usize;
             let decoded = match bytes.get(from..to) {
+                Some(frame) if is_sparse => decode_frame(&Bytes::copy_from_slice(frame), seed),
                 Some(_) => decode_frame(&bytes.slice(from..to), seed),
                 None => Err("the file ends before the frame"),
             };

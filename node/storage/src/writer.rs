@@ -1,4 +1,7 @@
-//! The one ordered queue of all partitions' writes, and the writer's step.
+//! The one queue of all partitions' writes, and the writer's step.
+//!
+//! Each partition's writes become durable in the order in which they were queued. Those of
+//! different partitions can overtake each other when more is queued than one batch holds.
 
 use crate::engine::Engine;
 use crate::error::{FatalError, WriteError};
@@ -8,8 +11,9 @@ use crate::live::Partitions;
 use crate::options::BatchStats;
 use crate::segment::{Frame, FrameKind};
 use crate::segment_files::SegmentFiles;
+use huntlog_ids::PartitionId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 /// The callback of a write, called once: when the write is durable, or when it has failed. It
@@ -25,6 +29,7 @@ pub(crate) struct Operation {
     /// Sequence number of the operation since the start, from 1; entries in the tail carry
     /// it.
     pub stamp: u64,
+    partition: PartitionId,
     pub frames: Vec<Frame>,
     pub bytes: usize,
     pub done: Option<Done>,
@@ -55,6 +60,17 @@ struct QueueState {
     bytes: usize,
     stamps: u64,
     refusing: bool,
+    /// Whether the last batch left the oldest operation in the queue.
+    oldest_overtaken: bool,
+}
+
+/// The operations of one batch, in the order in which they were queued.
+struct Taken {
+    operations: Vec<Operation>,
+    /// The stamp through which every operation is in this batch or in an earlier one.
+    stamp: u64,
+    /// The number of operations left in the queue.
+    queued: usize,
 }
 
 impl WriteQueue {
@@ -73,7 +89,12 @@ impl WriteQueue {
     /// Queues consecutive operations, all or none, and returns the first one's stamp.
     /// `done` is called when the last one is durable. If the queue is closed, returns
     /// `done` as the error.
-    pub(crate) fn push(&self, operations: Vec<Vec<Frame>>, done: Done) -> Result<u64, Done> {
+    pub(crate) fn push(
+        &self,
+        partition: PartitionId,
+        operations: Vec<Vec<Frame>>,
+        done: Done,
+    ) -> Result<u64, Done> {
         let mut state = self.state.lock();
         if state.refusing {
             return Err(done);
@@ -86,6 +107,7 @@ impl WriteQueue {
             let stamp = state.stamps;
             state.operations.push_back(Operation {
                 stamp,
+                partition,
                 frames,
                 bytes,
                 done: None,
@@ -99,20 +121,21 @@ impl WriteQueue {
     }
 
     /// Takes the operations of the next batch: up to the batch limit, and at least one if
-    /// any is queued. Also returns the number left in the queue.
-    fn take(&self) -> (Vec<Operation>, usize) {
+    /// any is queued.
+    fn take(&self) -> Taken {
         let mut state = self.state.lock();
-        let mut bytes = 0;
-        let mut count = 0;
-        for operation in &state.operations {
-            if count > 0 && bytes + operation.bytes > BATCH_BYTES_MAX {
-                break;
-            }
-            bytes += operation.bytes;
-            count += 1;
+        let operations = match state.bytes <= BATCH_BYTES_MAX {
+            true => state.operations.drain(..).collect(),
+            false => state.take_fair_shares(),
+        };
+        let oldest = state.operations.front().map(|oldest| oldest.stamp);
+        let stamp = oldest.map_or(state.stamps, |oldest| oldest - 1);
+        state.oldest_overtaken = operations.first().is_some_and(|first| first.stamp > stamp);
+        Taken {
+            operations,
+            stamp,
+            queued: state.operations.len(),
         }
-        let batch = state.operations.drain(..count).collect();
-        (batch, state.operations.len())
     }
 
     /// Puts the operations of a failed batch back at the front, for [`Self::abandon`].
@@ -172,6 +195,42 @@ impl WriteQueue {
 }
 
 impl QueueState {
+    /// Takes a batch by fair queueing: a round robin between the partitions, byte by byte.
+    /// Votes and other small writes thus go first, though never before their own partition's
+    /// earlier writes.
+    fn take_fair_shares(&mut self) -> Vec<Operation> {
+        // An operation's turn is the number of bytes that its partition has queued through it.
+        let mut queued_bytes = BTreeMap::<PartitionId, usize>::new();
+        let mut turns = Vec::with_capacity(self.operations.len());
+        for (position, operation) in self.operations.iter().enumerate() {
+            let bytes = queued_bytes.entry(operation.partition).or_default();
+            *bytes += operation.bytes;
+            // An operation that needs a whole batch would otherwise starve.
+            let goes_first = position == 0 && self.oldest_overtaken;
+            turns.push((if goes_first { 0 } else { *bytes }, position));
+        }
+        turns.sort_unstable();
+
+        // Stopping at the first that does not fit leaves no gap in any partition's order.
+        let mut bytes = 0;
+        let mut chosen = vec![false; turns.len()];
+        for (count, (_, position)) in turns.into_iter().enumerate() {
+            bytes += self.operations[position].bytes;
+            if count > 0 && bytes > BATCH_BYTES_MAX {
+                break;
+            }
+            chosen[position] = true;
+        }
+        let mut batch = Vec::new();
+        for (operation, chosen) in std::mem::take(&mut self.operations).into_iter().zip(chosen) {
+            match chosen {
+                true => batch.push(operation),
+                false => self.operations.push_back(operation),
+            }
+        }
+        batch
+    }
+
     fn has_room(&self) -> bool {
         self.refusing || self.bytes <= QUEUE_BYTES_MAX
     }
@@ -211,18 +270,21 @@ impl Writer {
         measured: impl FnOnce(&BatchStats),
         synced: impl FnOnce(UnindexedBatch),
     ) -> Result<bool, FatalError> {
-        let (operations, queued) = self.queue.take();
-        let Some(last) = operations.last() else {
+        let Taken {
+            operations,
+            stamp,
+            queued,
+        } = self.queue.take();
+        if operations.is_empty() {
             return Ok(false);
-        };
-        let stamp = last.stamp;
+        }
         let frames: Vec<&Frame> = operations
             .iter()
             .flat_map(|operation| &operation.frames)
             .collect();
         if frames.is_empty() {
             // These operations can complete at once: they write nothing, and everything queued
-            // before them is durable.
+            // before them in their partitions is durable.
             operations
                 .into_iter()
                 .for_each(|operation| operation.finish(Ok(())));

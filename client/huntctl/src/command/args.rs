@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use huntlog_client::VectorCursor;
 
 use crate::time::parse_time;
 
@@ -19,15 +20,16 @@ pub(crate) enum EventCommand {
         /// The session to append under; by default a new one.
         #[arg(long)]
         session: Option<String>,
-        /// Append all events as one batch.
+        /// Append all events as one batch. Their hunts must be in one partition.
         #[arg(long)]
         atomic: bool,
     },
-    /// Read committed events.
+    /// Read committed events, one partition after the other.
     Read {
-        /// The first offset to read; by default the earliest that the cluster still has.
-        #[arg(long)]
-        from: Option<u64>,
+        /// The first offset to read, or one for each partition, such as 0:123,1:77; by default
+        /// the earliest that the cluster still has.
+        #[arg(long, value_parser = parse_position)]
+        from: Option<Position>,
         /// The maximum number of events to read; 0 means all.
         #[arg(long, default_value_t = 100)]
         limit: u64,
@@ -39,9 +41,10 @@ pub(crate) enum EventCommand {
     },
     /// Follow the log until interrupted.
     Tail {
-        /// The first offset to read; by default the end of the log.
-        #[arg(long)]
-        from: Option<u64>,
+        /// The first offset to read, or one for each partition, such as 0:123,1:77; by default
+        /// the end of the log.
+        #[arg(long, value_parser = parse_position)]
+        from: Option<Position>,
         /// Stop after this many events.
         #[arg(long)]
         limit: Option<u64>,
@@ -50,8 +53,18 @@ pub(crate) enum EventCommand {
     },
 }
 
+/// The place at which reading begins.
+#[derive(Debug, Clone)]
+pub(crate) enum Position {
+    Offset(u64),
+    Cursor(VectorCursor),
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct FilterArguments {
+    /// Only events of this partition.
+    #[arg(long)]
+    pub partition: Option<u32>,
     /// Only events of these hunts.
     #[arg(long)]
     pub hunt: Vec<String>,
@@ -76,6 +89,8 @@ pub(crate) enum HuntCommand {
     Get { hunt: String },
     /// List all hunts.
     List,
+    /// Show a hunt's partition, whether the hunt exists yet or not.
+    Locate { hunt: String },
     /// Show the scoreboard.
     Scoreboard {
         hunt: String,
@@ -127,14 +142,20 @@ pub(crate) enum PlayerCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionCommand {
     /// List all sessions, with their last sequence.
-    List,
+    List {
+        /// Only this partition; by default all.
+        #[arg(long)]
+        partition: Option<u32>,
+    },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Show the status of each node.
     Status,
-    /// Check that all nodes are reachable, ready, and agree on the leader.
+    /// Show the leader and the progress of each partition.
+    Partitions,
+    /// Check that all nodes are reachable, ready, and agree on each partition's leader.
     Health,
     /// Form a cluster of nodes whose configurations name no initial members.
     /// Safe to repeat.
@@ -245,12 +266,26 @@ pub(crate) enum NodeCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaderCommand {
-    /// Transfer leadership to another node.
+    /// Transfer leadership to another node. A cluster with several partitions evens its leaders
+    /// out again, unless `cluster.balance_after_seconds` is 0.
     Transfer {
         /// The id of the new leader; 0 means the most up-to-date follower.
         #[arg(long, default_value_t = 0)]
         to: u64,
+        /// Only this partition; by default all.
+        #[arg(long)]
+        partition: Option<u32>,
     },
+}
+
+fn parse_position(text: &str) -> Result<Position, String> {
+    if let Ok(offset) = text.parse() {
+        return Ok(Position::Offset(offset));
+    }
+    let cursor = text.parse::<VectorCursor>();
+    cursor
+        .map(Position::Cursor)
+        .map_err(|error| error.to_string())
 }
 
 fn parse_member(text: &str) -> Result<NewNode, String> {

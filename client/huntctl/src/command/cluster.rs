@@ -1,6 +1,6 @@
 //! Commands that form, check and upgrade the cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use huntlog_client::{Client, proto};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::args::{ClusterCommand, NewNode};
 use super::member::member_json;
 use super::nodes::{NodeReport, check_admitted, survey};
-use super::upgrade;
+use super::{partitions, upgrade};
 use crate::document::short_name;
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -27,7 +27,13 @@ pub(crate) async fn run(
     match command {
         ClusterCommand::Status => {
             let reports = survey(client, options).await?;
-            status(client.partition(), format, &reports)
+            status(format, &reports)?;
+            check_answered(&reports)
+        }
+        ClusterCommand::Partitions => {
+            let reports = survey(client, options).await?;
+            check_answered(&reports)?;
+            partitions::list(format, &reports)
         }
         ClusterCommand::Health => {
             let given = client.known_nodes();
@@ -36,13 +42,13 @@ pub(crate) async fn run(
                 let report = reports.iter().find(|report| report.address == *address)?;
                 Some(report.cluster_id()?.to_owned())
             });
-            health(client.partition(), format, &reports, meant.as_deref())
+            health(format, &reports, meant.as_deref())
         }
         ClusterCommand::Init { members } => init(client, format, members).await,
         ClusterCommand::UpgradeCheck => {
             let reports = survey(client, options).await?;
             check_admitted(&reports)?;
-            upgrade::check(client.partition(), format, &reports)
+            upgrade::check(format, &reports)
         }
         ClusterCommand::AcceptTime { until } => accept_time(client, format, until).await,
         ClusterCommand::Finalize => upgrade::finalize(client, format).await,
@@ -54,22 +60,19 @@ async fn accept_time(
     format: Format,
     until: prost_types::Timestamp,
 ) -> Result<(), Failure> {
-    let answer = client.accept_time(until).await?;
-    let time = format_time_if(answer.log_time.as_ref());
-    match format {
-        Format::Json => output::json(&json!({
-            "log_time": time,
-            "already_done": answer.already_done,
-        })),
-        Format::Table => output::line(&format!(
-            "the log's time is {}{}",
-            time.unwrap_or_default(),
-            match answer.already_done {
-                true => "; nothing had to be accepted",
-                false => " now",
-            }
-        )),
-    }
+    partitions::call_each(client, format, None, async |client| {
+        let answer = client.accept_time(until).await?;
+        let time = format_time_if(answer.log_time.as_ref());
+        let end = match answer.already_done {
+            true => "; nothing had to be accepted",
+            false => " now",
+        };
+        Ok((
+            json!({"log_time": time, "already_done": answer.already_done}),
+            format!("the log's time is {}{end}", time.unwrap_or_default()),
+        ))
+    })
+    .await
 }
 
 async fn init(client: &Client, format: Format, members: Vec<NewNode>) -> Result<(), Failure> {
@@ -103,11 +106,25 @@ async fn init(client: &Client, format: Format, members: Vec<NewNode>) -> Result<
     }
 }
 
-fn status(partition: u32, format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
+fn status(format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
     if format == Format::Json {
-        output::json(&Value::Array(reports.iter().map(node_json).collect()))?;
+        return output::json(&Value::Array(reports.iter().map(node_json).collect()));
+    }
+    if partitions::count(reports) > 1 {
+        let columns = [
+            "NODE#",
+            "ADDRESS",
+            "PARTITIONS",
+            "LEADS#",
+            "DRAINED",
+            "EVENTS#",
+            "SESSIONS#",
+            "READS",
+            "VERSION",
+        ];
+        output::table(&columns, reports.iter().map(totals_row))?;
     } else {
-        let rows = reports.iter().map(|report| status_row(partition, report));
+        let rows = reports.iter().map(status_row);
         let columns: [&str; COLUMNS] = [
             "NODE#",
             "ADDRESS",
@@ -127,10 +144,15 @@ fn status(partition: u32, format: Format, reports: &[NodeReport]) -> Result<(), 
             "VERSION",
         ];
         output::table(&columns, rows)?;
-        if reports.iter().any(|report| report.status.is_ok()) {
-            output::line(&upgrade::Levels::of(partition, reports).line())?;
-        }
     }
+    if reports.iter().any(|report| report.status.is_ok()) {
+        output::line(&upgrade::Levels::of(reports).line())?;
+    }
+    Ok(())
+}
+
+/// Fails unless a node has answered, and warns of those that refuse the caller.
+fn check_answered(reports: &[NodeReport]) -> Result<(), Failure> {
     check_admitted(reports)?;
     output::warn(&Vec::from_iter(
         reports.iter().filter_map(NodeReport::refusal),
@@ -141,7 +163,36 @@ fn status(partition: u32, format: Format, reports: &[NodeReport]) -> Result<(), 
     Ok(())
 }
 
-fn status_row(partition: u32, report: &NodeReport) -> Vec<String> {
+/// Returns a node's row in a cluster with several partitions.
+fn totals_row(report: &NodeReport) -> Vec<String> {
+    let Ok(node) = &report.status else {
+        return status_row(report);
+    };
+    let sum = |of: fn(&proto::PartitionStatus) -> u64| {
+        node.partitions.iter().map(of).sum::<u64>().to_string()
+    };
+    let mut state = format!(
+        "{} of {} ready",
+        sum(|p| p.ready.into()),
+        node.partition_count
+    );
+    if !node.quarantined.is_empty() {
+        state = format!("{state}, {} quarantined", node.quarantined.len());
+    }
+    vec![
+        node.node_id.to_string(),
+        report.address.clone(),
+        state,
+        sum(|p| (p.role() == proto::Role::Leader).into()),
+        output::yes_or_no(node.draining),
+        sum(|p| p.end_offset),
+        sum(|p| p.sessions),
+        upgrade::in_words(upgrade::range(node)),
+        node.version.clone(),
+    ]
+}
+
+fn status_row(report: &NodeReport) -> Vec<String> {
     let dash = || "-".to_owned();
     let Ok(node) = &report.status else {
         let state = report.refusal().map_or("unreachable", |_| "refused");
@@ -149,7 +200,7 @@ fn status_row(partition: u32, report: &NodeReport) -> Vec<String> {
         row.resize_with(COLUMNS, dash);
         return row;
     };
-    let Some(p) = report.partition(partition) else {
+    let Some(p) = report.partition(0) else {
         let mut row = vec![
             node.node_id.to_string(),
             report.address.clone(),
@@ -202,6 +253,7 @@ pub(crate) fn node_json(report: &NodeReport) -> Value {
             "committed_log_index": p.committed_log_index,
             "applied_log_index": p.applied_log_index,
             "snapshot_log_index": p.snapshot_log_index,
+            "bytes_since_snapshot": p.bytes_since_snapshot,
             "end_offset": p.end_offset,
             "log_time": format_time_if(p.log_time.as_ref()),
             "sessions": p.sessions,
@@ -211,6 +263,8 @@ pub(crate) fn node_json(report: &NodeReport) -> Value {
             "digest_log_index": p.digest_log_index,
         })
     });
+    let quarantined = node.quarantined.iter();
+    let quarantined = quarantined.map(|it| json!({"partition": it.partition, "reason": it.reason}));
     json!({
         "address": report.address,
         "node_id": node.node_id,
@@ -221,20 +275,19 @@ pub(crate) fn node_json(report: &NodeReport) -> Value {
         "feature_level_min": upgrade::range(node).0,
         "feature_level_max": upgrade::range(node).1,
         "draining": node.draining,
+        "partition_count": node.partition_count.max(1),
+        "quarantined": quarantined.collect::<Vec<_>>(),
         "partitions": partitions.collect::<Vec<_>>(),
     })
 }
 
-/// Reports whether all nodes are healthy and belong to the intended cluster. `meant` is that
-/// cluster's id, taken from the first configured endpoint that reports an id.
-fn health(
+/// Returns a partition's faults, and its leader if the nodes agree on one.
+fn examine_partition(
     partition: u32,
-    format: Format,
     reports: &[NodeReport],
     meant: Option<&str>,
-) -> Result<(), Failure> {
-    let mut faults = Vec::new();
-    let mut leaders = BTreeSet::new();
+) -> (Vec<String>, Option<u64>) {
+    let (mut faults, mut replicas) = (Vec::new(), Vec::new());
     for report in reports {
         match (&report.status, report.partition(partition)) {
             (Err(error), _) => faults.push(format!("{}: {error}", report.address)),
@@ -247,17 +300,21 @@ fn health(
                     meant.unwrap_or_default()
                 ));
             }
-            (Ok(_), None) => faults.push(format!("{}: has no partition", report.address)),
+            (Ok(_), None) => faults.push(report.describe_absence(partition)),
             (Ok(_), Some(p)) => {
                 if report.status.as_ref().is_ok_and(|status| status.draining) {
                     faults.push(format!("{}: drained", report.address));
                 } else if !p.ready {
                     faults.push(format!("{}: not ready", report.address));
                 }
-                leaders.insert(p.leader_id);
+                replicas.push(p);
             }
         }
     }
+    if partitions::count(reports) > 1 && partitions::digests_differ(&replicas) {
+        faults.push("the nodes' digests differ at the same log index".to_owned());
+    }
+    let leaders = BTreeSet::from_iter(replicas.iter().map(|replica| replica.leader_id));
     let admitted = check_admitted(reports);
     if leaders.len() > 1 {
         faults.push(format!("the nodes disagree on the leader: {leaders:?}"));
@@ -265,17 +322,46 @@ fn health(
         faults.push("no leader".to_owned());
     }
     let leader = leaders.first().copied().filter(|_| leaders.len() == 1);
+    (faults, leader)
+}
+
+/// Says which node leads, or how many partitions each node leads.
+fn describe_leaders(leaders: &[Option<u64>]) -> String {
+    if let [Some(leader)] = leaders {
+        return format!("node {leader} leads");
+    }
+    let mut led = BTreeMap::<u64, u32>::new();
+    for leader in leaders.iter().flatten() {
+        *led.entry(*leader).or_default() += 1;
+    }
+    let led = Vec::from_iter(
+        led.iter()
+            .map(|(id, count)| format!("node {id} leads {count}")),
+    );
+    format!("{} partitions; {}", leaders.len(), led.join(", "))
+}
+
+/// Reports whether all nodes are healthy and belong to the intended cluster. `meant` is that
+/// cluster's id, taken from the first configured endpoint that reports an id.
+fn health(format: Format, reports: &[NodeReport], meant: Option<&str>) -> Result<(), Failure> {
+    let mut leaders = Vec::new();
+    let faults = partitions::merge_faults(partitions::count(reports), |partition| {
+        let (faults, leader) = examine_partition(partition, reports, meant);
+        leaders.push(leader);
+        faults
+    });
     match format {
         Format::Json => output::json(&json!({
             "healthy": faults.is_empty(),
             "nodes": reports.len(),
-            "leader_id": leader,
+            "leader_id": leaders[0],
+            "leader_ids": leaders,
             "faults": faults,
         }))?,
         Format::Table if faults.is_empty() => output::line(&format!(
-            "healthy: {} nodes, node {} leads",
+            "healthy: {} nodes, {}",
             reports.len(),
-            leader.unwrap_or_default()
+            describe_leaders(&leaders)
         ))?,
         Format::Table => {
             for fault in &faults {
@@ -283,7 +369,7 @@ fn health(
             }
         }
     }
-    admitted?;
+    check_admitted(reports)?;
     if faults.is_empty() {
         Ok(())
     } else {

@@ -1,13 +1,14 @@
 //! Appending, reading and following events.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use huntlog_client::proto::consistency::Level;
-use huntlog_client::{CallError, Client, Start, proto};
+use huntlog_client::{CallError, Client, Start, StartAll, VectorCursor, partition_of, proto};
 use serde_json::json;
 
-use super::args::{EventCommand, FilterArguments};
-use super::{describe_effect, open, print_outcomes};
+use super::args::{EventCommand, FilterArguments, Position};
+use super::{describe_effect, open, partitions, print_outcomes};
 use crate::document;
 use crate::failure::Failure;
 use crate::input;
@@ -41,7 +42,7 @@ pub(crate) async fn run(
             filter,
             stale,
         } => {
-            let filter = Some(parse_filter(filter)?);
+            let selection = Selection::resolve(client, filter, from).await?;
             let level = if stale {
                 Level::Stale(proto::Stale { min_offset: 0 })
             } else {
@@ -49,58 +50,172 @@ pub(crate) async fn run(
             };
             let request = proto::ReadRequest {
                 max_events: limit,
-                filter,
+                filter: Some(selection.filter.clone()),
                 consistency: Some(proto::Consistency { level: Some(level) }),
                 ..Default::default()
             };
-            read(client, format, request, from).await
+            read(client, format, request, &selection).await
         }
         EventCommand::Tail {
             from,
             limit,
             filter,
         } => {
-            let start = from.map_or(Start::End, Start::Offset);
-            let mut subscription = client.subscribe(start, Some(parse_filter(filter)?));
-            let mut left = limit.unwrap_or(u64::MAX);
-            while left > 0 {
-                let event = subscription.next().await?;
-                print(format, &event)?;
-                left -= 1;
-            }
-            Ok(())
+            let selection = Selection::resolve(client, filter, from).await?;
+            tail(client, format, selection, limit.unwrap_or(u64::MAX)).await
         }
     }
 }
 
-/// Prints the events, starting at offset `from`. The default is the earliest offset that the
-/// cluster still has; a notice is printed if that offset is not 0.
+/// The events to read or to follow.
+struct Selection {
+    filter: proto::Filter,
+    from: Option<Position>,
+    /// The partitions that can have such events, ascending.
+    partitions: Vec<u32>,
+    /// The cluster's number of partitions.
+    count: u32,
+}
+
+impl Selection {
+    /// Checks the arguments against the cluster's partitions.
+    async fn resolve(
+        client: &Client,
+        arguments: FilterArguments,
+        from: Option<Position>,
+    ) -> Result<Self, Failure> {
+        let chosen = arguments.partition;
+        let filter = parse_filter(arguments)?;
+        let count = client.partitions().await?;
+        let homes = BTreeSet::from_iter(filter.hunts.iter().map(|it| partition_of(it, count)));
+        let mut partitions = Vec::from_iter(partitions::choose(count, chosen)?);
+        partitions.retain(|partition| homes.is_empty() || homes.contains(partition));
+        let fault = match &from {
+            _ if partitions.is_empty() => format!(
+                "the events of --hunt are in {}: leave --partition out",
+                partitions::in_words(&Vec::from_iter(homes))
+            ),
+            Some(Position::Offset(1..)) if partitions.len() > 1 => {
+                "each partition has its own offsets: give --partition, one --hunt, or a cursor such as --from 0:123,1:77".to_owned()
+            }
+            Some(Position::Cursor(cursor)) if cursor.offsets().len() != count as usize => format!(
+                "--from needs an offset for each partition: it has {}, the cluster has {count}",
+                cursor.offsets().len()
+            ),
+            _ => return Ok(Self { filter, from, partitions, count }),
+        };
+        Err(Failure::Usage(fault))
+    }
+
+    fn first_offset(&self, partition: u32) -> Option<u64> {
+        Some(match self.from.as_ref()? {
+            Position::Offset(offset) => *offset,
+            Position::Cursor(cursor) => cursor.offsets()[partition as usize],
+        })
+    }
+}
+
+/// Prints events as they are committed. Over several partitions, it ends with their cursor.
+async fn tail(
+    client: &Client,
+    format: Format,
+    selection: Selection,
+    limit: u64,
+) -> Result<(), Failure> {
+    let count = selection.count;
+    if let [partition] = selection.partitions[..] {
+        let start = selection
+            .first_offset(partition)
+            .map_or(Start::End, Start::Offset);
+        let mut subscription = client
+            .at(partition)
+            .subscribe(start, Some(selection.filter));
+        for _ in 0..limit {
+            print(format, &subscription.next().await?, count)?;
+        }
+        return Ok(());
+    }
+    let start = match selection.from {
+        None => StartAll::End,
+        Some(Position::Offset(_)) => StartAll::Beginning,
+        Some(Position::Cursor(cursor)) => StartAll::Cursor(cursor),
+    };
+    let mut subscription = client.subscribe_all(start, Some(selection.filter)).await?;
+    let following = async {
+        for _ in 0..limit {
+            print(format, &subscription.next().await?, count)?;
+        }
+        Ok(())
+    };
+    let ended = crate::interruptible(following).await;
+    // After a failed write, the cursor is past an event that nobody has seen.
+    if !matches!(ended, Err(Failure::Io { .. })) {
+        output::print_message(&format!("continue with --from {}", subscription.cursor()));
+    }
+    ended
+}
+
+/// Prints the events of one partition after the other. If the limit ends a read of several
+/// partitions, it also prints their cursor.
 async fn read(
     client: &Client,
     format: Format,
     mut request: proto::ReadRequest,
-    from: Option<u64>,
+    selection: &Selection,
 ) -> Result<(), Failure> {
-    request.from_offset = from.unwrap_or(0);
+    let first = (0..selection.count).map(|partition| selection.first_offset(partition));
+    let mut offsets = Vec::from_iter(first.map(Option::unwrap_or_default));
+    for &partition in &selection.partitions {
+        let offset = &mut offsets[partition as usize];
+        request.from_offset = *offset;
+        let client = client.at(partition);
+        let (events, next) = read_partition(&client, format, request.clone(), selection).await?;
+        *offset = next;
+        if (1..=events).contains(&request.max_events) {
+            if selection.partitions.len() > 1 {
+                let cursor = VectorCursor::from(offsets);
+                output::print_message(&format!("continue with --from {cursor}"));
+            }
+            break;
+        }
+        request.max_events = request.max_events.saturating_sub(events);
+    }
+    Ok(())
+}
+
+/// Prints the events of the client's partition, and returns their number and the next offset.
+/// By default it starts at the earliest offset that is kept, with a notice if that is not 0.
+async fn read_partition(
+    client: &Client,
+    format: Format,
+    mut request: proto::ReadRequest,
+    selection: &Selection,
+) -> Result<(u64, u64), Failure> {
+    // A cursor has 0 for each partition that the read before has not reached.
+    let from_earliest =
+        request.from_offset == 0 && !matches!(selection.from, Some(Position::Offset(_)));
     let mut reader = client.read(request.clone());
     let mut next = reader.next().await;
-    while from.is_none()
+    while from_earliest
         && let Err(CallError::Refused(refusal)) = &next
         && let Some(earliest) = refusal.number("earliest")
         && earliest > request.from_offset
     {
         output::print_message(&format!(
-            "reading from offset {earliest}, the earliest that is kept"
+            "{}reading from offset {earliest}, the earliest that is kept",
+            partitions::label(client.partition(), selection.count)
         ));
         request.from_offset = earliest;
         reader = client.read(request.clone());
         next = reader.next().await;
     }
+    let mut events = 0;
     while let Some(event) = next? {
-        print(format, &event)?;
+        print(format, &event, selection.count)?;
+        events += 1;
         next = reader.next().await;
     }
-    Ok(())
+    Ok((events, reader.next_offset()))
 }
 
 async fn append(
@@ -113,10 +228,11 @@ async fn append(
     if events.is_empty() {
         return Err(Failure::Usage("no event given".to_owned()));
     }
-    let producer = open(client, &session).await?;
+    let producer = open(client, &session, &events[0].hunt).await?;
+    let count = client.partitions().await?;
     if atomic {
         let appended = producer.append_batch(events).await?.await?;
-        return print_outcomes(format, &appended);
+        return print_outcomes(format, &appended, count);
     }
     let mut tickets = Vec::with_capacity(events.len());
     let mut first_failure = None;
@@ -138,7 +254,7 @@ async fn append(
     }
     for ticket in tickets {
         let result = ticket.await.map_err(Failure::from);
-        let result = result.and_then(|appended| print_outcomes(format, &appended));
+        let result = result.and_then(|appended| print_outcomes(format, &appended, count));
         if let Err(failure) = result {
             first_failure.get_or_insert(failure);
         }
@@ -181,7 +297,11 @@ fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, Failure> {
     })
 }
 
-fn print(format: Format, committed: &proto::CommittedEvent) -> Result<(), Failure> {
+fn print(
+    format: Format,
+    committed: &proto::CommittedEvent,
+    partition_count: u32,
+) -> Result<(), Failure> {
     if format == Format::Json {
         return output::json_line(&document::committed(committed));
     }
@@ -201,9 +321,12 @@ fn print(format: Format, committed: &proto::CommittedEvent) -> Result<(), Failur
         .committed_at
         .as_ref()
         .map_or_else(String::new, format_time);
+    let place = match partition_count {
+        1 => committed.offset.to_string(),
+        _ => format!("{}:{}", committed.partition, committed.offset),
+    };
     output::line(&format!(
-        "{:>8}  {at}  {}  {}  {kind} {detail}{mark}  {}",
-        committed.offset,
+        "{place:>8}  {at}  {}  {}  {kind} {detail}{mark}  {}",
         event.hunt,
         event.player,
         effects.join(", ")

@@ -31,6 +31,7 @@ pub(crate) async fn run(
         }
         HuntCommand::Get { hunt } => return get(client, format, hunt).await,
         HuntCommand::List => return list(client, format).await,
+        HuntCommand::Locate { hunt } => return locate(client, format, &hunt).await,
         HuntCommand::Scoreboard { hunt, limit } => {
             let (rows, last) = scoreboard(client, &hunt, limit).await?;
             return print_scoreboard(format, &hunt, &rows, &last);
@@ -58,6 +59,18 @@ fn read_definition(path: &Path) -> Result<proto::HuntDefinition, Failure> {
     document
         .try_into()
         .map_err(|e: document::DocumentError| fault(&e))
+}
+
+async fn locate(client: &Client, format: Format, hunt: &str) -> Result<(), Failure> {
+    let (partition, count) = (client.locate(hunt).await?, client.partitions().await?);
+    match format {
+        Format::Json => output::json(&json!({
+            "hunt": hunt,
+            "partition": partition,
+            "partition_count": count,
+        })),
+        Format::Table => output::line(&format!("{hunt}: partition {partition} of {count}")),
+    }
 }
 
 async fn get(client: &Client, format: Format, hunt: String) -> Result<(), Failure> {
@@ -144,6 +157,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         let hunts = hunts.iter().map(|hunt| {
             json!({
                 "hunt": hunt.id,
+                "partition": hunt.partition,
                 "title": hunt.title,
                 "title_cut": hunt.title_cut,
                 "state": document::hunt_state(hunt.state),

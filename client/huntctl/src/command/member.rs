@@ -7,6 +7,7 @@ use huntlog_client::{CallError, Client};
 use serde_json::{Value, json};
 
 use super::args::{MemberCommand, NewNode};
+use super::partitions;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
@@ -139,7 +140,10 @@ fn failure(error: CallError) -> Failure {
 async fn list(client: &Client, format: Format) -> Result<(), Failure> {
     let list = client.members().await?;
     if format == Format::Json {
+        let behind = list.behind.iter();
+        let behind = behind.map(|it| json!({"node_id": it.node_id, "partitions": it.partitions}));
         return output::json(&json!({
+            "behind": behind.collect::<Vec<_>>(),
             "leader_id": list.leader_id,
             "last_log_index": list.last_log_index,
             "change_in_progress": list.change_in_progress,
@@ -160,6 +164,12 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
     output::table(&columns, list.members.iter().map(|m| row(&list, m)))?;
     if list.change_in_progress {
         output::line("a change is in progress")?;
+    }
+    for behind in &list.behind {
+        let (id, partitions) = (behind.node_id, partitions::in_words(&behind.partitions));
+        output::line(&format!(
+            "the change of node {id} has yet to reach {partitions}"
+        ))?;
     }
     if !list.retired_node_ids.is_empty() {
         let ids: Vec<String> = list.retired_node_ids.iter().map(u64::to_string).collect();

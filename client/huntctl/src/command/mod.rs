@@ -8,6 +8,7 @@ pub(crate) mod leader;
 pub(crate) mod member;
 pub(crate) mod node;
 pub(crate) mod nodes;
+pub(crate) mod partitions;
 pub(crate) mod player;
 pub(crate) mod session;
 pub(crate) mod snapshot;
@@ -29,15 +30,21 @@ async fn append_one(
     events: Vec<proto::Event>,
     expected: Vec<proto::ExpectedRevision>,
 ) -> Result<(), Failure> {
-    let producer = open(client, session).await?;
+    let producer = open(client, session, &events[0].hunt).await?;
+    let count = client.partitions().await?;
     let ticket = producer.append_batch_expecting(events, expected).await?;
     let appended = ticket.await?;
-    print_outcomes(format, &appended)
+    print_outcomes(format, &appended, count)
 }
 
-/// Opens the session to append under. If this fails, no event was sent.
-async fn open(client: &Client, session: &str) -> Result<Producer, Failure> {
-    let opened = client.session(session).await;
+/// Opens the session to append under, in the partition of the first hunt; in others it is opened
+/// when needed. If this fails, no event was sent.
+async fn open(client: &Client, session: &str, first_hunt: &str) -> Result<Producer, Failure> {
+    let opening = async {
+        let producer = client.session(session).await?;
+        producer.at(client.locate(first_hunt).await?).await?;
+        Ok::<_, CallError>(producer)
+    };
     let context = "not applied (NOT_APPLIED): the session was not opened";
     let failure = |error| match error {
         CallError::Refused(refusal)
@@ -52,22 +59,30 @@ async fn open(client: &Client, session: &str) -> Result<Producer, Failure> {
         }
         other => other.into(),
     };
-    opened.map_err(|error| failure(error).during(context))
+    opening
+        .await
+        .map_err(|error| failure(error).during(context))
 }
 
 /// Prints the outcome of each event; fails when one was rejected.
-fn print_outcomes(format: Format, appended: &Appended) -> Result<(), Failure> {
+fn print_outcomes(
+    format: Format,
+    appended: &Appended,
+    partition_count: u32,
+) -> Result<(), Failure> {
     let outcomes = appended.outcomes.as_deref().unwrap_or_default();
     match format {
         Format::Json => output::json(&json!({
+            "partition": appended.partition,
             "log_index": appended.log_index,
             "sequence": appended.sequence,
             "duplicate": appended.duplicate,
             "outcomes": outcomes.iter().map(|o| document::outcome(Some(o))).collect::<Vec<_>>(),
         }))?,
         Format::Table => {
+            let label = partitions::label(appended.partition, partition_count);
             for outcome in outcomes {
-                output::line(&describe(outcome))?;
+                output::line(&format!("{label}{}", describe(outcome)))?;
             }
         }
     }

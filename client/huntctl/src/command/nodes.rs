@@ -38,6 +38,18 @@ impl NodeReport {
         let status = self.status.as_ref().ok()?;
         status.partitions.iter().find(|p| p.partition == partition)
     }
+
+    /// Says why the report lacks this partition.
+    pub(super) fn describe_absence(&self, partition: u32) -> String {
+        let why = match &self.status {
+            Err(_) => "does not answer",
+            Ok(node) if node.quarantined.iter().any(|it| it.partition == partition) => {
+                "quarantined (see `huntctl doctor`)"
+            }
+            Ok(_) => "has no partition",
+        };
+        format!("{}: {why}", self.address)
+    }
 }
 
 /// Fails if every node that answers refuses the caller, which says nothing of their health.
@@ -69,14 +81,13 @@ pub(crate) async fn survey(
         ..options.clone()
     };
     let wanted = client.known_nodes().into_iter().collect();
-    survey_from(wanted, client.partition(), &options).await
+    survey_from(wanted, &options).await
 }
 
-/// Fetches the status of the nodes at the `wanted` addresses, and of every member of
-/// `partition` listed in their answers.
+/// Fetches the status of the nodes at the `wanted` addresses, and of every member listed in
+/// their answers.
 pub(crate) async fn survey_from(
     mut wanted: BTreeSet<String>,
-    partition: u32,
     options: &ClientOptions,
 ) -> Result<Vec<NodeReport>, Failure> {
     let mut asked = BTreeSet::new();
@@ -94,11 +105,12 @@ pub(crate) async fn survey_from(
         });
         asked.append(&mut wanted);
         for report in join_all(answers).await {
-            for member in report
-                .partition(partition)
-                .into_iter()
-                .flat_map(|p| &p.members)
-            {
+            // Partition 0 has the cluster's members; the next stands in if it is quarantined.
+            let first = report
+                .status
+                .iter()
+                .flat_map(|node| node.partitions.first());
+            for member in first.flat_map(|partition| &partition.members) {
                 let address = member.client_address.clone();
                 if !address.is_empty() && !asked.contains(&address) {
                     wanted.insert(address);

@@ -6,6 +6,7 @@ use huntlog_client::{Client, proto};
 use serde_json::{Value, json};
 
 use super::args::SessionCommand;
+use super::partitions;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
@@ -14,20 +15,23 @@ pub(crate) async fn run(
     format: Format,
     command: SessionCommand,
 ) -> Result<(), Failure> {
-    let SessionCommand::List = command;
+    let SessionCommand::List { partition } = command;
+    let count = client.partitions().await?;
     let mut sessions = Vec::new();
-    let mut page_token = String::new();
-    loop {
-        let request = proto::ListSessionsRequest {
-            partition: client.partition(),
-            page_size: 1_000,
-            page_token,
-        };
-        let page = client.sessions(request).await?;
-        sessions.extend(page.sessions);
-        page_token = page.next_page_token;
-        if page_token.is_empty() {
-            break;
+    for partition in partitions::choose(count, partition)? {
+        let mut page_token = String::new();
+        loop {
+            let request = proto::ListSessionsRequest {
+                partition,
+                page_size: 1_000,
+                page_token,
+            };
+            let page = client.at(partition).sessions(request).await?;
+            sessions.extend(page.sessions.into_iter().map(|it| (partition, it)));
+            page_token = page.next_page_token;
+            if page_token.is_empty() {
+                break;
+            }
         }
     }
     let idle = |session: &proto::SessionInfo| {
@@ -37,9 +41,10 @@ pub(crate) async fn run(
             .unwrap_or_default()
     };
     if format == Format::Json {
-        let sessions = sessions.iter().map(|session| {
+        let sessions = sessions.iter().map(|(partition, session)| {
             json!({
                 "session": session.session,
+                "partition": partition,
                 "epoch": session.epoch,
                 "last_sequence": session.last_sequence,
                 "idle_ms": u64::try_from(idle(session).as_millis()).unwrap_or(u64::MAX),
@@ -47,13 +52,16 @@ pub(crate) async fn run(
         });
         return output::json(&Value::Array(sessions.collect()));
     }
-    let rows = sessions.iter().map(|session| {
+    let rows = sessions.iter().map(|(partition, session)| {
         vec![
             session.session.clone(),
             session.epoch.to_string(),
             session.last_sequence.to_string(),
             format!("{:.1?}", idle(session)),
+            partition.to_string(),
         ]
     });
-    output::table(&["SESSION", "EPOCH#", "LAST SEQUENCE#", "IDLE#"], rows)
+    let mut columns = vec!["SESSION", "EPOCH#", "LAST SEQUENCE#", "IDLE#"];
+    columns.extend((count > 1).then_some("PARTITION#"));
+    output::table(&columns, rows)
 }

@@ -3,26 +3,26 @@
 use serde_json::json;
 
 use super::nodes::only;
+use super::partitions::call_each;
 use crate::failure::Failure;
-use crate::output::{self, Format};
+use crate::output::Format;
 use crate::security::Destination;
 
 pub(crate) async fn run(
     destination: &Destination,
     format: Format,
     node: Option<String>,
+    partition: Option<u32>,
 ) -> Result<(), Failure> {
     let node = destination.choose_node(node)?;
-    let answer = only(&node, &destination.options)?.take_snapshot().await?;
-    match format {
-        Format::Json => output::json(&json!({
-            "node": node,
-            "log_index": answer.log_index,
-            "size_bytes": answer.size_bytes,
-        })),
-        Format::Table => output::line(&format!(
-            "{node}: snapshot of log index {}, {} bytes",
-            answer.log_index, answer.size_bytes
-        )),
-    }
+    let client = only(&node, &destination.options)?;
+    call_each(&client, format, partition, async |client| {
+        let answer = client.take_snapshot().await?;
+        let (index, bytes) = (answer.log_index, answer.size_bytes);
+        Ok((
+            json!({"node": node, "log_index": index, "size_bytes": bytes}),
+            format!("{node}: snapshot of log index {index}, {bytes} bytes"),
+        ))
+    })
+    .await
 }

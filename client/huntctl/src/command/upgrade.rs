@@ -8,6 +8,7 @@ use serde_json::json;
 use tonic::Code;
 
 use super::nodes::NodeReport;
+use super::partitions;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
@@ -51,16 +52,14 @@ pub(crate) fn level(partition: &proto::PartitionStatus) -> u32 {
 }
 
 impl Levels {
-    /// Collects the levels from the nodes' reports.
-    pub(crate) fn of(partition: u32, reports: &[NodeReport]) -> Self {
+    /// Collects the levels from the nodes' reports of partition 0, which the others follow.
+    pub(crate) fn of(reports: &[NodeReport]) -> Self {
         let answers = || {
             reports
                 .iter()
                 .filter_map(|report| report.status.as_ref().ok())
         };
-        let in_force = reports
-            .iter()
-            .filter_map(|report| report.partition(partition));
+        let in_force = reports.iter().filter_map(|report| report.partition(0));
         let highest = answers().map(|node| range(node).1).max();
         let highest = highest.unwrap_or(FIRST_LEVEL);
         let below = answers()
@@ -73,7 +72,7 @@ impl Levels {
             in_force: in_force.map(level).max().unwrap_or(FIRST_LEVEL),
             highest,
             below: below.collect(),
-            silent: silent_members(partition, reports),
+            silent: silent_members(0, reports),
         }
     }
 
@@ -188,20 +187,17 @@ fn judge(partition: u32, reports: &[NodeReport]) -> Verdict {
     let mut faults = silent_members(partition, reports);
     let mut releases = BTreeMap::<String, Vec<u64>>::new();
     let mut leaders = BTreeSet::new();
-    let mut digests = BTreeMap::<u64, BTreeSet<&[u8]>>::new();
+    let mut replicas = Vec::new();
     for report in reports {
         let Ok(node) = &report.status else { continue };
         let id = node.node_id;
         releases.entry(node.version.clone()).or_default().push(id);
         let Some(part) = report.partition(partition) else {
-            faults.push(format!("node {id} has no partition {partition}"));
+            faults.push(report.describe_absence(partition));
             continue;
         };
         leaders.insert(part.leader_id);
-        digests
-            .entry(part.digest_log_index)
-            .or_default()
-            .insert(&part.digest);
+        replicas.push(part);
         if node.draining {
             faults.push(format!("node {id} is drained: take it back into service"));
         } else if !part.ready {
@@ -220,7 +216,7 @@ fn judge(partition: u32, reports: &[NodeReport]) -> Verdict {
         let names: Vec<_> = releases.keys().cloned().collect();
         faults.push(format!("more than two releases run: {}", names.join(", ")));
     }
-    if digests.values().any(|found| found.len() > 1) {
+    if partitions::digests_differ(&replicas) {
         faults.push("the nodes' digests differ at the same log index".to_owned());
     }
     let leader = match leaders.len() {
@@ -295,14 +291,16 @@ fn order(reports: &[NodeReport], leader: u64) -> Vec<u64> {
 }
 
 /// Prints whether the next node may be taken down, and which one it is.
-pub(crate) fn check(partition: u32, format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
-    let levels = Levels::of(partition, reports);
+pub(crate) fn check(format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
+    let levels = Levels::of(reports);
     let Verdict {
-        faults,
         order,
         releases,
         leader,
-    } = judge(partition, reports);
+        ..
+    } = judge(0, reports);
+    let count = partitions::count(reports);
+    let faults = partitions::merge_faults(count, |partition| judge(partition, reports).faults);
     let next = order.first().filter(|_| faults.is_empty());
     match format {
         Format::Json => output::json(&json!({
@@ -324,6 +322,7 @@ pub(crate) fn check(partition: u32, format: Format, reports: &[NodeReport]) -> R
             }
             if let Some(next) = next {
                 let last = match (*next == leader, releases.len()) {
+                    _ if count > 1 => "; it hands its leaderships over when it stops",
                     (true, _) => "; it leads, and hands leadership over when it stops",
                     (false, 1) => "; the leader goes last",
                     (false, _) => "",
@@ -400,14 +399,14 @@ mod tests {
 
     #[test]
     fn finalize_waits_for_everybody() {
-        let line = |reports: &[NodeReport]| Levels::of(0, reports).line();
+        let line = |reports: &[NodeReport]| Levels::of(reports).line();
         let told = line(&cluster([NEW, OLD, NEW]));
         assert!(
             told.contains("level 2 is not possible yet: node 2 (0.1.0) reads 1"),
             "{told}"
         );
         let mut reports = cluster([NEW, NEW, NEW]);
-        assert_eq!(Levels::of(0, &reports).finalize_to(), Some(2));
+        assert_eq!(Levels::of(&reports).finalize_to(), Some(2));
         for report in &mut reports {
             if let Ok(node) = &mut report.status {
                 node.partitions[0].feature_level = 2;
@@ -430,7 +429,7 @@ mod tests {
             address: "node9:7650".to_owned(),
             status: Err(CallError::Closed),
         });
-        assert_eq!(Levels::of(0, &reports).finalize_to(), Some(2));
+        assert_eq!(Levels::of(&reports).finalize_to(), Some(2));
         assert_eq!(judge(0, &reports).faults, [""; 0]);
         let silent = silent_members(0, &reports[3..]);
         assert!(silent[0].starts_with("node9:7650: "), "{silent:?}");

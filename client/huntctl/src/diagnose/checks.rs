@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 
 use huntlog_conditions::Condition;
-use huntlog_conditions::thresholds::{LEADER_CHANGES, REFUSALS};
+use huntlog_conditions::thresholds::REFUSALS;
 
-use super::finding::{Evidence, Finding};
+use super::finding::{Evidence, Finding, about_partitions};
 use super::sample::{NodeSample, Replicas, Sample};
 use super::{cluster_checks as cluster, node_checks as node};
 
@@ -28,20 +28,18 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
             .collect()
     };
     let partitions = |check: fn(&Replicas<'_>) -> Option<String>| {
-        let found = sample.partitions().into_iter().filter_map(|it| {
-            Some(format!(
-                "partition {}: {}",
-                it.newest.partition,
-                check(&it)?
-            ))
-        });
-        found.map(Evidence::of_cluster).collect()
+        let all = sample.partitions().into_iter();
+        let found = all.filter_map(|it| Some((it.newest.partition, check(&it)?)));
+        Vec::from_iter(about_partitions(found).map(Evidence::of_cluster))
     };
     let lately = |counter, most, what| nodes(&|it| node::counted_lately(it, counter, most, what));
     match condition {
         Failed | Starting | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
-        | SnapshotFailed | JobFailed | DataDirUnusable => nodes(&|it| it.report_of(condition)),
-        LeaderSilent => nodes(&node::leader_silent),
+        | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind => {
+            nodes(&|it| it.report_of(condition))
+        }
+        PartitionQuarantined => nodes(&node::quarantined),
+        LeaderSilent => nodes(&|it| it.report_of_any(node::LEADERLESS)),
         Draining => nodes(&node::draining),
         ClockSkew => nodes(&node::clock_skew),
         DiskHangs => nodes(&node::disk_hangs),
@@ -58,7 +56,8 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         PartialAnswer => cluster::partial_answers(sample),
         OtherCluster => cluster::strangers(sample),
         LeadersDisagree => partitions(cluster::leaders_disagree),
-        LeaderChanges => lately("huntlog_leader_changes_total", LEADER_CHANGES, "changes"),
+        LeaderChanges => nodes(&|it| node::leader_changes(it, sample)),
+        LeadersUneven => Vec::from_iter(cluster::leaders_uneven(sample).map(Evidence::of_cluster)),
         PeerUnreachable => nodes(&|it| node::peer_unreachable(it, sample)),
         PeerSlow => nodes(&node::peer_slow),
         ReplicaLagging => nodes(&|it| node::replica_lagging(it, sample)),

@@ -6,13 +6,16 @@ use huntlog_client::proto;
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::{PEER_SILENCE_SECONDS, SHARED_SETTINGS};
 
-use super::finding::Evidence;
-use super::node_checks::{leader_silent, partial_answer};
+use super::finding::{Evidence, name_partitions};
+use super::node_checks::{LEADERLESS, partial_answer};
 use super::sample::{NodeSample, Replicas, Sample, in_seconds};
 use crate::command::upgrade;
 
 /// A voter counts as up if its last heartbeat is more recent than this.
 const HEARD_SECONDS_MAX: f64 = 1.0;
+/// The uptime after which a node should lead its share, as a multiple of
+/// `cluster.balance_after_seconds`.
+const BALANCE_FACTOR: f64 = 3.0;
 
 /// Returns the evidence of addresses that gave no status, each for its cause.
 pub(super) fn at_addresses(causes: &[(String, String)], sample: &Sample) -> Vec<Evidence> {
@@ -53,7 +56,6 @@ fn voters<'a>(partition: &Replicas<'a>) -> Vec<&'a proto::Member> {
 /// Returns the failure tolerance that the voters themselves report. Their gauges are combined
 /// as in the Prometheus rule `huntlog:failure_tolerance`.
 fn voters_to_spare(partition: &Replicas<'_>) -> Option<f64> {
-    let label = partition.newest.partition.to_string();
     let (mut counts, mut hung, mut is_settled) = (Vec::new(), 0.0, true);
     for (node, _) in &partition.all {
         // The gauges are unreliable just after a node starts, because its peers have not
@@ -61,8 +63,8 @@ fn voters_to_spare(partition: &Replicas<'_>) -> Option<f64> {
         is_settled &= node
             .uptime_seconds()
             .is_none_or(|it| it > PEER_SILENCE_SECONDS);
-        let metrics = node.metrics.with_label("partition", &label);
-        if let Some(count) = metrics.sum("huntlog_failure_tolerance") {
+        let tolerances = node.metrics.by_partition("huntlog_failure_tolerance");
+        if let Some(&count) = tolerances.get(&partition.newest.partition) {
             counts.push(count);
             hung += f64::from(node.report_of(Condition::DiskHangs).is_some());
         }
@@ -118,8 +120,10 @@ pub(super) fn failure_tolerance_zero(partition: &Replicas<'_>) -> Option<String>
 
 pub(super) fn no_leader(partition: &Replicas<'_>) -> Option<String> {
     let led = partition.all.iter().any(|(node, replica)| {
-        replica.ready
-            || (replica.leader_id != 0 && node.missing.is_none() && leader_silent(node).is_none())
+        let is_silent = node
+            .reports_of(LEADERLESS)
+            .contains_key(&Some(replica.partition));
+        replica.ready || (replica.leader_id != 0 && node.missing.is_none() && !is_silent)
     });
     let (count, term) = (partition.all.len(), partition.newest.term);
     (!led).then(|| format!("0 of {count} answering nodes have a working leader, in term {term}"))
@@ -145,6 +149,21 @@ pub(super) fn leaders_disagree(partition: &Replicas<'_>) -> Option<String> {
     differences(knowing.map(|(node, it)| (*node, format!("leader {}", it.leader_id))))
 }
 
+/// Compares how many partitions the voters in service lead.
+pub(super) fn leaders_uneven(sample: &Sample) -> Option<String> {
+    let voters = voters(sample.partitions().first()?);
+    let fit = sample.nodes.iter().filter(|node| {
+        let wait = node.config["cluster.balance_after_seconds"].as_f64();
+        voters.iter().any(|it| it.node_id == node.status.node_id)
+            && node.status.partitions.iter().any(|it| it.ready)
+            && node.uptime_seconds() > wait.map(|seconds| BALANCE_FACTOR * seconds)
+    });
+    let counts = fit.clone().map(NodeSample::partitions_led);
+    let is_uneven = counts.clone().max()? > counts.min()? + 1;
+    differences(fit.map(|node| (node, format!("{} led", node.partitions_led()))))
+        .filter(|_| is_uneven)
+}
+
 pub(super) fn digests_differ(partition: &Replicas<'_>) -> Option<String> {
     let applied = || partition.all.iter().filter(|(_, it)| !it.digest.is_empty());
     applied().find_map(|(_, one)| {
@@ -161,15 +180,19 @@ pub(super) fn even_voters(partition: &Replicas<'_>) -> Option<String> {
 }
 
 pub(super) fn learners(sample: &Sample) -> Vec<Evidence> {
-    let found = sample
-        .partitions()
-        .into_iter()
-        .flat_map(|Replicas { newest, .. }| {
-            newest.members.iter().filter(|it| !it.voter).map(|learner| {
-                let text = format!("it has no vote in partition {}", newest.partition);
-                Evidence::of_address(Some(learner.node_id), &learner.client_address, text)
-            })
-        });
+    let mut learners = BTreeMap::<_, Vec<_>>::new();
+    for Replicas { newest, .. } in sample.partitions() {
+        for it in newest.members.iter().filter(|it| !it.voter) {
+            learners
+                .entry((it.node_id, &it.client_address))
+                .or_default()
+                .push(newest.partition);
+        }
+    }
+    let found = learners.into_iter().map(|((id, address), partitions)| {
+        let text = format!("it has no vote in {}", name_partitions(&partitions));
+        Evidence::of_address(Some(id), address, text)
+    });
     found.collect()
 }
 

@@ -9,8 +9,9 @@ use crate::failure::Failure;
 use crate::output::{self, Format};
 
 /// The columns of the slow-request table: each heading, and its key in the JSON log line.
-const COLUMNS: [(&str, &str); 13] = [
+const COLUMNS: [(&str, &str); 14] = [
     ("ENDED", "timestamp"),
+    ("PARTITION#", "partition"),
     ("SESSION", "session"),
     ("SEQUENCE#", "sequence"),
     ("OUTCOME", "outcome"),

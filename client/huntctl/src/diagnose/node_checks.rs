@@ -7,6 +7,7 @@
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::*;
 
+use super::finding::about_partitions;
 use super::sample::{NodeSample, Sample, in_seconds};
 use crate::exposition::Exposition;
 
@@ -16,6 +17,8 @@ const APPEND_TYPICAL_SECONDS: f64 = 4.0 * APPEND_SECONDS;
 /// The maximum skew between a node's clock and this computer's. This check catches clocks that
 /// are all wrong by the same amount.
 const OWN_CLOCK_SECONDS: f64 = 60.0;
+/// The conditions of a replica that has no working leader.
+pub(super) const LEADERLESS: &[Condition] = &[Condition::LeaderSilent, Condition::NoLeader];
 const MIB: f64 = (1 << 20) as f64;
 
 /// Returns a histogram's typical latency: max(median, p95 / 4). The p95 term reveals repeated
@@ -57,9 +60,27 @@ pub(super) fn handshakes_refused(node: &NodeSample) -> Option<String> {
     Some(format!("in the last {seconds:.0} s, {refused}"))
 }
 
-pub(super) fn leader_silent(node: &NodeSample) -> Option<String> {
-    node.report_of(Condition::LeaderSilent)
-        .or(node.report_of(Condition::NoLeader))
+pub(super) fn quarantined(node: &NodeSample) -> Option<String> {
+    let all = node.status.quarantined.iter();
+    about_partitions(all.map(|it| (it.partition, it.reason.replace('\n', "; "))))
+}
+
+/// Checks how often each partition's leader has changed. Transfers that even out the leaders do
+/// not count; only the old leader knows of them.
+pub(super) fn leader_changes(node: &NodeSample, sample: &Sample) -> Option<String> {
+    let mut changes = node.lately.by_partition("huntlog_leader_changes_total");
+    for other in &sample.nodes {
+        for (partition, count) in other.lately.by_partition("huntlog_leaders_balanced_total") {
+            *changes.entry(partition).or_default() -= count;
+        }
+    }
+    let seconds = node.lately_seconds()?;
+    let often = changes
+        .into_iter()
+        .filter(|(_, count)| *count > LEADER_CHANGES);
+    about_partitions(
+        often.map(|(of, count)| (of, format!("{count} changes in the last {seconds:.0} s"))),
+    )
 }
 
 pub(super) fn draining(node: &NodeSample) -> Option<String> {
@@ -197,15 +218,15 @@ pub(super) fn unknown_outcomes(node: &NodeSample) -> Option<String> {
 
 pub(super) fn subscriber_lagging(node: &NodeSample) -> Option<String> {
     let gauge = "huntlog_subscriber_lag_events_max";
-    let (lag, grown) = (node.metrics.value(gauge), node.added.sum(gauge)?);
-    // Require that the lag was already high in the first sample: a subscriber that started
-    // after that sample may still catch up.
-    (lag - grown > SUBSCRIBER_LAG_EVENTS && grown >= 0.0).then(|| {
-        format!(
-            "{lag} events behind, {grown} more than {:.0} s ago",
-            node.added_seconds
-        )
-    })
+    let added = node.added.by_partition(gauge);
+    let lags = node.metrics.by_partition(gauge).into_iter();
+    about_partitions(lags.filter_map(|(partition, lag)| {
+        let (grown, seconds) = (*added.get(&partition)?, node.added_seconds);
+        let text = format!("{lag} events behind, {grown} more than {seconds:.0} s ago");
+        // Require that the lag was already high in the first sample: a subscriber that started
+        // after that sample may still catch up.
+        (lag - grown > SUBSCRIBER_LAG_EVENTS && grown >= 0.0).then_some((partition, text))
+    }))
 }
 
 fn limit_of(node: &NodeSample, what: &str) -> Option<f64> {
@@ -222,11 +243,14 @@ pub(super) fn near_limit(node: &NodeSample) -> Option<String> {
     joined(
         limits
             .filter(|(what, _)| !what.ends_with("_bytes"))
-            .flat_map(|(what, limit)| {
-                let gauges = node.metrics.by_label(&format!("huntlog_{what}"), "");
-                gauges
-                    .into_iter()
-                    .filter_map(move |(_, used)| nearly_used(used, limit, what))
+            .filter_map(|(what, limit)| {
+                let gauge = format!("huntlog_{what}");
+                let each = node.metrics.by_partition(&gauge);
+                if each.is_empty() {
+                    return nearly_used(node.metrics.sum(&gauge)?, limit, what);
+                }
+                let near = |(of, used)| Some((of, nearly_used(used, limit, what)?));
+                about_partitions(each.into_iter().filter_map(near))
             }),
     )
 }
@@ -304,15 +328,15 @@ pub(super) fn unsafe_file_system(node: &NodeSample) -> Option<String> {
 pub(super) fn snapshot_stale(node: &NodeSample) -> Option<String> {
     let every = node.config["snapshot.every_seconds"].as_f64()?;
     let gauge = "huntlog_snapshot_pending_bytes";
-    let ages = node
-        .metrics
-        .by_label("huntlog_snapshot_age_seconds", "partition");
-    joined(ages.into_iter().filter_map(|(partition, age)| {
-        let bytes = node.metrics.with_label("partition", partition).value(gauge);
-        let new_bytes = node.added.with_label("partition", partition).sum(gauge)?;
-        (age > SNAPSHOT_FACTOR * every && bytes > new_bytes.max(0.0)).then(|| {
-            format!("none of partition {partition} for {age:.0} s, with {bytes} bytes of new log")
-        })
+    let (pending, added) = (
+        node.metrics.by_partition(gauge),
+        node.added.by_partition(gauge),
+    );
+    let ages = node.metrics.by_partition("huntlog_snapshot_age_seconds");
+    about_partitions(ages.into_iter().filter_map(|(partition, age)| {
+        let (bytes, new_bytes) = (*pending.get(&partition)?, added.get(&partition)?);
+        let text = format!("none for {age:.0} s, with {bytes} bytes of new log");
+        (age > SNAPSHOT_FACTOR * every && bytes > new_bytes.max(0.0)).then_some((partition, text))
     }))
 }
 

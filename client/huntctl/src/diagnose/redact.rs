@@ -10,6 +10,7 @@ use sha2::{Digest as _, Sha256};
 /// filter can quote the value of a field. Nor are `tls.key` and `tls.peer_key`, where a key can
 /// have been pasted in place of its path.
 const CONFIG_KEYS: &str = "node.id node.data_dir cluster.name cluster.initial_members \
+    cluster.partitions cluster.balance_after_seconds \
     listen.client listen.peer listen.admin raft.heartbeat_ms raft.election_min_ms \
     raft.election_max_ms raft.ignore_digests_through snapshot.every_bytes \
     snapshot.every_seconds retention.max_age_seconds retention.max_bytes log.format \

@@ -9,6 +9,7 @@ use huntlog_conditions::Condition;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
+use super::finding::about_partitions;
 use crate::command::nodes::{NodeReport, only, survey_from};
 use crate::exposition::Exposition;
 use crate::failure::Failure;
@@ -80,7 +81,7 @@ impl Sampler {
     pub(super) async fn sample_after(&mut self, interval: Duration) -> Result<Sample, Failure> {
         sleep_until(self.last_taken + interval).await;
         let known = self.endpoints.iter().chain(self.last.keys()).cloned();
-        let reports = survey_from(known.collect(), 0, &self.options).await?;
+        let reports = survey_from(known.collect(), &self.options).await?;
         let given = self.endpoints.iter();
         let given = given.filter_map(|address| reports.iter().find(|it| it.address == *address));
         let meant = given
@@ -197,9 +198,47 @@ impl NodeSample {
 
     /// Returns the node's message for `condition`, if the node reports that condition.
     pub(super) fn report_of(&self, condition: Condition) -> Option<String> {
-        let mut all = self.diagnostics.conditions.iter();
-        all.find(|it| it.code == condition.row().id)
-            .map(|it| it.message.replace('\n', "; "))
+        self.report_of_any(&[condition])
+    }
+
+    /// Returns the node's message for the first of `conditions` that it reports. With several
+    /// partitions, returns that of each partition concerned.
+    pub(super) fn report_of_any(&self, conditions: &[Condition]) -> Option<String> {
+        let mut reports = self.reports_of(conditions);
+        if self.status.partition_count <= 1 || reports.contains_key(&None) {
+            return reports.pop_first().map(|(_, text)| text);
+        }
+        about_partitions(
+            reports
+                .into_iter()
+                .filter_map(|(of, text)| Some((of?, text))),
+        )
+    }
+
+    /// Returns, by partition, the message of the first of `conditions` that is reported for it.
+    pub(super) fn reports_of(&self, conditions: &[Condition]) -> BTreeMap<Option<u32>, String> {
+        let mut reports = BTreeMap::new();
+        for code in conditions.iter().map(|it| it.row().id) {
+            for it in self
+                .diagnostics
+                .conditions
+                .iter()
+                .filter(|it| it.code == code)
+            {
+                reports
+                    .entry(it.partition)
+                    .or_insert_with(|| it.message.replace('\n', "; "));
+            }
+        }
+        reports
+    }
+
+    /// Returns the number of partitions that the node leads, by its own account.
+    pub(super) fn partitions_led(&self) -> usize {
+        let replicas = self.status.partitions.iter();
+        replicas
+            .filter(|it| it.role() == proto::Role::Leader)
+            .count()
     }
 }
 

@@ -6,6 +6,7 @@ use huntlog_conditions::Condition;
 use serde_json::json;
 
 use super::checks::examine_sample;
+use super::finding::about_partitions;
 use super::redact::Redactor;
 use super::sample::{NodeSample, Sample};
 use crate::exposition::Exposition;
@@ -70,6 +71,32 @@ fn conditions_that_cannot_be_provoked_are_found() {
         }
         assert_eq!(found_in(&sample), [*condition]);
     }
+}
+
+#[test]
+fn evidence_about_many_partitions_is_one_short_line() {
+    let terms = (0..64).map(|it| {
+        (
+            it,
+            format!("term {}", if it < 60 && it != 5 { 1 } else { it }),
+        )
+    });
+    assert_eq!(
+        about_partitions(terms).expect("evidence"),
+        "partitions 0-4, 6-59: term 1; partition 5: term 5; partition 60: term 60; \
+         partitions 61-63: likewise"
+    );
+}
+
+#[test]
+fn transfers_that_even_out_the_leaders_are_no_flapping() {
+    let mut sample = healthy_sample();
+    sample.nodes[0].diagnostics.uptime = Some(prost_types::Duration::default());
+    sample.nodes[0].lately = Exposition::parse("huntlog_leader_changes_total{partition=\"0\"} 5");
+    sample.nodes[1].lately = Exposition::parse("huntlog_leaders_balanced_total{partition=\"1\"} 2");
+    assert_eq!(found_in(&sample), [Condition::LeaderChanges]);
+    sample.nodes[2].lately = Exposition::parse("huntlog_leaders_balanced_total{partition=\"0\"} 2");
+    assert_eq!(found_in(&sample), []);
 }
 
 #[test]

@@ -73,7 +73,16 @@ fn print_sample(sample: &Sample, format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         return output::json(&json!({"nodes": rows, "health": cluster}));
     }
-    output::table_of_json(&COLUMNS, &rows)?;
+    let mut columns = COLUMNS;
+    if sample
+        .nodes
+        .iter()
+        .any(|node| node.status.partition_count > 1)
+    {
+        let leader = columns.iter_mut().filter(|(_, key)| *key == "leader_id");
+        leader.for_each(|column| *column = ("LEADS#", "partitions_led"));
+    }
+    output::table_of_json(&columns, &rows)?;
     for Evidence { address, text, .. } in partial_answers(sample) {
         output::line(&format!("{}: {text}", address.unwrap_or_default()))?;
     }
@@ -106,7 +115,10 @@ fn health_at(address: Option<&str>, findings: &[Finding]) -> String {
 }
 
 fn figures_of(node: &NodeSample, sample: &Sample) -> Value {
-    let replica = node.status.partitions.first();
+    // A node that leads any partition is shown as a leader.
+    let replicas = &node.status.partitions;
+    let led = replicas.iter().find(|it| it.role() == proto::Role::Leader);
+    let replica = led.or(replicas.first());
     let in_ms = |histogram, quantile| Some(node.added.quantile(histogram, quantile)? * 1e3);
     // The append latency that this node's clients see. On a follower it includes forwarding.
     let appends = match replica.map(proto::PartitionStatus::role) {
@@ -118,7 +130,8 @@ fn figures_of(node: &NodeSample, sample: &Sample) -> Value {
         "node_id": node.status.node_id,
         "address": node.address,
         "role": replica.map(role),
-        "leader_id": replica.map(|it| it.leader_id).filter(|id| *id != 0),
+        "leader_id": replica.map(|it| it.leader_id).filter(|id| *id != 0 && node.status.partition_count <= 1),
+        "partitions_led": node.partitions_led(),
         "events_per_second": events.map(|events| events / node.added_seconds),
         "p50_ms": in_ms(appends, 0.5),
         "p99_ms": in_ms(appends, 0.99),

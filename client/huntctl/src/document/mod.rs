@@ -106,6 +106,7 @@ pub(crate) fn committed(event: &proto::CommittedEvent) -> Value {
         proto::Origin::Unspecified => "unknown",
     };
     json!({
+        "partition": event.partition,
         "offset": event.offset,
         "revision": event.revision,
         "log_index": event.log_index,

@@ -138,7 +138,7 @@ async fn common_end(client: &Client, ledger: &Ledger) -> Result<u64, Failure> {
         .map_or(0, |(last, _)| last + 1);
     // This read is linearizable: the leader confirms the end with a quorum. A single node's
     // own end can be out of date.
-    let mut reader = client.read(proto::ReadRequest {
+    let mut reader = client.at(ledger.partition).read(proto::ReadRequest {
         from_offset: acknowledged,
         max_events: 1,
         ..Default::default()
@@ -169,7 +169,7 @@ async fn examine(
     if end == 0 {
         return Ok(findings);
     }
-    let node = only(address, options)?;
+    let node = only(address, options)?.at(ledger.partition);
     let stale = proto::Stale { min_offset: end };
     let mut reader = node.read(proto::ReadRequest {
         max_events: end,

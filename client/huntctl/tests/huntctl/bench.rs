@@ -274,6 +274,24 @@ async fn a_killed_leader_costs_no_event_and_a_broken_condition_is_told() {
     assert!(stderr(&output).contains(words), "{}", stderr(&output));
 }
 
+#[tokio::test]
+async fn a_load_over_partitions_is_delivered_and_read_back() {
+    let line = "bench mix --spawn 1 --partitions 4 --batch 4 --rate 400 --warm-up 0s --duration 1s --verify --assert errors=0,rejected=0,undelivered=0 -o json";
+    let output = huntctl(&Vec::from_iter(line.split(' '))).await;
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    let told: Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
+    assert_eq!(told["verified"]["events"], 400, "{told:#}");
+}
+
+#[tokio::test]
+async fn a_failover_of_some_partitions_measures_the_others_too() {
+    let line = "bench failover --spawn 3 --partitions 4 --kills 1 --assert lost=0,others_max>0ms";
+    let mut command = command(&Vec::from_iter(line.split(' ')));
+    command.env("HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS", "1");
+    let output = command.output().await.expect("huntctl starts");
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+}
+
 /// Counts the nodes' processes that were started with files in this directory.
 fn processes_of(dir: &Path) -> usize {
     let processes = std::fs::read_dir("/proc").expect("/proc").flatten();

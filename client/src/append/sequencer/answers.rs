@@ -145,6 +145,11 @@ impl<P, R> Sequencer<P, R> {
             // The node has read no batch, so the loss of the stream makes none unknown.
             self.in_flight.clear();
         }
+        self.note_refusal(refusal);
+    }
+
+    /// Records a refusal, for the batches that run out of time.
+    pub(crate) fn note_refusal(&mut self, refusal: Arc<Refusal>) {
         self.last_refusal = Some(refusal);
     }
 

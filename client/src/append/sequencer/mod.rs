@@ -239,6 +239,11 @@ impl<P, R> Sequencer<P, R> {
         self.in_flight.len()
     }
 
+    /// Returns the epoch and the sequence of the answer that is due next.
+    pub(super) fn awaited(&self) -> Option<(u64, u64)> {
+        Some((self.epoch, self.in_flight.front()?.sequence))
+    }
+
     /// Returns the epoch under which batches are sent; 0 before the first opening.
     #[must_use]
     pub fn epoch(&self) -> u64 {
@@ -402,6 +407,10 @@ impl<P, R> Sequencer<P, R> {
             };
             self.abandon(index, cause);
             index += 1;
+        }
+        if self.epoch == 0 {
+            // The first opening numbers all batches anew, so a failed one leaves no hole.
+            self.pending.retain(|batch| !batch.is_abandoned());
         }
         self.settle_if_quiet();
         self.in_flight

@@ -8,7 +8,8 @@ use huntlog_client::proto;
 use huntlog_client::proto::append_stream_response::Result as InBand;
 use huntlog_client::proto::subscribe_request::Start;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::{ReceiverStream, WatchStream};
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -72,9 +73,9 @@ impl Service {
     }
 
     /// Creates a response, which names the leader unless this node leads.
-    fn respond<T>(&self, message: T) -> Response<T> {
+    fn respond<T>(&self, partition: u32, message: T) -> Response<T> {
         let mut response = Response::new(message);
-        if let Some(leader) = self.shared.state().leader
+        if let Some(leader) = self.shared.state().at(partition).leader
             && leader != self.index
         {
             let address = self.shared.addresses[leader].to_string();
@@ -84,9 +85,9 @@ impl Service {
         response
     }
 
-    async fn wait(&self, ready: impl Fn(&super::State) -> bool) {
+    async fn wait(&self, ready: impl Fn(&mut super::State) -> bool) {
         let mut changes = self.shared.changed.subscribe();
-        while !ready(&self.shared.state()) {
+        while !ready(&mut self.shared.state()) {
             if changes.changed().await.is_err() {
                 return;
             }
@@ -101,8 +102,9 @@ enum Next {
 }
 
 impl Service {
-    fn take(&self, batch: &proto::Batch) -> Next {
+    fn take(&self, partition: u32, batch: &proto::Batch) -> Next {
         let mut state = self.shared.state();
+        let state = state.at(partition);
         *state.received.entry(self.index).or_default() += 1;
         let unanswered = state.unanswered.entry(batch.session.clone()).or_default();
         *unanswered += 1;
@@ -110,6 +112,7 @@ impl Service {
         state.unanswered_total_max = state.unanswered_total().max(state.unanswered_total_max);
         let answer = |result| {
             Next::Answer(proto::AppendStreamResponse {
+                partition,
                 session: batch.session.clone(),
                 epoch: batch.epoch,
                 sequence: batch.sequence,
@@ -135,6 +138,7 @@ impl Service {
             Some(Fault::Misnumber) => {
                 let result = state.append(batch);
                 Next::Answer(proto::AppendStreamResponse {
+                    partition,
                     session: batch.session.clone(),
                     epoch: batch.epoch,
                     sequence: batch.sequence + 1_000,
@@ -181,7 +185,7 @@ impl Service {
         });
         while let Ok(Some(request)) = requests.message().await {
             let batch = request.batch.unwrap_or_default();
-            let next = self.take(&batch);
+            let next = self.take(request.partition, &batch);
             self.shared.touch();
             match next {
                 Next::Answer(answer) => drop(held_sender.send(answer)),
@@ -197,7 +201,7 @@ impl Service {
     /// Sends the log from an offset on, to the end or for ever.
     async fn send_log<T>(
         self,
-        mut from: u64,
+        (partition, mut from): (u32, u64),
         most: u64,
         filter: proto::Filter,
         follow: bool,
@@ -211,8 +215,11 @@ impl Service {
         let mut sent = 0;
         loop {
             let (log, break_after) = {
-                let state = self.shared.state();
-                (state.log_of(self.index), state.break_reads_after)
+                let mut state = self.shared.state();
+                (
+                    state.at(partition).log_of(self.index),
+                    state.break_reads_after,
+                )
             };
             let end = log.len() as u64;
             let first = usize::try_from(from).expect("small");
@@ -246,7 +253,8 @@ impl Service {
             if sender.send(Ok(page(Vec::new(), from, end))).await.is_err() {
                 return;
             }
-            self.wait(|state| state.log.len() as u64 > from).await;
+            self.wait(|state| state.at(partition).log.len() as u64 > from)
+                .await;
         }
     }
 }
@@ -261,13 +269,13 @@ impl proto::event_service_server::EventService for Service {
         if request.session.len() > 128 {
             return Err(status(&failure(Code::InvalidArgument, "INVALID", true)));
         }
-        if self.shared.state().leader.is_none() {
+        if self.shared.state().at(request.partition).leader.is_none() {
             return Err(status(&Self::no_leader()));
         }
-        let opened = self.shared.state().open(&request);
+        let opened = self.shared.state().at(request.partition).open(&request);
         let opened = opened.map_err(|refused| status(&refused))?;
         self.shared.touch();
-        Ok(self.respond(opened))
+        Ok(self.respond(request.partition, opened))
     }
 
     async fn append(
@@ -283,10 +291,14 @@ impl proto::event_service_server::EventService for Service {
         &self,
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
+        let partition = request.metadata().get("huntlog-partition");
+        let partition = partition
+            .and_then(|it| it.to_str().ok()?.parse().ok())
+            .expect("named");
         let (sender, receiver) = mpsc::channel(64);
         self.shared.state().unanswered.clear();
         tokio::spawn(self.clone().serve_appends(request.into_inner(), sender));
-        Ok(self.respond(Box::pin(ReceiverStream::new(receiver))))
+        Ok(self.respond(partition, Box::pin(ReceiverStream::new(receiver))))
     }
 
     type ReadStream = Answers<proto::ReadResponse>;
@@ -296,7 +308,7 @@ impl proto::event_service_server::EventService for Service {
         request: Request<proto::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let request = request.into_inner();
-        let end = self.shared.state().log.len() as u64;
+        let end = self.shared.state().at(request.partition).log.len() as u64;
         if request.from_offset > end {
             return Err(status(&failure(Code::OutOfRange, "OUT_OF_RANGE", true)));
         }
@@ -321,7 +333,14 @@ impl proto::event_service_server::EventService for Service {
         };
         let filter = request.filter.unwrap_or_default();
         let service = self.clone();
-        tokio::spawn(service.send_log(request.from_offset, most, filter, false, page, sender));
+        tokio::spawn(service.send_log(
+            (request.partition, request.from_offset),
+            most,
+            filter,
+            false,
+            page,
+            sender,
+        ));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
@@ -332,7 +351,7 @@ impl proto::event_service_server::EventService for Service {
         request: Request<proto::SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let request = request.into_inner();
-        let end = self.shared.state().log.len() as u64;
+        let end = self.shared.state().at(request.partition).log.len() as u64;
         let from = match request.start {
             Some(Start::FromOffset(offset)) => offset,
             _ => end,
@@ -345,7 +364,14 @@ impl proto::event_service_server::EventService for Service {
         };
         let filter = request.filter.unwrap_or_default();
         let service = self.clone();
-        tokio::spawn(service.send_log(from, u64::MAX, filter, true, page, sender));
+        tokio::spawn(service.send_log(
+            (request.partition, from),
+            u64::MAX,
+            filter,
+            true,
+            page,
+            sender,
+        ));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 }
@@ -391,8 +417,15 @@ impl proto::hunt_service_server::HuntService for Service {
         Ok(Response::new(proto::ListHuntsResponse {
             next_page_token: next.map(|hunt| hunt.id.clone()).unwrap_or_default(),
             hunts: first.into_iter().collect(),
-            as_of: None,
+            ..Default::default()
         }))
+    }
+
+    async fn locate_hunt(
+        &self,
+        _: Request<proto::LocateHuntRequest>,
+    ) -> Result<Response<proto::LocateHuntResponse>, Status> {
+        Err(Status::unimplemented("the library computes it"))
     }
 
     async fn get_player(
@@ -470,9 +503,49 @@ impl proto::admin_service_server::AdminService for Service {
         Ok(Response::new(proto::GetStatusResponse {
             node_id: self.index as u64 + 1,
             node_uuid: format!("{:032x}", self.index + 1),
+            // Only the watch tells the leaders of the other partitions.
             partitions: vec![partition],
+            partition_count: u32::try_from(state.partitions().count()).expect("small"),
             ..Default::default()
         }))
+    }
+
+    type WatchClusterStream = Answers<proto::WatchClusterResponse>;
+
+    async fn watch_cluster(
+        &self,
+        _: Request<proto::WatchClusterRequest>,
+    ) -> Result<Response<Self::WatchClusterStream>, Status> {
+        self.shared.state().watches.push(self.index);
+        self.shared.touch();
+        let shared = Arc::clone(&self.shared);
+        let reports = WatchStream::new(shared.changed.subscribe()).map(move |_| {
+            let state = shared.state();
+            let leaders =
+                state
+                    .partitions()
+                    .zip(0..)
+                    .map(|(state, partition)| proto::PartitionLeader {
+                        partition,
+                        leader_id: state.leader.map_or(0, |leader| leader as u64 + 1),
+                        term: state.term,
+                    });
+            let nodes =
+                shared
+                    .addresses
+                    .iter()
+                    .zip(1..)
+                    .map(|(address, node_id)| proto::NodeAddress {
+                        node_id,
+                        client_address: address.to_string(),
+                        ..Default::default()
+                    });
+            proto::WatchClusterResponse {
+                partitions: leaders.collect(),
+                nodes: nodes.collect(),
+            }
+        });
+        Ok(Response::new(Box::pin(reports.map(Ok))))
     }
 
     async fn transfer_leader(

@@ -63,7 +63,12 @@ pub(crate) struct Session {
 }
 
 pub(crate) struct State {
+    /// The partitions from 1 on. This state itself is partition 0.
+    pub others: Vec<State>,
     pub leader: Option<usize>,
+    pub term: u64,
+    /// The node of each `WatchCluster` call so far.
+    pub watches: Vec<usize>,
     pub log: Vec<proto::CommittedEvent>,
     /// The offset below which events have been removed.
     pub released: u64,
@@ -98,7 +103,10 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn new() -> Self {
         Self {
+            others: Vec::new(),
             leader: Some(0),
+            term: 0,
+            watches: Vec::new(),
             log: Vec::new(),
             released: 0,
             hunts: Hunts::default(),
@@ -116,6 +124,17 @@ impl State {
             connections: 0,
             sessions: BTreeMap::new(),
             index: 0,
+        }
+    }
+
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.others)
+    }
+
+    pub(crate) fn at(&mut self, partition: u32) -> &mut Self {
+        match partition.checked_sub(1) {
+            Some(index) => &mut self.others[index as usize],
+            None => self,
         }
     }
 

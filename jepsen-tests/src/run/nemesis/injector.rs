@@ -14,6 +14,7 @@ use super::super::stage::Stage;
 use crate::cluster::{Cluster, ClusterError};
 use crate::disk::DiskError;
 use crate::injection::Injection;
+use crate::middlebox::Cut;
 use crate::network::{Network, NetworkError};
 use crate::node::ProcessError;
 
@@ -26,6 +27,8 @@ pub(crate) struct Injector {
     pub(crate) excuses: Arc<Excuses>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) random: SmallRng,
+    /// The partition that the current fault aims at. The partitions take turns.
+    pub(crate) partition: u32,
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -81,6 +84,8 @@ pub(super) enum Hold {
     Restarting,
     /// Connections between peers are slow.
     SlowLinks,
+    /// The middlebox drops one partition's messages.
+    Cut { cut: Cut, dropped_before: u64 },
     /// The file that sets the offset of the node's clock, and that offset in seconds.
     Clock(PathBuf, i32),
     /// strace is attached and slows calls down.

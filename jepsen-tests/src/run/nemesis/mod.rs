@@ -9,6 +9,7 @@ mod expected;
 mod injector;
 mod partitions;
 mod processes;
+mod quorum;
 mod stored;
 mod victims;
 
@@ -55,6 +56,7 @@ impl Injector {
             if !self.act(fault, hold, light).await {
                 break;
             }
+            self.partition = (self.partition + 1) % self.stage.plan.partitions;
         }
         sleep_until(end).await;
         self.look(&[]).await;
@@ -268,6 +270,7 @@ impl Injector {
             Fault::Emptied => self.empty().await,
             Fault::RollingRestart => Ok(self.restart_all().await),
             Fault::Transfer => self.transfer().await,
+            Fault::OnePartitionQuorum => self.cut_partition().await,
         }
     }
 
@@ -276,6 +279,10 @@ impl Injector {
         match injected.hold {
             Hold::Flapping => self.keep_flapping(injected.nodes[0], until).await,
             Hold::Restarting => self.restart_each(&injected.nodes).await,
+            Hold::Cut { cut, .. } => {
+                self.check_isolation(cut.partition, until).await;
+                Ok(())
+            }
             _ => {
                 sleep_until(until).await;
                 Ok(())
@@ -295,6 +302,10 @@ impl Injector {
                 if let Some(links) = &self.links {
                     links.set(Duration::ZERO, Duration::ZERO);
                 }
+                Ok(None)
+            }
+            Hold::Cut { cut, .. } => {
+                self.middlebox()?.lift(cut);
                 Ok(None)
             }
             Hold::Clock(file, _) => self.set_clock_right(nodes[0], &file).map(|()| None),

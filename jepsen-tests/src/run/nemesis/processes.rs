@@ -157,11 +157,17 @@ impl Injector {
 
     pub(super) async fn transfer(&mut self) -> Result<Injected, FaultError> {
         let to = self.follower().await?;
-        match self.stage.client.transfer_leader(to).await {
+        match self
+            .stage
+            .client
+            .at(self.partition)
+            .transfer_leader(to)
+            .await
+        {
             Ok(done) => Ok(Injected {
                 detail: Some(format!(
-                    "node {} leads in term {}",
-                    done.leader_id, done.term
+                    "node {} leads partition {} in term {}",
+                    done.leader_id, self.partition, done.term
                 )),
                 ..Injected::of(vec![to])
             }),

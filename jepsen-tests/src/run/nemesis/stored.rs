@@ -88,7 +88,7 @@ impl Injector {
         let mut cluster = self.cluster.lock().await;
         // The cluster refuses an emptied node only if it has recorded the node's old data
         // directory. That record exists once the node is in service.
-        if ready(&cluster, id).await != Some(true) {
+        if !cluster.is_ready(id).await {
             return Err(FaultError::NoTarget(format!("node {id} is not in service")));
         }
         let node = found(&mut cluster, id)?;
@@ -119,7 +119,8 @@ impl Injector {
             if node.has_ended() {
                 return true;
             }
-            if ready(&cluster, id).await == Some(true) {
+            let status = cluster.status(id).await.unwrap_or_default();
+            if status.partitions.iter().any(|replica| replica.ready) {
                 self.find(Finding::Accepted(format!(
                     "node {id} came back empty under its old id and was taken in"
                 )));
@@ -164,8 +165,8 @@ impl Injector {
 async fn most_others_ready(cluster: &Cluster, id: u64) -> bool {
     let ids = cluster.nodes().iter().map(|node| node.spec().id);
     let others: Vec<u64> = ids.filter(|other| *other != id).collect();
-    let ready = join_all(others.iter().map(|other| ready(cluster, *other))).await;
-    let there = ready.iter().filter(|ready| **ready == Some(true)).count();
+    let ready = join_all(others.iter().map(|other| cluster.is_ready(*other))).await;
+    let there = ready.iter().filter(|ready| **ready).count();
     there > others.len() / 2
 }
 
@@ -175,12 +176,6 @@ fn is_damaged(inspection: &Value, file: &Path) -> bool {
     let findings = inspection["findings"].as_array().into_iter().flatten();
     let mut of_it = findings.filter(|finding| finding["file"] == file);
     of_it.any(|finding| finding["severity"] != "note")
-}
-
-/// Whether the node `id` is in service; `None` if it does not answer.
-async fn ready(cluster: &Cluster, id: u64) -> Option<bool> {
-    let status = cluster.status(id).await?;
-    Some(status.partitions.first()?.ready)
 }
 
 /// Flips one bit. A second call restores it.

@@ -46,7 +46,7 @@ impl Injector {
         running.map(|node| node.spec().id).collect()
     }
 
-    /// Finds the leader: the node that claims to lead in the highest term.
+    /// Finds the leader of the fault's partition: the node that claims to lead in the highest term.
     pub(super) async fn leader(&self) -> Result<u64, FaultError> {
         let cluster = self.cluster.lock().await;
         let limit = Duration::from_secs(5);
@@ -54,10 +54,7 @@ impl Injector {
             let mut leading = None;
             for node in cluster.nodes() {
                 let id = node.spec().id;
-                let Some(status) = cluster.status(id).await else {
-                    continue;
-                };
-                let partition = status.partitions.first();
+                let partition = cluster.replica(id, self.partition).await;
                 if let Some(partition) = partition.filter(|p| p.leader_id == id) {
                     leading = leading.max(Some((partition.term, id)));
                 }
@@ -69,7 +66,7 @@ impl Injector {
             .map_err(|_| FaultError::NoTarget("nobody leads".to_owned()))
     }
 
-    /// Draws a running node that is not the leader.
+    /// Draws a running node that does not lead the fault's partition.
     pub(super) async fn follower(&mut self) -> Result<u64, FaultError> {
         let leader = self.leader().await?;
         let mut others = self.running().await;

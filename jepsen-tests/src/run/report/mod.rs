@@ -45,6 +45,8 @@ pub struct Summary {
     pub nemesis: Nemesis,
     /// The number of nodes.
     pub nodes: u64,
+    /// The number of partitions.
+    pub partitions: u32,
     /// The operations offered per second.
     pub rate: u32,
     /// The length of the run in seconds.
@@ -92,10 +94,10 @@ impl Summary {
             Verdict::NoVerdict => Outcome::NoVerdict,
             Verdict::Valid => Outcome::Valid,
         };
-        let windows = timeline::windows(history);
+        let windows = timeline::windows(history, plan.partitions);
         let ends_quorum = |fault: &history::Fault| {
             fault.nodes.len() as u64 > plan.nodes / 2
-                && Fault::ENDING_MANY
+                && Fault::ENDING_QUORUM
                     .iter()
                     .any(|ending| name_of(ending) == fault.name)
         };
@@ -103,6 +105,7 @@ impl Summary {
             workload: plan.workload,
             nemesis: plan.nemesis,
             nodes: plan.nodes,
+            partitions: plan.partitions,
             rate: plan.rate,
             time_s: plan.time.as_secs(),
             seed: plan.seed,
@@ -114,7 +117,7 @@ impl Summary {
             judgement,
             findings,
             latency: timeline::latency(history),
-            gap: timeline::gap(history, ends_quorum),
+            gap: timeline::gap(history, plan.partitions, ends_quorum),
             recovery: Spread::of(windows.iter().map(|window| window.recovery_ms)),
             healing: Spread::of(windows.iter().map(|window| window.healing_ms)),
             windows,

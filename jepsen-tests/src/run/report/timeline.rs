@@ -1,7 +1,9 @@
-//! The course of a run over time, taken from its history.
+//! The course of a run over time, taken from its history. Outages are measured in each
+//! partition and the worst counts, so that the writes of other partitions do not hide one.
 
 use std::collections::HashMap;
 
+use huntlog_client::partition_of;
 use serde::Serialize;
 
 use crate::history::{Event, Fault, History, Kind, Op, Phase, Process};
@@ -96,19 +98,36 @@ pub(super) fn percentile(sorted: &[f64], percent: usize) -> f64 {
 }
 
 fn is_write(op: &Op) -> bool {
-    matches!(op, Op::Append(_) | Op::Claim(_))
+    written_hunt(op).is_some()
+}
+
+fn written_hunt(op: &Op) -> Option<&str> {
+    match op {
+        Op::Append(append) => Some(&append.key),
+        Op::Claim(claim) => claim.key.split('/').next(),
+        _ => None,
+    }
 }
 
 /// Lists the acknowledged writes, each with its time and latency.
 fn acknowledged(history: &History) -> Vec<(u64, u64)> {
+    acknowledged_by_partition(history, 1).concat()
+}
+
+/// Does the same as [`acknowledged`] for each partition.
+fn acknowledged_by_partition(history: &History, partitions: u32) -> Vec<Vec<(u64, u64)>> {
     let mut begun: HashMap<Process, u64> = HashMap::new();
-    let mut all = Vec::new();
-    for event in history.events().iter().filter(|event| is_write(&event.op)) {
+    let mut all = vec![Vec::new(); partitions as usize];
+    for event in history.events() {
+        let Some(hunt) = written_hunt(&event.op) else {
+            continue;
+        };
         match event.kind {
             Kind::Invoke => drop(begun.insert(event.process, event.time_ns)),
             Kind::Ok => {
                 let since = begun.remove(&event.process).unwrap_or(event.time_ns);
-                all.push((event.time_ns, event.time_ns - since));
+                all[partition_of(hunt, partitions) as usize]
+                    .push((event.time_ns, event.time_ns - since));
             }
             Kind::Fail | Kind::Info => {}
         }
@@ -156,11 +175,27 @@ pub(super) fn seconds(history: &History) -> Vec<Second> {
 
 /// The longest period without an acknowledged write, excluding the periods in which a fault
 /// left no quorum.
-pub(super) fn gap(history: &History, takes_quorum: impl Fn(&Fault) -> bool) -> Option<Gap> {
+pub(super) fn gap(
+    history: &History,
+    partitions: u32,
+    takes_quorum: impl Fn(&Fault) -> bool,
+) -> Option<Gap> {
+    let all = acknowledged_by_partition(history, partitions);
+    let gaps = all
+        .iter()
+        .filter_map(|oks| gap_between(history, oks, &takes_quorum));
+    gaps.max_by_key(|gap| gap.ms)
+}
+
+fn gap_between(
+    history: &History,
+    oks: &[(u64, u64)],
+    takes_quorum: impl Fn(&Fault) -> bool,
+) -> Option<Gap> {
     let mut writes = history.events().iter().filter(|event| is_write(&event.op));
     let mut since = writes.next()?.time_ns;
     let end = writes.next_back()?.time_ns;
-    let oks = acknowledged(history).into_iter().map(|(ok, _)| (ok, ok));
+    let oks = oks.iter().map(|&(ok, _)| (ok, ok));
     let without_quorum = faults(history)
         .filter(|(fault, ..)| takes_quorum(fault))
         .map(|(_, start, stop)| (start, stop.unwrap_or(end)));
@@ -192,8 +227,22 @@ fn faults(history: &History) -> impl Iterator<Item = (&Fault, u64, Option<u64>)>
     })
 }
 
-pub(super) fn windows(history: &History) -> Vec<Window> {
-    let writes = acknowledged(history);
+pub(super) fn windows(history: &History, partitions: u32) -> Vec<Window> {
+    let later = |one: Option<u64>, other: Option<u64>| Some(one?.max(other?));
+    let worse = |(one, other): (Window, Window)| Window {
+        silence_ms: one.silence_ms.max(other.silence_ms),
+        recovery_ms: later(one.recovery_ms, other.recovery_ms),
+        healing_ms: later(one.healing_ms, other.healing_ms),
+        ..one
+    };
+    acknowledged_by_partition(history, partitions)
+        .iter()
+        .map(|writes| windows_of(history, writes))
+        .reduce(|one, other| one.into_iter().zip(other).map(worse).collect())
+        .unwrap_or_default()
+}
+
+fn windows_of(history: &History, writes: &[(u64, u64)]) -> Vec<Window> {
     let oks: Vec<u64> = writes.iter().map(|(time, _)| *time).collect();
     let last = |events: &mut dyn Iterator<Item = &Event>| events.last().map_or(0, |e| e.time_ns);
     let end = last(&mut history.events().iter());
@@ -320,7 +369,7 @@ mod tests {
         entries.extend([(1_050, Entry::Start("kill")), (1_500, Entry::Stop("kill"))]);
         entries.extend(writes([1_700, 1_800, 9_000, 12_000]));
         let history = history(&entries);
-        let windows = windows(&history);
+        let windows = windows(&history, 1);
         assert_eq!(windows.len(), 1);
         assert_eq!(windows[0].silence_ms, 7_200);
         assert!((windows[0].stop_s - 1.5).abs() < 1e-9);
@@ -336,9 +385,18 @@ mod tests {
         let mut entries = writes([900]);
         entries.extend([(1_000, Entry::Start("kill")), (1_500, Entry::Stop("kill"))]);
         entries.extend([(4_000, Entry::Lost), (9_000, Entry::Read)]);
-        let window = &windows(&history(&entries))[0];
+        let window = &windows(&history(&entries), 1)[0];
         assert_eq!(window.silence_ms, 3_100);
         assert_eq!((window.recovery_ms, window.healing_ms), (None, None));
+    }
+
+    #[test]
+    fn the_writes_of_one_partition_do_not_hide_the_silence_of_another() {
+        let mut entries = vec![(1_000, Entry::Start("kill"))];
+        entries.extend(writes([1_100, 1_200, 1_300]));
+        // All writes have one key, so one of the two partitions gets none.
+        let window = &windows(&history(&entries), 2)[0];
+        assert_eq!((window.silence_ms, window.recovery_ms), (300, None));
     }
 
     #[test]
@@ -348,7 +406,7 @@ mod tests {
         entries.extend(writes([1_200]));
         entries.extend([(2_000, Entry::Start("kill")), (2_500, Entry::Stop("kill"))]);
         entries.extend(writes([3_000]));
-        let windows = windows(&history(&entries));
+        let windows = windows(&history(&entries), 1);
         let stops: Vec<f64> = windows.iter().map(|window| window.stop_s).collect();
         assert_eq!(stops, [3.0, 2.5]);
         assert_eq!(windows[0].healing_ms, None);
@@ -364,7 +422,7 @@ mod tests {
         entries.extend(writes([3_500, 4_200]));
         entries.extend([(4_300, Entry::Lost), (9_000, Entry::Read)]);
         let history = history(&entries);
-        let of = |name: &'static str| gap(&history, |fault| fault.name == name).expect("one");
+        let of = |name: &'static str| gap(&history, 1, |fault| fault.name == name).expect("one");
         let (counted, all) = (of("kill-all"), of("none"));
         assert_eq!((counted.ms, all.ms), (700, 2_400));
         assert!((counted.start_s - 3.5).abs() < 1e-9, "{counted:?}");
@@ -380,7 +438,7 @@ mod tests {
             (2_000, Entry::Stop("pause")),
             (2_030, Entry::Write),
         ];
-        let windows = windows(&history(&entries));
+        let windows = windows(&history(&entries), 1);
         assert_eq!(windows[0].recovery_ms, Some(400));
         assert_eq!(windows[0].healing_ms, Some(30));
         let times = [Some(30), None, Some(10), Some(20)];

@@ -20,6 +20,7 @@ use super::super::stage::{Pace, Stage};
 use super::answers::unacknowledged;
 use super::clients::{Clients, LIBRARYS, patience, workers};
 use crate::history::{self, Claim, Op, Who};
+use crate::values::hunts_in;
 
 /// The number of players in a hunt. Each claims every treasure once.
 const PLAYERS: u32 = 8;
@@ -30,7 +31,7 @@ const LIMITS: usize = 3;
 /// The pause between two attempts at the final query for the winners.
 const PAUSE: Duration = Duration::from_millis(150);
 
-/// Groups of players that move from hunt to hunt.
+/// Groups of players that move from hunt to hunt. Each group stays in one partition.
 #[derive(Debug)]
 pub(super) struct Claims {
     groups: Vec<Group>,
@@ -89,11 +90,16 @@ fn setup(hunt: &str) -> Vec<Event> {
 
 impl Claims {
     pub(super) fn new(stage: &Stage, rate: u32) -> Self {
-        let groups = usize::try_from(workers(rate).div_ceil(PLAYERS)).expect("a few");
+        let partitions = stage.plan.partitions;
+        let groups = workers(rate).div_ceil(PLAYERS).next_multiple_of(partitions);
         let claims = usize::try_from(stage.enough_ops(rate)).unwrap_or(usize::MAX);
-        let hunts = claims / (TREASURES * PLAYERS as usize * groups) + 1;
-        let group = |group| Group {
-            hunts: Arc::new((0..hunts).map(|hunt| format!("c{group}-{hunt}")).collect()),
+        let hunts = claims / (TREASURES * (PLAYERS * groups) as usize) + 1;
+        let group = |group: u32| Group {
+            hunts: Arc::new(
+                hunts_in(format!("c{group}"), group % partitions, partitions)
+                    .take(hunts)
+                    .collect(),
+            ),
             begun: Arc::new(AtomicUsize::new(0)),
         };
         Self {
@@ -108,8 +114,7 @@ impl Claims {
         clients: &mut Clients,
     ) -> Result<(), SetupError> {
         let session = stage.client.session("setup-claim").await?;
-        let hunts: Vec<&String> = self.groups.iter().flat_map(|group| &*group.hunts).collect();
-        for hunts in hunts.chunks(20) {
+        for hunts in self.groups.iter().flat_map(|group| group.hunts.chunks(20)) {
             let events = hunts.iter().flat_map(|hunt| setup(hunt)).collect();
             session.append_batch(events).await?.await?;
         }

@@ -12,7 +12,7 @@ use super::super::error::SetupError;
 use super::super::stage::Stage;
 use super::clients::Clients;
 use super::key::Key;
-use crate::values::definition;
+use crate::values::{definition, hunts_in};
 
 /// The number of operations that the workers do on one key. The last batch can exceed
 /// it, and the polls and the final reads are not counted.
@@ -27,6 +27,7 @@ const POLLS_PER_KEY: u32 = 120;
 const HUNTS_PER_BATCH: usize = 500;
 
 /// All keys, divided into lanes. A lane is a list of keys that are used one after another.
+/// Lane `n` has keys of one partition: `n` modulo the number of partitions.
 #[derive(Debug)]
 pub(crate) struct Keys {
     lanes: Vec<Arc<Lane>>,
@@ -34,19 +35,24 @@ pub(crate) struct Keys {
 
 #[derive(Debug)]
 pub(crate) struct Lane {
+    pub(super) partition: u32,
     keys: Vec<Arc<Key>>,
     used: AtomicUsize,
 }
 
 impl Keys {
-    /// Creates enough keys for `ops` operations. `lanes` keys are in use at a time.
-    pub(super) fn new(prefix: &str, lanes: usize, ops: u64) -> Self {
-        let per_lane = usize::try_from(ops).unwrap_or(usize::MAX) / (OPS_PER_KEY * lanes) + 2;
-        let lane = |lane: usize| {
-            let keys =
-                (0..per_lane).map(|number| Arc::new(Key::new(format!("{prefix}{lane}-{number}"))));
+    /// Creates enough keys for `ops` operations. At least `lanes` keys are in use at a time,
+    /// equally many in each partition.
+    pub(super) fn new(prefix: &str, lanes: u32, partitions: u32, ops: u64) -> Self {
+        let lanes = lanes.next_multiple_of(partitions);
+        let per_lane =
+            usize::try_from(ops / u64::from(lanes)).unwrap_or(usize::MAX) / OPS_PER_KEY + 2;
+        let lane = |lane: u32| {
+            let partition = lane % partitions;
+            let names = hunts_in(format!("{prefix}{lane}"), partition, partitions).take(per_lane);
             Arc::new(Lane {
-                keys: keys.collect(),
+                partition,
+                keys: names.map(|name| Arc::new(Key::new(name))).collect(),
                 used: AtomicUsize::new(0),
             })
         };
@@ -65,10 +71,6 @@ impl Keys {
         self.lanes.iter().flat_map(|lane| lane.used()).collect()
     }
 
-    fn all(&self) -> impl Iterator<Item = &Arc<Key>> {
-        self.lanes.iter().flat_map(|lane| &lane.keys)
-    }
-
     /// Creates the hunts, and starts a subscriber for each lane.
     pub(super) async fn start(
         &self,
@@ -77,11 +79,14 @@ impl Keys {
     ) -> Result<(), SetupError> {
         let first = &self.lanes[0].keys[0].name;
         let setup = stage.client.session(&format!("setup-{first}")).await?;
-        let names: Vec<&String> = self.all().map(|key| &key.name).collect();
-        for names in names.chunks(HUNTS_PER_BATCH) {
-            let created = names
+        for keys in self
+            .lanes
+            .iter()
+            .flat_map(|lane| lane.keys.chunks(HUNTS_PER_BATCH))
+        {
+            let created = keys
                 .iter()
-                .map(|name| event::hunt_created(name, definition()));
+                .map(|key| event::hunt_created(&key.name, definition()));
             setup.append_batch(created.collect()).await?.await?;
         }
         setup.close().await?;
@@ -157,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_key_ends_with_the_batch_that_fills_it() {
-        let keys = Keys::new("h", 1, 10);
+        let keys = Keys::new("h", 1, 1, 10);
         let lane = keys.lane(0);
         let next = |count| lane.next(count).map(|key| key.name.clone());
         for _ in 0..OPS_PER_KEY / 16 - 1 {

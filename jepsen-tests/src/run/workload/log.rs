@@ -1,5 +1,9 @@
 //! Workload `log`: producers append through the client library, some batches are sent
 //! again without the library's knowledge, and every node is read.
+//!
+//! Each worker writes to one partition. In `log` it has a session of its own, pinned there. In
+//! `spread` one worker of each partition shares a session that routes, so that one name has
+//! batches in flight in all partitions.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,20 +12,22 @@ use huntlog_client::Producer;
 use huntlog_client::proto::{self, AppendRequest};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::super::error::SetupError;
+use super::super::plan::Workload;
 use super::super::stage::{Pace, Stage};
 use super::answers::is_not_applied;
 use super::clients::{Clients, LIBRARYS, patience, workers};
 use super::key::{Key, PADDING_BYTES};
 use super::keys::{Keys, Lane};
 use super::reading;
-use crate::history::{Append, Client, Op};
+use crate::history::{Append, Client, Op, producer_name};
 use crate::values::{Batch, value_event};
 
-/// The number of keys in use at once.
-const LANES: usize = 4;
+/// The least number of keys in use at once.
+const LANES: u32 = 4;
 /// The maximum number of values in a batch.
 const BATCH_MAX: usize = 16;
 /// Resends are picked from this many of a producer's latest acknowledged batches. The cluster
@@ -37,7 +43,7 @@ pub(super) struct Log {
 impl Log {
     pub(super) fn new(stage: &Stage, rate: u32) -> Self {
         Self {
-            keys: Keys::new("h", LANES, stage.enough_ops(rate)),
+            keys: Keys::new("h", LANES, stage.plan.partitions, stage.enough_ops(rate)),
             rate,
         }
     }
@@ -48,19 +54,28 @@ impl Log {
         clients: &mut Clients,
     ) -> Result<(), SetupError> {
         self.keys.start(stage, clients).await?;
-        let workers = workers(self.rate);
+        let workers = workers(self.rate).next_multiple_of(stage.plan.partitions);
+        let routes = stage.plan.workload == Workload::Spread;
+        let mut newest = Arc::default();
         for number in 0..workers {
+            let lane = self.keys.lane(number);
+            if !routes || lane.partition == 0 {
+                newest = Arc::default();
+            }
             let worker = Worker {
                 stage: Arc::clone(stage),
                 clients: (0..BATCH_MAX).map(|_| stage.recorder.client()).collect(),
                 random: stage.random(&format!("log-{number}")),
                 name: format!("p{number}"),
+                partition: lane.partition,
+                routes,
+                newest: Arc::clone(&newest),
                 openings: 0,
                 session: None,
             };
             let pace = Pace::new(self.rate, workers);
             let name = worker.name.clone();
-            clients.spawn(name, worker.run(self.keys.lane(number), pace));
+            clients.spawn(name, worker.run(lane, pace));
         }
         Ok(())
     }
@@ -79,13 +94,18 @@ struct Worker {
     clients: Vec<Client>,
     random: SmallRng,
     name: String,
+    partition: u32,
+    /// Whether the library routes and numbers the batches.
+    routes: bool,
+    /// The producer for the next batch of all workers that share a session.
+    newest: Arc<Mutex<Option<Arc<Producer>>>>,
     openings: u32,
     session: Option<Session>,
 }
 
 /// A producer and its last acknowledged batches.
 struct Session {
-    producer: Producer,
+    producer: Arc<Producer>,
     acknowledged: VecDeque<Vec<Append>>,
     last: u64,
 }
@@ -110,7 +130,8 @@ impl Worker {
                     let client = &mut self.clients[0];
                     reading::stale_read(&self.stage, &mut self.random, client, &key).await;
                 }
-                25..35 => self.resend(&mut pace).await,
+                // A repetition needs the epoch, which only a pinned producer tells.
+                25..35 if !self.routes => self.resend(&mut pace).await,
                 _ => {
                     self.append(&key, count).await;
                     pace.took(count);
@@ -131,11 +152,22 @@ impl Worker {
     /// Returns the session. A new one with a new name is opened after a batch has
     /// failed or its outcome is unknown.
     async fn session(&mut self) -> Option<&mut Session> {
-        if self.session.is_none() {
+        let mut newest = self.newest.lock().await;
+        if newest.is_none() {
             let name = format!("{}-{}", self.name, self.openings);
             self.openings += 1;
-            let opened = self.stage.client.session(&name).await;
-            let producer = self.stage.heard_call(opened).ok()?;
+            let opened = match self.routes {
+                true => self.stage.client.session(&name).await,
+                false => self.stage.client.at(self.partition).session(&name).await,
+            };
+            *newest = self.stage.heard_call(opened).ok().map(Arc::new);
+        }
+        let producer = newest.clone()?;
+        if self
+            .session
+            .as_ref()
+            .is_none_or(|own| !Arc::ptr_eq(&own.producer, &producer))
+        {
             self.session = Some(Session {
                 producer,
                 acknowledged: VecDeque::new(),
@@ -143,6 +175,11 @@ impl Worker {
             });
         }
         self.session.as_mut()
+    }
+
+    async fn abandon_session(&mut self) {
+        self.session = None;
+        *self.newest.lock().await = None;
     }
 
     /// Appends a batch of `count` new values.
@@ -155,7 +192,7 @@ impl Worker {
         let seq = session.last + 1;
         let append = |_| Append {
             key: key.name.clone(),
-            producer: session.producer.session().to_owned(),
+            producer: producer_name(session.producer.session(), self.partition),
             seq,
             v: self.stage.value(),
             epoch: None,
@@ -165,17 +202,28 @@ impl Worker {
         let appends: Vec<Append> = (0..count).map(append).collect();
         let events = events(&appends);
         let batch = Batch::invoke(&mut self.clients, appends, Op::Append);
-        let appending = session.producer.append_at(seq, events, Vec::new());
-        let answered = timeout(patience, async { appending.await?.await }).await;
+        let appending = async {
+            match self.routes {
+                true => session.producer.append_batch(events).await?.await,
+                false => {
+                    session
+                        .producer
+                        .append_at(seq, events, Vec::new())
+                        .await?
+                        .await
+                }
+            }
+        };
+        let answered = timeout(patience, appending).await;
         let Ok(answer) = answered else {
             batch.unknown("given up");
-            self.session = None;
+            self.abandon_session().await;
             return;
         };
         match self.stage.heard_append(answer) {
             Ok(appended) => {
                 let Some((appends, last)) = batch.answered(appended.outcomes.as_ref()) else {
-                    self.session = None;
+                    self.abandon_session().await;
                     return;
                 };
                 session.last = seq;
@@ -190,7 +238,7 @@ impl Worker {
                     true => batch.not_applied(&error),
                     false => batch.unknown(&error),
                 }
-                self.session = None;
+                self.abandon_session().await;
             }
         }
     }
@@ -211,9 +259,9 @@ impl Worker {
         }
         pace.took(appends.len());
         let request = AppendRequest {
-            partition: 0,
+            partition: self.partition,
             batch: Some(proto::Batch {
-                session: appends[0].producer.clone(),
+                session: session.producer.session().to_owned(),
                 epoch: session.producer.epoch(),
                 sequence: appends[0].seq,
                 events: events(&appends),

@@ -36,7 +36,9 @@ impl Load {
         let rate = stage.plan.rate;
         let mut load = Self::default();
         match stage.plan.workload {
-            Workload::Log | Workload::Membership => load.log = Some(log::Log::new(stage, rate)),
+            Workload::Log | Workload::Membership | Workload::Spread => {
+                load.log = Some(log::Log::new(stage, rate))
+            }
             Workload::Claim => load.claim = Some(claim::Claims::new(stage, rate)),
             Workload::Sessions => load.sessions = Some(sessions::Sessions::new(stage, rate)),
             Workload::Mixed => {

@@ -20,10 +20,10 @@ use super::clients::{Clients, patience, workers};
 use super::key::{Key, PADDING_BYTES};
 use super::keys::{Keys, Lane};
 use super::reading;
-use crate::history::{Append, Client, Op, Open};
+use crate::history::{Append, Client, Op, Open, producer_name};
 use crate::values::{EntryPosition, value_event};
 
-const LANES: usize = 4;
+const LANES: u32 = 4;
 /// The number of programs that contend for one session.
 const CONTENDERS: u32 = 2;
 /// The maximum number of appends under one epoch.
@@ -40,7 +40,7 @@ pub(super) struct Sessions {
 impl Sessions {
     pub(super) fn new(stage: &Stage, rate: u32) -> Self {
         Self {
-            keys: Keys::new("s", LANES, stage.enough_ops(rate)),
+            keys: Keys::new("s", LANES, stage.plan.partitions, stage.enough_ops(rate)),
             rate,
         }
     }
@@ -51,17 +51,20 @@ impl Sessions {
         clients: &mut Clients,
     ) -> Result<(), SetupError> {
         self.keys.start(stage, clients).await?;
-        let programs = workers(self.rate).next_multiple_of(CONTENDERS);
+        // Each session name is used in every partition, where it must be a session of its own.
+        let per_name = CONTENDERS * stage.plan.partitions;
+        let programs = workers(self.rate).next_multiple_of(per_name);
         for number in 0..programs {
+            // All contenders for a session use the same lane, so that they append to the same
+            // keys.
+            let lane = self.keys.lane(number / CONTENDERS);
             let program = Program {
                 stage: Arc::clone(stage),
                 client: stage.recorder.client(),
                 random: stage.random(&format!("session-{number}")),
-                session: format!("shared-{}", number / CONTENDERS),
+                session: format!("shared-{}", number / per_name),
+                partition: lane.partition,
             };
-            // All contenders for a session use the same lane, so that they append to the same
-            // keys.
-            let lane = self.keys.lane(number / CONTENDERS);
             let name = format!("program {number} of {}", program.session);
             clients.spawn(name, program.run(lane, Pace::new(self.rate, programs)));
         }
@@ -74,6 +77,7 @@ struct Program {
     client: Client,
     random: SmallRng,
     session: String,
+    partition: u32,
 }
 
 /// The outcome of a batch over all attempts.
@@ -116,13 +120,13 @@ impl Program {
 
     async fn open(&mut self) -> Option<(u64, u64)> {
         let request = OpenSessionRequest {
-            partition: 0,
+            partition: self.partition,
             session: self.session.clone(),
             nonce: Bytes::from(self.random.random::<[u8; 16]>().to_vec()),
             epoch: 0,
         };
         let mut open = Open {
-            producer: self.session.clone(),
+            producer: producer_name(&self.session, self.partition),
             ..Open::default()
         };
         let invoked = self.client.invoke(Op::Open(open.clone()));
@@ -155,7 +159,7 @@ impl Program {
     async fn append(&mut self, key: &Key, epoch: u64, seq: u64) -> bool {
         let mut append = Append {
             key: key.name.clone(),
-            producer: self.session.clone(),
+            producer: producer_name(&self.session, self.partition),
             seq,
             v: self.stage.value(),
             epoch: Some(epoch),
@@ -171,7 +175,10 @@ impl Program {
         };
         let patience = patience(&mut self.random, PATIENCE);
         let open = self.client.invoke(Op::Append(append.clone()));
-        let sent = timeout(patience, send(&self.stage, &mut self.random, batch));
+        let sent = timeout(
+            patience,
+            send(&self.stage, &mut self.random, self.partition, batch),
+        );
         match sent.await {
             Ok(Sent::Answered(response)) => {
                 match accepted(Some(&response.outcomes))
@@ -195,12 +202,12 @@ impl Program {
 }
 
 /// Sends a batch until it gets a final answer, for at most [`PATIENCE`].
-async fn send(stage: &Stage, random: &mut SmallRng, batch: Batch) -> Sent {
+async fn send(stage: &Stage, random: &mut SmallRng, partition: u32, batch: Batch) -> Sent {
     let deadline = Instant::now() + PATIENCE;
     let mut unknown = false;
     loop {
         let request = AppendRequest {
-            partition: 0,
+            partition,
             batch: Some(batch.clone()),
         };
         let node = stage.node(random);

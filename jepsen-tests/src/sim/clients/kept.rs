@@ -1,5 +1,5 @@
 //! Reads everything that is retained, from the first offset on, and checks that there is
-//! no gap.
+//! no gap and that every event is at home.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use huntlog_client::proto::ReadRequest;
 use huntlog_client::{CallError, Client};
 
 use super::{Shared, earliest_kept};
+use crate::sim::invariants::OneHome;
 
 /// The offsets that a reader finds in a node's log.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -57,7 +58,7 @@ pub(super) async fn read_all_kept(shared: &Shared, client: &Client, node: u64) {
     let end = shared.seen.lock().end_offset();
     let mut first = 0;
     loop {
-        match found(client, first).await {
+        match found(shared, client, first).await {
             Ok(found) => {
                 let judged = found.judge(end);
                 let violation = judged.map_err(|what| format!("node {node}: {what}"));
@@ -76,15 +77,18 @@ pub(super) async fn read_all_kept(shared: &Shared, client: &Client, node: u64) {
     }
 }
 
-async fn found(client: &Client, first: u64) -> Result<Found, CallError> {
+async fn found(shared: &Shared, client: &Client, first: u64) -> Result<Found, CallError> {
     let mut reader = client.read(ReadRequest {
         from_offset: first,
         ..ReadRequest::default()
     });
     let mut found = Found::from(first);
+    let mut homes = OneHome::new(shared.partition, shared.partitions, first == 0);
     while let Some(page) = reader.next_page().await? {
         for event in page {
             found.take(event.offset);
+            shared.judged(homes.see(&event.event.unwrap_or_default().hunt, event.revision));
+            shared.coverage.lock().homes_judged += 1;
         }
     }
     Ok(found)

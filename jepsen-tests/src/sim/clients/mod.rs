@@ -2,10 +2,14 @@
 //! processes that can crash, and keep state on disks of their own.
 
 mod claimer;
+mod collector;
 mod kept;
 mod operator;
+mod prober;
 mod producer;
 mod reader;
+mod router;
+mod stray;
 mod subscriber;
 mod unlocker;
 mod watcher;
@@ -17,15 +21,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use huntlog_client::proto::CommittedEvent;
-use huntlog_client::{AppendError, Appended, ByteStream, CallError, Client, ClientOptions, Dialer};
+use huntlog_client::proto::{CommittedEvent, ErrorReason};
+use huntlog_client::{
+    AppendError, Appended, ByteStream, CallError, Cause, Client, ClientOptions, Dialer,
+};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub(super) use claimer::{Claimer, Disk as ClaimerDisk};
+pub(super) use collector::Collector;
 pub(super) use operator::{Operator, Order, State as OperatorState};
+pub(super) use prober::Prober;
 pub(super) use producer::{Disk as ProducerDisk, Producer, TIMEOUTS as PRODUCER_TIMEOUTS};
 pub(super) use reader::{Disk as ReaderDisk, Reader};
+pub(super) use router::Router;
+pub(super) use stray::Stray;
 pub(super) use subscriber::{Disk as SubscriberDisk, Subscriber};
 pub(super) use unlocker::{Disk as UnlockerDisk, Unlocker};
 pub(super) use watcher::{Seen, Watcher};
@@ -37,7 +47,7 @@ use super::random::Random;
 use crate::answers::{fault_of_append, fault_of_call};
 use crate::history::{self, Phase as FaultPhase, Recorder};
 use crate::names::name_of;
-use crate::values::values;
+use crate::values::{hunts_in, values};
 
 /// The time-out of most clients.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,6 +67,8 @@ pub(super) enum Phase {
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) partition: u32,
+    /// The number of partitions in the world.
+    pub(super) partitions: u32,
     pub(super) way: Route,
     pub(super) recorder: Arc<Recorder>,
     pub(super) phase: watch::Receiver<Phase>,
@@ -93,14 +105,21 @@ impl Shared {
         }
     }
 
+    /// Returns a hunt id that begins with `stem` and belongs to this partition.
+    fn hunt_here(&self, stem: &str) -> String {
+        hunts_in(stem.to_owned(), self.partition, self.partitions)
+            .next()
+            .expect("every partition has slots")
+    }
+
     /// Returns the name of a hunt that producers append to. It is unique across partitions.
     fn log_key(&self, index: u64) -> String {
-        format!("log-{}-{index}", self.partition)
+        self.hunt_here(&format!("log-{}-{index}", self.partition))
     }
 
     /// Returns the name of a hunt with one treasure to claim.
     fn claim_key(&self, index: u64) -> String {
-        format!("claim-{}-{index}", self.partition)
+        self.hunt_here(&format!("claim-{}-{index}", self.partition))
     }
 
     fn phase(&self) -> Phase {
@@ -161,6 +180,11 @@ impl Shared {
         self.seen.lock().violations.push(what.into());
     }
 
+    /// Records the violation that a check has found, if any.
+    pub(super) fn judged(&self, result: Result<(), String>) {
+        self.seen.lock().violations.extend(result.err());
+    }
+
     /// Returns an (offset, value) pair for each event that carries a value. The offset is the
     /// position within the event's hunt.
     fn entries_of(&self, events: &[CommittedEvent]) -> Vec<(u64, u64)> {
@@ -200,7 +224,7 @@ impl Shared {
         let times = self.forgotten.as_ref().map_or(0, |forgotten| {
             forgotten.lock().get(session).copied().unwrap_or_default()
         });
-        format!("{session}.{}.{times}", self.partition)
+        history::producer_name(&format!("{session}.{times}"), self.partition)
     }
 
     /// Sleeps for `time`, but not beyond the end of the phase.
@@ -212,14 +236,30 @@ impl Shared {
         let _ = tokio::time::timeout(time, phase.wait_for(|phase| *phase != now)).await;
     }
 
-    /// Returns a client on the machine `ip` that connects to all members, or only to
-    /// `node`.
+    /// Returns a client of this partition on the machine `ip` that connects to all members, or
+    /// only to `node`.
     fn connect(&self, ip: IpAddr, node: Option<u64>, random: &mut Random) -> Client {
         self.connect_for(TIMEOUT, ip, node, random)
     }
 
     /// Does the same as [`Self::connect`], with a time-out other than the usual one.
     fn connect_for(
+        &self,
+        timeout: Duration,
+        ip: IpAddr,
+        node: Option<u64>,
+        random: &mut Random,
+    ) -> Client {
+        let client = self.connect_routing(timeout, ip, node, random);
+        match self.partitions {
+            // A program that knows nothing of partitions has to work here.
+            1 => client,
+            _ => client.at(self.partition),
+        }
+    }
+
+    /// Does the same as [`Self::connect_for`], for a client of all partitions.
+    fn connect_routing(
         &self,
         timeout: Duration,
         ip: IpAddr,
@@ -278,6 +318,10 @@ pub(super) trait Program: Send + Sync + 'static {
     }
     /// Returns the program's name, for messages.
     fn name(&self) -> String;
+}
+
+fn is_refused(error: &AppendError, reason: ErrorReason) -> bool {
+    matches!(error.cause(), Cause::Refused(refusal) if refusal.reason == reason)
 }
 
 fn only(key: &str) -> Option<huntlog_client::proto::Filter> {

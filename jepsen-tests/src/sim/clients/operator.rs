@@ -162,7 +162,7 @@ impl Operator {
     }
 
     async fn carry_out(&self, client: &Client, shared: &Shared, ip: IpAddr, order: Order) {
-        let partition = client.partition();
+        let partition = shared.partition;
         let done = match &order {
             Order::TransferLeader => client.transfer_leader(0).await.map(drop),
             Order::Snapshot { node } => {
@@ -217,6 +217,8 @@ impl Operator {
     /// Records a completed order as the corresponding fault.
     fn note_done(&self, shared: &Shared, order: &Order) {
         let start = |fault, nodes: &[u64]| shared.fault(fault, FaultPhase::Start, nodes);
+        let followed = order.changes_members() && shared.partitions > 1;
+        shared.coverage.lock().members_followed += u64::from(followed);
         match order {
             Order::TransferLeader => start(Fault::Transfer, &[]),
             Order::Finalize => start(Fault::Finalize, &[]),

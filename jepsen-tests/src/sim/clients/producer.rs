@@ -14,7 +14,7 @@ use huntlog_client::{AppendError, Appended, Cause, Disposition, SessionOptions, 
 use huntlog_machine::FIRST_LEVEL;
 use parking_lot::Mutex;
 
-use super::{Phase, Program, Shared};
+use super::{Phase, Program, Shared, is_refused};
 use crate::history::{Append, Op, Open};
 use crate::sim::random::Random;
 use crate::values::{Batch, definition, value_event};
@@ -197,7 +197,7 @@ impl Producer {
         };
         for (sequence, sent) in again {
             match producer
-                .append_at(sequence, sent.events(), sent.expected())
+                .append_at(sequence, sent.events(shared), sent.expected())
                 .await
             {
                 Ok(ticket) => under_way.push(self.outcome(shared, sent, true, ticket)),
@@ -242,7 +242,7 @@ impl Producer {
                         let values = sent.appends.iter().map(|append| append.v);
                         shared.never.lock().extend(values);
                     }
-                    let ticket = producer.append_at(next, sent.events(), sent.expected()).await;
+                    let ticket = producer.append_at(next, sent.events(shared), sent.expected()).await;
                     let Ok(ticket) = ticket else {
                         return Over::Reopen;
                     };
@@ -340,6 +340,9 @@ impl Producer {
                     if is_mismatch(&error) {
                         shared.violation("I9: a batch without an expectation was refused for one");
                     }
+                    if is_refused(&error, ErrorReason::NotHere) {
+                        shared.violation(format!("I13: a hunt's home refuses it: {error}"));
+                    }
                     if again {
                         // Do not resend this batch again: another producer of the session may
                         // have used its sequence number.
@@ -357,7 +360,7 @@ impl Producer {
 }
 
 impl Sent {
-    fn events(&self) -> Vec<huntlog_client::proto::Event> {
+    fn events(&self, shared: &Shared) -> Vec<huntlog_client::proto::Event> {
         let event = |append: &Append| match self.level {
             FIRST_LEVEL => value_event(append, self.padding),
             _ => event::announced(&append.key, "", &append.v.to_string()),
@@ -368,7 +371,10 @@ impl Sent {
                 answer_rule: 2,
                 ..definition()
             };
-            event::hunt_created(&format!("ruled-{}", append.v), definition)
+            event::hunt_created(
+                &shared.hunt_here(&format!("ruled-{}", append.v)),
+                definition,
+            )
         });
         self.appends.iter().map(event).chain(ruled).collect()
     }
@@ -383,7 +389,7 @@ impl Sent {
 }
 
 fn is_mismatch(error: &AppendError) -> bool {
-    matches!(error.cause(), Cause::Refused(refusal) if refusal.reason == ErrorReason::RevisionMismatch)
+    is_refused(error, ErrorReason::RevisionMismatch)
 }
 
 fn note(shared: &Shared, error: &AppendError) {

@@ -41,9 +41,9 @@ impl Disk {
     }
 
     /// Returns all events of a new hunt, each with the number of clues that the event unlocks.
-    fn next_hunt(&mut self) -> Vec<(Event, u64)> {
+    fn next_hunt(&mut self, id_of: impl Fn(&str) -> String) -> Vec<(Event, u64)> {
         self.hunts += 1;
-        let hunt = &format!("unlocked-{}", self.hunts);
+        let hunt = &id_of(&format!("unlocked-{}", self.hunts));
         // Limit the number of clues, so that one batch unlocks less than 8 MiB of clue names.
         // Above that size, the entry's record would omit names at feature levels 1 and 2.
         let behind = 100 + self.random.below(1_500);
@@ -110,7 +110,7 @@ impl Program for Unlocker {
                 }
                 self.disk.lock().busy = true;
                 if let Ok(producer) = client.session("unlocker").await {
-                    let hunt = self.disk.lock().next_hunt();
+                    let hunt = self.disk.lock().next_hunt(|stem| shared.hunt_here(stem));
                     let (events, unlocked): (Vec<_>, Vec<_>) = hunt.into_iter().unzip();
                     let answer = match producer.append_batch(events).await {
                         Ok(ticket) => ticket.await,
@@ -210,7 +210,8 @@ mod tests {
         };
         let mut by_number = 0;
         for sequence in 1..=3 {
-            let (events, unlocked): (Vec<_>, Vec<_>) = disk.next_hunt().into_iter().unzip();
+            let (events, unlocked): (Vec<_>, Vec<_>) =
+                disk.next_hunt(str::to_owned).into_iter().unzip();
             let batch = Batch {
                 session: "s".to_owned(),
                 epoch,

@@ -1,4 +1,4 @@
-//! The watcher polls a partition's status on every node. It records the leaders, and
+//! The watcher polls the status of every node. It records the leaders, and
 //! checks that nodes that have applied the same log have the same state.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use huntlog_client::proto::{PartitionStatus, Role};
+use huntlog_client::proto::{GetStatusResponse, PartitionStatus, Role};
 use parking_lot::Mutex;
 
 use super::{Phase, Program, Shared, millis};
@@ -29,7 +29,7 @@ pub(in crate::sim) struct Seen {
     /// Every set of voters that a node has reported.
     pub(in crate::sim) voters: BTreeSet<BTreeSet<u64>>,
     /// The latest status of each node.
-    nodes: BTreeMap<u64, PartitionStatus>,
+    pub(super) nodes: BTreeMap<u64, PartitionStatus>,
     /// The number of the latest request that each node has answered.
     answered: BTreeMap<u64, u64>,
     pub(in crate::sim) violations: Vec<String>,
@@ -82,13 +82,14 @@ impl Seen {
     pub(in crate::sim) fn brief(&self) -> Vec<String> {
         let brief = |(id, status): (&u64, &PartitionStatus)| {
             format!(
-                "{id}: {} term {} leader {} applied {} of {} ready {}",
+                "{id}: {} term {} leader {} applied {} of {} ready {} members {}",
                 status.role().as_str_name(),
                 status.term,
                 status.leader_id,
                 status.applied_log_index,
                 status.last_log_index,
-                status.ready
+                status.ready,
+                status.members.len()
             )
         };
         self.nodes.iter().map(brief).collect()
@@ -103,12 +104,21 @@ impl Seen {
     /// Returns the members as the most advanced node sees them, or `None` if no node has
     /// answered.
     pub(in crate::sim) fn members(&self) -> Option<Vec<u64>> {
+        Some(self.roster()?.into_keys().collect())
+    }
+
+    /// Does the same as [`Self::members`], and tells of each member whether it votes.
+    pub(in crate::sim) fn roster(&self) -> Option<BTreeMap<u64, bool>> {
         let furthest = self
             .nodes
             .values()
             .max_by_key(|status| (status.applied_log_index, status.term))?;
         let members = furthest.members.iter();
-        Some(members.map(|member| member.node_id).collect())
+        Some(
+            members
+                .map(|member| (member.node_id, member.voter))
+                .collect(),
+        )
     }
 
     /// Returns whether all `nodes` are ready, agree on a leader among them, and have
@@ -133,9 +143,33 @@ impl Seen {
 }
 
 pub(in crate::sim) struct Watcher {
+    pub(in crate::sim) groups: Vec<Shared>,
     pub(in crate::sim) random: Mutex<Random>,
     /// The number of the next request, counted across restarts of the process.
     pub(in crate::sim) questions: AtomicU64,
+}
+
+impl Watcher {
+    fn note_status(&self, node: u64, number: u64, status: GetStatusResponse) {
+        for status in status.partitions {
+            let group = &self.groups[status.partition as usize];
+            group.seen.lock().note(node, number, status);
+        }
+        // No fault of a world makes states differ, so nothing excuses a quarantine.
+        for stopped in status.quarantined {
+            let what = format!(
+                "I7: node {node} has quarantined its replica: {}",
+                stopped.reason
+            );
+            let violations = &mut self.groups[stopped.partition as usize]
+                .seen
+                .lock()
+                .violations;
+            if !violations.contains(&what) {
+                violations.push(what);
+            }
+        }
+    }
 }
 
 impl Program for Watcher {
@@ -150,16 +184,11 @@ impl Program for Watcher {
                         .entry(node)
                         .or_insert_with(|| shared.connect(ip, Some(node), &mut self.random.lock()))
                         .clone();
-                    let (seen, partition) = (shared.seen.clone(), shared.partition);
+                    let this = self.clone();
                     tokio::spawn(async move {
                         let asked = tokio::time::timeout(PACE * 2, client.status());
-                        if let Ok(Ok(status)) = asked.await
-                            && let Some(status) = status
-                                .partitions
-                                .into_iter()
-                                .find(|of| of.partition == partition)
-                        {
-                            seen.lock().note(node, number, status);
+                        if let Ok(Ok(status)) = asked.await {
+                            this.note_status(node, number, status);
                         }
                     });
                 }

@@ -19,10 +19,11 @@ use huntlog_storage::Crash;
 use super::clients::Order;
 use super::faults::Fault;
 use super::net::{Effect, Impairment, Pair, PipeId};
-use super::node::{Setup, node_ip};
+use super::node::node_ip;
 use super::random::Random;
 use super::world::World;
 use crate::history::Phase as FaultPhase;
+use crate::middlebox::Cut;
 use crate::names::name_of;
 use releases::upgrade_all;
 pub(super) use releases::{NEW, earlier_release};
@@ -46,6 +47,7 @@ struct Active {
 /// The way to end a fault.
 enum Undo {
     Lift(Impairment),
+    Uncut(Cut),
     Sever(Vec<PipeId>),
     /// Resumes the process that was paused, not a later one of the same node.
     Resume {
@@ -114,11 +116,11 @@ pub(super) struct Nemesis {
 }
 
 impl Nemesis {
-    pub(super) fn new(seed: u64, nodes: u64, setup: &Setup) -> Self {
-        let mut random = Random::new(seed, 3);
-        let mixed = setup.upgraded_from.is_some();
+    pub(super) fn new(world: &World, favoured: Option<Fault>) -> Self {
+        let mut random = Random::new(world.seed, 3);
+        let mixed = world.setup.upgraded_from.is_some();
         let happens = |fault: &Fault| match fault {
-            Fault::Member => setup.partitions == 1,
+            Fault::OnePartitionQuorum | Fault::OnePartitionLeader => world.cutter().is_some(),
             _ => !fault.upgrades(),
         };
         let all = Fault::value_variants().iter().copied();
@@ -136,13 +138,18 @@ impl Nemesis {
         if mixed {
             kinds.extend(all.filter(|fault| fault.upgrades()));
         }
+        if let Some(fault) =
+            favoured.filter(|fault| possible.contains(fault) || kinds.contains(fault))
+        {
+            kinds.resize(2 * kinds.len(), fault);
+        }
         let ends_upgraded = mixed && random.one_in(2);
         Self {
             random,
             next_at: Duration::from_millis(500),
             active: Vec::new(),
             kinds,
-            next_id: nodes + 1,
+            next_id: world.nodes.len() as u64 + 1,
             faults: 0,
             spare: None,
             finalizing: false,
@@ -234,6 +241,7 @@ impl Nemesis {
         } = active;
         match undo {
             Undo::Lift(impairment) => world.net.lift(impairment),
+            Undo::Uncut(cut) => world.cutter().expect("it has made the cut").lift(cut),
             Undo::Sever(held) => {
                 let late = world.net.sever(&held, &network::LATE);
                 landed_late(world, fault, &late);
@@ -326,6 +334,8 @@ impl Nemesis {
             Fault::PartitionOneWay => self.asymmetric(world, fault, scene),
             Fault::PartitionBridge => self.bridge(world, fault, scene)?,
             Fault::PartitionFlapping => self.flapping(world, fault, scene),
+            Fault::OnePartitionQuorum => self.cut_partition(world, fault, scene, None)?,
+            Fault::OnePartitionLeader => self.cut_partition(world, fault, scene, Some(leader?))?,
             Fault::PacketLoss => self.loss(world, fault, scene),
             Fault::Delay => self.delay(world, fault, scene),
             Fault::ResetConnections => self.reset_connections(world, scene)?,
@@ -406,6 +416,10 @@ impl Nemesis {
                     return None;
                 }
                 world.operator().order(Order::Remove { node: id });
+                // A partition without a quorum cannot follow, and needs the node for longer.
+                if self.random.one_in(2) {
+                    self.inject(world, Fault::OnePartitionQuorum);
+                }
                 Some(Hit::Later(vec![id]))
             }
         }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{Hit, LASTS, Nemesis, Scene, Undo};
+use crate::middlebox::Cut;
 use crate::sim::faults::Fault;
 use crate::sim::net::{Effect, Pair};
 use crate::sim::node::node_ip;
@@ -46,6 +47,24 @@ impl Nemesis {
         let lasts = self.random.within(&ISOLATED);
         self.part(world, fault, &[leader], &scene.others(leader), lasts);
         Some(Hit::Now(vec![leader]))
+    }
+
+    /// Drops the peer messages of the scene's partition: those of `node`, or all.
+    pub(super) fn cut_partition(
+        &mut self,
+        world: &World,
+        fault: Fault,
+        scene: &Scene,
+        node: Option<u64>,
+    ) -> Option<Hit> {
+        let partition = world.groups[scene.group].shared.partition;
+        let cut = Cut { partition, node };
+        world.cutter()?.cut(cut);
+        world.trace.line(&format!("nemesis: {cut:?}"));
+        let nodes = node.map_or_else(|| scene.ids.clone(), |node| vec![node]);
+        let until = world.now + self.random.within(&ISOLATED);
+        self.at(until, fault, nodes.clone(), Undo::Uncut(cut));
+        Some(Hit::Now(nodes))
     }
 
     /// Cuts the links between two parts of the cluster. One node in the middle reaches

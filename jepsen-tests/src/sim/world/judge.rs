@@ -1,34 +1,81 @@
 //! The world's own checks and counts during a run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Group, World};
-use crate::sim::invariants::{Explained, Known, bounded, loud};
-use crate::sim::middlebox::Middlebox;
+use crate::sim::disk::Remains;
+use crate::sim::invariants::{Explained, Known, bounded, loud, not_needed};
+use crate::sim::meddler::Meddler;
 use crate::sim::node::Counted;
 use crate::sim::trace::LOG_IS_CUT;
 
 /// The interval between checks of the disks, and of the nodes' metrics against their limits.
 pub(super) const JUDGE: Duration = Duration::from_millis(2_500);
 /// The interval between checks of the disks while a disk is slow.
-pub(super) const JUDGE_SLOW: Duration = Duration::from_millis(400);
+const JUDGE_SLOW: Duration = Duration::from_millis(400);
 
 impl World {
-    /// Checks newly acknowledged entries against the disks.
+    /// Checks newly acknowledged entries against the disks, from time to time. The checks
+    /// are more frequent while a disk is slow, because that is when a missing sync shows.
     pub(super) fn judge_acknowledged(&mut self) {
+        let acknowledged = self.groups.iter().map(Group::acknowledged).sum();
+        if std::mem::replace(&mut self.judged.0, acknowledged) == acknowledged {
+            return;
+        }
+        let slow = self.nodes.values().any(|node| node.disk.is_slow());
+        if self.now >= self.judged.1 + if slow { JUDGE_SLOW } else { JUDGE } {
+            self.judged.1 = self.now;
+            self.hold_against_disks();
+        }
+    }
+
+    /// Checks every partition, idle ones too: the writes of others must not cost them anything.
+    fn hold_against_disks(&mut self) {
+        let remains = self.open_remains();
         for group in &mut self.groups {
-            let judged = group.judge_acknowledged(self.now, &self.nodes, &self.setup);
-            self.violations.extend(judged);
+            let judged = group.hold_against_disks(&remains, &self.setup);
+            group.shared.judged(judged);
+        }
+    }
+
+    /// Opens what a power cut now would leave of each node.
+    fn open_remains(&mut self) -> BTreeMap<u64, Remains> {
+        let mut all = BTreeMap::new();
+        for (id, node) in &self.nodes {
+            match node.disk.remains() {
+                Ok(remains) => {
+                    all.insert(*id, remains);
+                }
+                Err(error) => self.violations.push(format!(
+                    "I12: what a power cut would leave of node {id} is refused: {error}"
+                )),
+            }
+        }
+        all
+    }
+
+    /// Checks that no group needs the node `id`, which has just ended as a removed one.
+    pub(super) fn judge_retirement(&mut self, id: u64) {
+        let remains = self.open_remains();
+        for Group { shared, .. } in &self.groups {
+            let newest = remains
+                .values()
+                .max_by_key(|disk| disk.last_entry(shared.partition));
+            if let Some(membership) = newest.and_then(|disk| disk.membership(shared.partition)) {
+                shared.coverage.lock().removals_judged += 1;
+                shared.judged(not_needed(id, &membership));
+            }
         }
     }
 
     /// Checks I1 (a quorum has synced every acknowledged entry) at the end of a run, for all
     /// partitions.
     pub(in crate::sim) fn judge_disks(&mut self) {
+        self.hold_against_disks();
         for group in &mut self.groups {
-            let judged = group.judge_disks(&self.nodes, &self.setup);
-            self.violations.extend(judged);
+            let judged = group.judge_disks();
+            group.shared.seen.lock().violations.extend(judged);
         }
     }
 
@@ -97,7 +144,7 @@ impl World {
         for Group { shared, .. } in &self.groups {
             let (judged, violations) = shared.seen.lock().sessions.judge(idle_ms);
             shared.coverage.lock().forgettings_judged += judged;
-            self.violations.extend(violations);
+            shared.seen.lock().violations.extend(violations);
         }
     }
 
@@ -115,6 +162,7 @@ impl World {
         coverage.snapshots_installed += counted.snapshots_installed;
         coverage.snapshots_taken += counted.snapshots_built;
         coverage.duplicates_proposed += counted.duplicates;
+        coverage.leaders_balanced += counted.leaders_balanced;
     }
 
     /// Saves the counters of everything that still runs. Must be called once, at the end.
@@ -124,8 +172,8 @@ impl World {
             self.keep_counts(id);
         }
         let net = self.net.counts();
-        let middle = self.common().way.middlebox.as_ref();
-        let done = middle.map(Middlebox::done).unwrap_or_default();
+        let middle = self.common().way.meddler.as_ref();
+        let done = middle.map(Meddler::done).unwrap_or_default();
         let disks: Vec<_> = self.nodes.values().map(|node| node.disk.counts()).collect();
         let mut coverage = self.common().coverage.lock();
         for Group { shared, .. } in &self.groups {
@@ -134,6 +182,8 @@ impl World {
             coverage.states_compared += seen.states.compared();
         }
         coverage.successions = self.trace.seen("the leader's connection broke");
+        coverage.worlds_partitioned = u64::from(self.groups.len() > 1);
+        coverage.messages_cut = middle.map_or(0, |meddler| meddler.middlebox.dropped());
         coverage.requests_repeated = done.repeated;
         coverage.requests_delayed = done.delayed;
         coverage.requests_lost = done.lost;

@@ -22,12 +22,13 @@ use super::faults::Fault;
 use super::host::Process;
 use super::interpose;
 use super::invariants::{Explained, loud};
-use super::middlebox::Middlebox;
+use super::meddler::Meddler;
 use super::net::{Link, Net};
 use super::node::{Ending, Route, Setup, config, node_ip, node_process};
 use super::random::Random;
 use super::trace::{Trace, set_place};
 use crate::history::{Phase as FaultPhase, Recorder};
+use crate::middlebox::Middlebox;
 pub(super) use group::Group;
 pub(super) use machine::ClockFault;
 use machine::{ClientMachine, NodeMachine};
@@ -52,6 +53,9 @@ pub(super) struct World {
     pub(super) operator_numbers: Vec<u64>,
     pub(super) setup: Setup,
     clock: Arc<Mutex<Duration>>,
+    /// The sum of the partitions' acknowledged log indexes at the last tick, and the time of the
+    /// last check of the disks.
+    judged: (u64, Duration),
     /// Nodes that were told that they are no longer members.
     said_removed: BTreeSet<u64>,
     /// Violations found so far.
@@ -65,7 +69,7 @@ impl World {
         usual: Link,
         trace: Trace,
         operators: Vec<Arc<Operator>>,
-        middlebox: Option<Middlebox>,
+        meddler: Option<Meddler>,
     ) -> Self {
         let net = Net::new(Random::new(seed, 1), usual);
         let (phase, phase_seen) = watch::channel(Phase::Chaos);
@@ -82,9 +86,10 @@ impl World {
         );
         let shared = Shared {
             partition: 0,
+            partitions: setup.partitions,
             way: Route {
                 net: net.clone(),
-                middlebox,
+                meddler,
             },
             recorder,
             phase: phase_seen,
@@ -114,6 +119,7 @@ impl World {
             operator_numbers: Vec::new(),
             setup,
             clock,
+            judged: (0, Duration::ZERO),
             said_removed: BTreeSet::new(),
             violations: Vec::new(),
         }
@@ -123,6 +129,20 @@ impl World {
     /// first group.
     pub(super) fn common(&self) -> &Shared {
         &self.groups[0].shared
+    }
+
+    /// Returns the shared state of each partition, for a client of them all.
+    pub(super) fn all_shared(&self) -> Vec<Shared> {
+        self.groups
+            .iter()
+            .map(|group| group.shared.clone())
+            .collect()
+    }
+
+    /// Returns the middlebox, if the world has one and has several partitions to tell apart.
+    pub(super) fn cutter(&self) -> Option<&Middlebox> {
+        let meddler = self.common().way.meddler.as_ref()?;
+        (self.groups.len() > 1).then_some(&meddler.middlebox)
     }
 
     /// Returns the first partition's operator, which also handles node-wide tasks.
@@ -210,8 +230,7 @@ impl World {
         }
     }
 
-    /// Returns the nodes that have to reach the same state in the end. Members change
-    /// only in worlds with one partition.
+    /// Returns the nodes that have to reach the same state in the end.
     pub(super) fn members(&self) -> Vec<u64> {
         let operator = self.operator().state.lock();
         let stays = |id: &u64| {
@@ -376,6 +395,9 @@ impl World {
             machine
                 .back_at
                 .get_or_insert(self.now + Duration::from_secs(1));
+            if machine.retired {
+                self.judge_retirement(id);
+            }
         }
     }
 

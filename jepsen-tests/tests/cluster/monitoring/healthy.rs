@@ -98,6 +98,14 @@ async fn twenty_healthy_clusters_are_called_healthy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_new_cluster_of_twelve_partitions_is_called_healthy() {
+    let cluster = crate::partitions::start_three(12, 10).await;
+    Load::start(&cluster, 1).await.finish().await;
+    expect_healthy(&cluster, "with 12 partitions").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_under_full_load_is_healthy_and_top_shows_the_load() {
     let mut cluster = start_calm(3, "").await;
     let load = start_bench(&cluster, "--batch=128 --in-flight=16");

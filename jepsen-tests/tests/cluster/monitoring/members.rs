@@ -13,6 +13,8 @@ use super::ward::{CALM, Ward, run_huntctl};
 use crate::disk_faults::is_possible;
 use crate::failover::Load;
 use crate::members::{ask, start_waiting_with, with_node};
+use crate::partitions::{quarantine::make_node_3_differ, start_three};
+use crate::support::get;
 use crate::upgrade::{old_release, on_fixture};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -150,6 +152,43 @@ async fn a_retention_is_taken_back_too_late() {
     ward.cluster.node(1).stop().await.expect("stopped");
     ward.cluster.start_all().expect("started");
     ward.finds(HistoryDiffers, "0 on node 2, 3").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn one_of_four_partitions_loses_replica_after_replica() {
+    let mut ward = Ward::watch(start_three(4, 0).await).await;
+    for partition in 0..4 {
+        ward.order(&format!("leader transfer --partition {partition} --to 1"))
+            .await;
+    }
+    ward.finds(LeadersUneven, "0 led on node 2, 3; 4 led on node 1")
+        .await;
+    assert_eq!(ward.order("top").await["nodes"][0]["partitions_led"], 4);
+
+    make_node_3_differ(&mut ward.cluster, 2).await;
+    ward.finds(PartitionQuarantined, "partition 2: ").await;
+    ward.finds(FailureToleranceZero, "partition 2: 2 of 3 voters")
+        .await;
+
+    // After this start, node 2 minds the digest too.
+    ward.cluster.node(2).stop().await.expect("stopped");
+    ward.cluster.start_all().expect("started");
+    ward.finds(NoLeader, "partition 2: 0 of 1 answering").await;
+    ward.finds(LeaderSilent, "partition 2: ").await;
+    let probe = get(&ward.cluster.node(1).spec().admin_address(), "/readyz").await;
+    assert!(
+        probe.contains(r#""ready":true,"reasons":[]"#) && probe.contains(r#""partition":2"#),
+        "{probe}"
+    );
+
+    ward.order("leader transfer --partition 0 --to 1").await;
+    let endpoints = ward.cluster.endpoints();
+    let new = start_waiting_with(&mut ward.cluster, 4, CALM).await;
+    with_node(&endpoints, &["member", "add"], &new)
+        .await
+        .unavailable("CHANGE_UNFINISHED");
+    ward.finds(PartitionsBehind, "node 1 (").await;
 }
 
 /// Relays connections to `target`, and delays the data sent to `target` by `delay`.

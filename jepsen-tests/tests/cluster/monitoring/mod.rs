@@ -11,6 +11,7 @@ mod service;
 mod ward;
 
 use huntlog_conditions::Condition;
+pub(crate) use ward::CALM;
 
 #[test]
 fn each_condition_is_provoked_unless_the_table_says_why_not() {

@@ -18,7 +18,7 @@ use crate::support::huntctl;
 const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Raft timeouts that are long enough to avoid spurious elections on a busy computer.
-pub(super) const CALM: &str =
+pub(crate) const CALM: &str =
     "[raft]\nheartbeat_ms = 100\nelection_min_ms = 700\nelection_max_ms = 1000\n";
 
 pub(super) struct Ward {

@@ -48,6 +48,8 @@ const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.HuntService/GetScoreboard", &["reader", "public"], Members),
     ("huntlog.v1.HuntService/ListHunts", &["reader"], Members),
     ("huntlog.v1.HuntService/GetPlayer", &["reader"], Members),
+    ("huntlog.v1.HuntService/LocateHunt", EVERYONE, Members),
+    ("huntlog.v1.AdminService/WatchCluster", EVERYONE, Members),
     ("huntlog.v1.AdminService/GetStatus", EVERYONE, Members),
     ("huntlog.v1.AdminService/ListMembers", EVERYONE, Members),
     ("huntlog.v1.AdminService/ListSessions", &["operator"], Members),
@@ -67,6 +69,7 @@ const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.DebugService/DescribeHost", &["operator"], Nothing),
     ("huntlog.peer.v1.PeerService/AppendStream", &[], Nodes),
     ("huntlog.peer.v1.PeerService/AppendEntries", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/Beats", &[], Nodes),
     ("huntlog.peer.v1.PeerService/Vote", &[], Nodes),
     ("huntlog.peer.v1.PeerService/PreVote", &[], Nodes),
     ("huntlog.peer.v1.PeerService/InstallSnapshot", &[], Nodes),
@@ -286,6 +289,23 @@ async fn probe_method(
             )
             .await
         }
+        (_, "Beats") => {
+            let request = Some(peer::AppendEntriesRequest {
+                vote,
+                ..Default::default()
+            });
+            let beats = vec![peer::Beat {
+                sequence: 1,
+                request,
+            }];
+            call_method(
+                channel,
+                method,
+                headers,
+                peer::BeatsRequest { header, beats },
+            )
+            .await
+        }
         // The other requests of peers share the numbers of these two fields.
         ("huntlog.peer.v1.PeerService", _) => {
             let request = peer::VoteRequest {
@@ -401,6 +421,7 @@ async fn a_peer_speaks_only_for_itself() {
         "PreVote",
         "AppendEntries",
         "AppendStream",
+        "Beats",
         "InstallSnapshot",
     ] {
         let method = format!("huntlog.peer.v1.PeerService/{method}");
@@ -457,7 +478,7 @@ async fn a_peer_speaks_only_for_itself() {
     let refusals = lines
         .iter()
         .filter(|line| line["outcome"] == "UNAUTHENTICATED");
-    assert_eq!(refusals.count(), 7, "{lines:#?}");
+    assert_eq!(refusals.count(), 8, "{lines:#?}");
 
     // A node that was never a member cannot lead, however true its header is.
     callers.secrets.issue("spare", "node/9", valid_for(90));

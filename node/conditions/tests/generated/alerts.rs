@@ -1,4 +1,7 @@
 //! The alert of each condition. A Prometheus job stands for a cluster.
+//!
+//! A cause that strikes all partitions at once gives one alert, with the value of the worst
+//! partition. Alerts about overload, subscribers and limits keep the label `partition`.
 
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::*;
@@ -10,6 +13,8 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
     let (delay, expression): (_, &str) = match condition {
         Failed | DigestsDiffer => return None,
         Starting | Forming | CatchingUp | SnapshotFailed | JobFailed => ("5m", &reported),
+        PartitionQuarantined => ("0m", &reported),
+        PartitionsBehind => ("5m", &format!("max by (job) ({reported})")),
         // Alert on the trend too, because under load the last GiB fills within seconds.
         DiskNearlyFull => (
             "30s",
@@ -21,23 +26,27 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         ),
         DigestsIgnored => (
             "1h",
-            "huntlog_applied_log_index < on (job, instance) group_left \
+            "min by (job, instance) (huntlog_applied_log_index) < on (job, instance) \
              huntlog_setting{key='raft.ignore_digests_through'}",
         ),
         TimeJump | DataDirUnusable | SegmentDamaged | DiskHangs => ("30s", &reported),
         Draining => ("1h", &reported),
-        // Any ready node suppresses the alert: it proves that there is a leader, even if the
-        // leader cannot be scraped. The `or` covers starting nodes, which export no partition
-        // series yet.
+        // Without a ready node there is one alert for the cluster; starting nodes export no
+        // partition series yet. Otherwise there is one for each partition, unless a ready node
+        // hears of its leader, which then merely cannot be scraped.
         NoLeader => (
             "30s",
-            "(max by (job, partition) (huntlog:leads) == 0 \
+            "(min by (job) (max by (job, partition) (huntlog:leads)) == 0 \
              or max by (job) (huntlog_ready) unless on (job) huntlog_is_leader) \
-             unless on (job) huntlog_ready == 1",
+             unless on (job) huntlog_ready == 1 \
+             or max by (job, partition) (huntlog:leads) == 0 and on (job) huntlog_ready == 1 \
+             unless on (job, partition) (huntlog_is_leader unless huntlog_leaderless == 1 \
+             and on (job, instance) huntlog_ready == 1)",
         ),
         LeaderSilent => (
             "1m",
-            "max by (job, instance) (huntlog_health{code=~'leader_silent|no_leader'}) == 1",
+            "max by (job, instance) \
+             (huntlog_health{code=~'leader_silent|no_leader'} or huntlog_leaderless) == 1",
         ),
         ClockSkew => (
             "2m",
@@ -50,7 +59,8 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         ),
         FailureToleranceZero => (
             "5m",
-            "huntlog:failure_tolerance == 0 and max by (job, partition) (huntlog_voters) > 1",
+            "min by (job) \
+             (huntlog:failure_tolerance == 0 and max by (job, partition) (huntlog_voters) > 1)",
         ),
         NodeDown => ("2m", "huntlog:up == 0"),
         NodeRestarts => (
@@ -67,12 +77,16 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         ),
         LeadersDisagree => (
             "1m",
-            "max by (job, partition) (huntlog_leader_id) \
-             != min by (job, partition) (huntlog_leader_id > 0)",
+            "count by (job) (max by (job, partition) (huntlog_leader_id) \
+             != min by (job, partition) (huntlog_leader_id > 0))",
         ),
         LeaderChanges => (
             "1m",
-            &format!("huntlog:leader_changes:increase10m > {LEADER_CHANGES}"),
+            &format!("max by (job) (huntlog:leader_changes:increase10m) > {LEADER_CHANGES}"),
+        ),
+        LeadersUneven => (
+            "10m",
+            "max by (job) (huntlog:partitions_led) - min by (job) (huntlog:partitions_led) > 1",
         ),
         PeerUnreachable => (
             "1m",
@@ -89,22 +103,23 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         ReplicaLagging => (
             "2m",
             &format!(
-                "huntlog:replication_lag_entries > {REPLICA_LAG_ENTRIES} \
-                 or huntlog:apply_lag_entries > {REPLICA_LAG_ENTRIES}"
+                "max by (job, peer) (huntlog:replication_lag_entries) > {REPLICA_LAG_ENTRIES} \
+                 or max by (job, instance) (huntlog:apply_lag_entries) > {REPLICA_LAG_ENTRIES}"
             ),
         ),
         EvenVoters => (
             "1h",
-            "(max by (job, partition) (huntlog_voters) > 0) % 2 == 0",
+            "min by (job) ((max by (job, partition) (huntlog_voters) > 0) % 2) == 0",
         ),
-        LearnerWaiting => ("1h", "max by (job, partition) (huntlog_learners) > 0"),
+        LearnerWaiting => ("1h", "max by (job) (huntlog_learners) > 0"),
         VersionSkew => (
             "24h",
             "count by (job) (count by (job, version) (huntlog_build_info)) > 1",
         ),
         UpgradeNotFinalized => (
             "24h",
-            "min by (job) (huntlog_feature_level_max) > max by (job) (huntlog_feature_level)",
+            "min by (job) (huntlog_feature_level_max) \
+             > min by (job) (max by (job, partition) (huntlog_feature_level))",
         ),
         SettingsDiffer => (
             "1h",
@@ -116,19 +131,19 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         ),
         HistoryDiffers => (
             "1h",
-            "huntlog_first_log_index > on (job, partition) group_left \
-             min by (job, partition) (huntlog_first_log_index) \
+            "max by (job, instance) (huntlog_first_log_index > on (job, partition) group_left \
+             min by (job, partition) (huntlog_first_log_index)) \
              unless on (job, instance) huntlog_setting{key=~'retention.*'} > 0",
         ),
         AppendSlow => (
             "10m",
-            &format!("huntlog:append_seconds:p99 > {APPEND_SECONDS}"),
+            &format!("max by (job) (huntlog:append_seconds:p99) > {APPEND_SECONDS}"),
         ),
         Overloaded => (
             "5m",
             &format!("huntlog:overloaded:ratio > {OVERLOADED_RATIO}"),
         ),
-        UnknownOutcomes => ("5m", "huntlog:unknown_outcomes:rate1m > 0"),
+        UnknownOutcomes => ("5m", "max by (job) (huntlog:unknown_outcomes:rate1m) > 0"),
         SubscriberLagging => (
             "10m",
             &format!(
@@ -180,9 +195,10 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         SnapshotStale => (
             "5m",
             &format!(
-                "huntlog_snapshot_age_seconds > on (job, instance) group_left \
+                "max by (job, instance) \
+                 (huntlog_snapshot_age_seconds > on (job, instance) group_left \
                  {SNAPSHOT_FACTOR} * huntlog_setting{{key='snapshot.every_seconds'}} \
-                 and huntlog_snapshot_pending_bytes > 0"
+                 and huntlog_snapshot_pending_bytes > 0)"
             ),
         ),
         ScrubStalled => (

@@ -65,6 +65,17 @@ const CLUSTER: &[PanelRow] = &[
             "abs(huntlog_clock_skew_seconds{@})")
             .above(CLOCK_SKEW_SECONDS).runbook(ClockSkew),
     ]),
+    ("Partitions", &[
+        graph("Partitions led", "none", "{{instance}}",
+            "huntlog:partitions_led{@}")
+            .runbook(LeadersUneven),
+        graph("Quarantined replicas", "none", "partition {{partition}}",
+            "sum by (partition) (huntlog_quarantined{@})")
+            .above(1.0).runbook(PartitionQuarantined),
+        graph("A change of members is unfinished", "bool_yes_no", "{{instance}}",
+            "huntlog_health{@, code='partitions_behind'}")
+            .above(1.0).runbook(PartitionsBehind),
+    ]),
     ("Nodes", &[
         graph("Sync, p99", "s", "{{instance}}",
             "huntlog:sync_seconds:p99{@}")

@@ -5,6 +5,7 @@
 //!              | 2 session:str nonce:bytes [epoch]          opening a session
 //!              | 3 level release:str                        raising the level
 //!              | 4 session:str epoch sequence hash:8 body   a batch known by another hash
+//!              | 5 count                                    setting the number of partitions
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision
 //! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
@@ -15,18 +16,20 @@
 //! recognised even if the level was raised after the first attempt.
 
 use bytes::Bytes;
+use huntlog_ids::PARTITIONS_MAX;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::event::{EventRef, KindRef, put_event};
 use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
-use crate::level::{FIRST_LEVEL, RELEASE_0_3, release_of};
+use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_4, release_of};
 use crate::{Batch, ExpectedRevision};
 
 const BATCH: u8 = 1;
 const OPEN_SESSION: u8 = 2;
 const RAISE_LEVEL: u8 = 3;
 const BATCH_KNOWN_AS: u8 = 4;
+const PARTITIONS: u8 = 5;
 
 /// A command as it is written to the log. It is encoded where the request arrives, so
 /// that the proposer only copies bytes.
@@ -63,6 +66,7 @@ impl EncodedCommand {
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let (events, level) = match CommandRef::decode(&bytes)? {
             CommandRef::OpenSession { .. } | CommandRef::RaiseLevel { .. } => (0, FIRST_LEVEL),
+            CommandRef::Partitions { .. } => (0, RELEASE_0_4),
             CommandRef::Batch(batch) => {
                 let body = Body::decode(batch.body)?;
                 (body.events.remaining, batch.level().max(body.validate()?))
@@ -194,6 +198,27 @@ pub fn encode_raise_level(level: u32) -> EncodedCommand {
     }
 }
 
+/// Encodes the command that tells a partition how many partitions its cluster has. Until then
+/// the partition takes every hunt, so the command must precede the log's first session.
+///
+/// # Panics
+/// When `count` is 0 or above [`PARTITIONS_MAX`].
+#[must_use]
+pub fn encode_partitions(count: u32) -> EncodedCommand {
+    let mut out = vec![PARTITIONS];
+    out.put_varint(count.into());
+    EncodedCommand::decode(out.into()).expect("the configuration admits no other count")
+}
+
+/// Reads a number of partitions.
+pub(crate) fn read_partition_count(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
+    let what = "number of partitions";
+    match reader.varint_u32(what)? {
+        count @ 1..=PARTITIONS_MAX => Ok(count),
+        _ => Err(DecodeError::OutOfRange { what }),
+    }
+}
+
 /// A command, borrowed from an entry.
 #[derive(Debug, Clone, Copy)]
 pub enum CommandRef<'a> {
@@ -215,6 +240,11 @@ pub enum CommandRef<'a> {
         level: u32,
         /// The first release that reads the level.
         release: &'a str,
+    },
+    /// Sets the cluster's number of partitions.
+    Partitions {
+        /// The new number, unless the partition is one of several already.
+        count: u32,
     },
 }
 
@@ -270,6 +300,11 @@ impl<'a> CommandRef<'a> {
                 let release = reader.str("release")?;
                 reader.finish("command")?;
                 Ok(Self::RaiseLevel { level, release })
+            }
+            PARTITIONS => {
+                let count = read_partition_count(&mut reader)?;
+                reader.finish("command")?;
+                Ok(Self::Partitions { count })
             }
             tag => Err(DecodeError::UnknownTag {
                 what: "command",

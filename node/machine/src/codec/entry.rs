@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::batch::{Body, CommandRef, EncodedCommand};
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
-use crate::level::FIRST_LEVEL;
+use crate::level::{FIRST_LEVEL, RELEASE_0_4};
 use crate::{Digest, DigestCheck};
 
 const VERSION: u8 = 1;
@@ -67,7 +67,9 @@ impl EntryBuilder {
         let bytes = command.bytes();
         self.directory.put_len(bytes.len());
         match CommandRef::decode(bytes).expect("encoded by this crate") {
-            CommandRef::OpenSession { .. } | CommandRef::RaiseLevel { .. } => {
+            CommandRef::OpenSession { .. }
+            | CommandRef::RaiseLevel { .. }
+            | CommandRef::Partitions { .. } => {
                 self.directory.put_len(0);
             }
             CommandRef::Batch(batch) => {
@@ -245,6 +247,9 @@ impl<'a> EntryRef<'a> {
                 && needs.raises.is_none_or(|(highest, _)| highest < level)
             {
                 needs.raises = Some((level, release));
+            }
+            if let CommandRef::Partitions { .. } = command {
+                needs.level = needs.level.max(RELEASE_0_4);
             }
             if let CommandRef::Batch(batch) = command {
                 let body = Body::decode(batch.body)?;

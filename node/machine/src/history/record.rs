@@ -36,6 +36,8 @@ const SESSION_OPENED: u8 = 8;
 const SESSIONS_FULL: u8 = 9;
 const SESSION_CONTENDED: u8 = 10;
 const LEVEL: u8 = 11;
+const PARTITIONS: u8 = 12;
+const NOT_HERE: u8 = 13;
 
 /// The head of a record, which readers need before they decode the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,6 +161,12 @@ impl RecordWriter {
         self.fold();
     }
 
+    pub(crate) fn not_here(&mut self, position: u32) {
+        self.current.put_u8(NOT_HERE);
+        self.current.put_varint(position.into());
+        self.fold();
+    }
+
     /// Records a duplicate. `kept` tells whether its first outcome is still stored.
     pub(crate) fn duplicate(&mut self, kept: bool) {
         let tag = if kept { DUPLICATE } else { DUPLICATE_DROPPED };
@@ -180,8 +188,8 @@ impl RecordWriter {
             }
             Refusal::SessionUnknown => out.put_u8(SESSION_UNKNOWN),
             // Only a retry of a refused batch gets here. The original refusal is recorded by
-            // `revision_mismatch`.
-            Refusal::RevisionMismatch { .. } => out.put_u8(DUPLICATE),
+            // `revision_mismatch` or `not_here`.
+            Refusal::RevisionMismatch { .. } | Refusal::NotHere { .. } => out.put_u8(DUPLICATE),
         }
         self.fold();
     }
@@ -209,6 +217,13 @@ impl RecordWriter {
     pub(crate) fn level(&mut self, level: u32) {
         self.current.put_u8(LEVEL);
         self.current.put_varint(level.into());
+        self.fold();
+    }
+
+    /// Records a command that sets the number of partitions, after which it is `count`.
+    pub(crate) fn partitions(&mut self, count: u32) {
+        self.current.put_u8(PARTITIONS);
+        self.current.put_varint(count.into());
         self.fold();
     }
 
@@ -499,7 +514,7 @@ fn read_result<'a>(reader: &mut Reader<'a>) -> Result<RecordedResult<'a>, Decode
         }
         DUPLICATE | DUPLICATE_DROPPED | PAYLOAD_MISMATCH | SESSION_UNKNOWN | SESSIONS_FULL
         | SESSION_CONTENDED => {}
-        SEQUENCE_GAP | FENCED | LEVEL => {
+        SEQUENCE_GAP | FENCED | LEVEL | PARTITIONS | NOT_HERE => {
             reader.varint("result")?;
         }
         REVISION_MISMATCH => {

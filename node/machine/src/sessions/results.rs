@@ -58,7 +58,10 @@ impl StoredOutcome {
     pub(crate) fn encoded_len(&self) -> usize {
         match self {
             Self::Outcomes(encoded) => encoded.len(),
-            Self::Dropped | Self::Plain { .. } | Self::RevisionMismatch { .. } => 0,
+            Self::Dropped
+            | Self::Plain { .. }
+            | Self::RevisionMismatch { .. }
+            | Self::NotHere { .. } => 0,
         }
     }
 }

@@ -7,7 +7,8 @@
 //! Version 1 is written at feature level 1, and version 2 from level 2 on. They differ in
 //! how the head frame begins. In version 1 it begins with all the limits. In version 2 it
 //! begins with the level, the first release that reads that level, and a list of the
-//! limits that are not at their defaults.
+//! limits that are not at their defaults. The head frame ends with the number of partitions if
+//! there are several.
 //!
 //! Frames come in the order of their kinds, except that a hunt is followed by the rest of
 //! its winners and by its players. The last frame carries a hash over everything before
@@ -261,6 +262,7 @@ const DROPPED: u8 = 0;
 const PLAIN: u8 = 1;
 const OUTCOMES: u8 = 2;
 const REVISION_MISMATCH: u8 = 3;
+const NOT_HERE: u8 = 4;
 
 fn put_result(out: &mut Vec<u8>, result: &StoredResult) {
     out.put_raw(&result.payload_hash.to_le_bytes());
@@ -290,6 +292,10 @@ fn put_result(out: &mut Vec<u8>, result: &StoredResult) {
             out.put_varint((*expectation).into());
             out.put_varint(*actual);
         }
+        StoredOutcome::NotHere { position } => {
+            out.put_u8(NOT_HERE);
+            out.put_varint((*position).into());
+        }
     }
 }
 
@@ -309,6 +315,9 @@ fn read_result(reader: &mut Reader<'_>) -> Result<StoredResult, DecodeError> {
             REVISION_MISMATCH => StoredOutcome::RevisionMismatch {
                 expectation: reader.varint_u32("expectation")?,
                 actual: reader.varint("revision")?,
+            },
+            NOT_HERE => StoredOutcome::NotHere {
+                position: reader.varint_u32("hunt")?,
             },
             tag => {
                 return Err(DecodeError::UnknownTag {

@@ -13,10 +13,11 @@ use super::{
     DEFAULTS, Frame, MAGIC, RestoreError, VERSION_1, VERSION_1_LIMITS, VERSION_2, check_limit_list,
     check_limits, read_result,
 };
+use crate::codec::batch::read_partition_count;
 use crate::codec::definition::EncodedDefinition;
 use crate::codec::{DecodeError, Reader};
 use crate::hunt::{ClueIndex, EntryIndex, Hunt, LastSolve, Player, PlayerStatus, Rules};
-use crate::level::{FIRST_LEVEL, LEVELS, LevelRange, release_of};
+use crate::level::{FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, release_of};
 use crate::sessions::{Queued, ResultQueue, Session, Sessions};
 use crate::view::{Digests, Hunts};
 use crate::{Digest, HuntState, Limits, LogId, Machine, PartitionId, View};
@@ -100,7 +101,7 @@ impl Parts {
         }
         view.time_ms = reader.varint("time")?;
         view.end_offset = reader.varint("end offset")?;
-        let parts = Self {
+        let mut parts = Self {
             view,
             hunt: None,
             hunts: Hunts::default(),
@@ -110,6 +111,9 @@ impl Parts {
             results: ResultQueue::starting_at(first_result(&mut reader)?),
             stage: Frame::Head,
         };
+        if level >= RELEASE_0_4 && !reader.is_empty() {
+            parts.view.partition_count = read_partition_count(&mut reader)?;
+        }
         reader.finish("head")?;
         Ok(parts)
     }

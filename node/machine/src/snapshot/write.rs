@@ -88,6 +88,9 @@ impl View {
         out.put_varint(self.sessions.idle_clock_ms());
         out.put_varint(self.sessions.uses());
         out.put_varint(self.sessions.results().first());
+        if self.partition_count > 1 {
+            out.put_varint(self.partition_count.into());
+        }
     }
 }
 

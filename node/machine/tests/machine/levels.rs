@@ -12,8 +12,8 @@ use crate::support::{Replica, announce, batch, create, custom, small_definition}
 use bytes::Bytes;
 use huntlog_machine::{
     ApplyError, CommandRef, CommandResult, EncodedCommand, EntryRef, FIRST_LEVEL, LATEST_LEVEL,
-    LevelRange, Limits, LogId, Machine, RestoreError, encode_batch, encode_raise_level,
-    encode_reopen_session, release_of,
+    LevelRange, Limits, LogId, Machine, RestoreError, encode_batch, encode_partitions,
+    encode_raise_level, encode_reopen_session, release_of,
 };
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
@@ -58,11 +58,13 @@ fn snapshot(machine: &Machine) -> Vec<u8> {
 fn write_the_fixture() {
     let mut runner = TestRunner::deterministic();
     let mut out = Vec::new();
-    for _ in 0..8 {
+    for partitions in [1, 2].repeat(4) {
         let raised = loop {
             let entries = model::any_entries().new_tree(&mut runner).expect("one");
             let replica = model::run(entries.current());
-            if replica.log.len() >= 12 && replica.machine.view().level() == LATEST_LEVEL {
+            let view = replica.machine.view();
+            let is_wanted = view.level() == LATEST_LEVEL && view.partition_count() == partitions;
+            if replica.log.len() >= 12 && is_wanted {
                 break replica;
             }
         };
@@ -85,6 +87,7 @@ fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
     match *command {
         CommandRef::Batch(batch) => encode_batch(&batch.to_owned().expect("sound")),
         CommandRef::OpenSession { name, nonce, epoch } => encode_reopen_session(name, nonce, epoch),
+        CommandRef::Partitions { count } => encode_partitions(count),
         CommandRef::RaiseLevel { level, release } => {
             assert_eq!(release_of(level), Some(release));
             encode_raise_level(level)

@@ -15,6 +15,7 @@ mod golden;
 mod history;
 mod levels;
 mod model;
+mod partitions;
 mod real_hunt;
 mod sessions;
 mod support;

@@ -61,6 +61,7 @@ pub(crate) fn result(result: &CommandResult) -> Vec<String> {
         )],
         CommandResult::SessionRefused(refusal) => vec![format!("refused {refusal:?}")],
         CommandResult::Level(level) => vec![format!("level {level}")],
+        CommandResult::Partitions(count) => vec![format!("partitions {count}")],
         CommandResult::Batch(BatchResult::Refused(refusal)) => vec![format!("refused {refusal:?}")],
         CommandResult::Batch(BatchResult::DuplicateDropped { .. }) => {
             vec!["duplicate, outcome not kept".into()]

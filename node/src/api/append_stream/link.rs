@@ -1,5 +1,5 @@
-//! The forwarding half of an append stream: one stream, called a link, to every leader that
-//! batches were forwarded to. Each leader answers in order.
+//! The forwarding half of an append stream: one stream, called a link, for each partition and
+//! leader that batches were forwarded to. Each link is answered in order.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

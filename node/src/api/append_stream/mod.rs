@@ -1,9 +1,14 @@
-//! Pipelined appends: batches are taken, proposed and answered in the order in which they
-//! were sent.
+//! Pipelined appends: the batches of each partition are taken, proposed and answered in the
+//! order in which they were sent.
 //!
 //! The stream has no task of its own. It takes requests only when the transport polls it,
 //! and only while it has room. If the client stops reading answers, the transport stops
 //! polling, so the stream takes no more requests. That is the backpressure on the client.
+//!
+//! Backpressure stops all partitions alike, so one of several must not cause it alone. Its
+//! batches beyond a share of the room are refused. A refusal waits for the partition's earlier
+//! answers, and takes none of the room. If too many refusals wait, the batches before them are
+//! answered as overdue.
 
 mod link;
 
@@ -23,7 +28,7 @@ use tonic::{Status, Streaming};
 use super::append::{
     batch_answer, batch_to_propose, begin_trace, count_overload, missing_batch, received_result,
 };
-use crate::answers::{ApiError, Operation};
+use crate::answers::{ApiError, Operation, Resource};
 use crate::gate::{
     Caller, ConnectionInfo, CountedAppend, NodeContext, Route, Service, named_fault,
 };
@@ -53,8 +58,16 @@ pub(crate) struct AppendStream<S = Streaming<v1::AppendRequest>> {
     forwarded: bool,
     /// The client's connection, which limits its appends in flight.
     connection: Option<ConnectionInfo>,
-    in_flight: VecDeque<InFlight>,
+    /// The unanswered batches: a queue for each partition, and a last one for partitions that
+    /// do not exist. A stream that serves only one partition has a single queue.
+    queues: Vec<VecDeque<InFlight>>,
+    /// The queue that is polled first.
+    turn: usize,
+    /// The number of queued batches that take room.
+    in_flight: usize,
     in_flight_bytes: usize,
+    /// The number of queued batches that take no room.
+    refusals: usize,
     links: LeaderStreams,
     answers_in_a_row: usize,
     /// A timer that fires at or before the oldest batch's deadline.
@@ -69,7 +82,7 @@ struct InFlight {
     session: String,
     epoch: u64,
     sequence: u64,
-    /// The bytes that the batch adds to `in_flight_bytes`.
+    /// The bytes that the batch adds to `in_flight_bytes`; 0 if it is one of the `refusals`.
     bytes: usize,
     due: Instant,
     pending: Pending,
@@ -114,6 +127,11 @@ where
         connection: Option<ConnectionInfo>,
     ) -> Self {
         let service = WatchStream::new(context.watch_service());
+        // A node forwards each partition on a stream of its own.
+        let queues = match context.partitions().count() {
+            count if count > 1 && !forwarded => count + 1,
+            _ => 1,
+        };
         Self {
             context,
             links: LeaderStreams::new(caller.clone()),
@@ -122,8 +140,11 @@ where
             requests_failed: None,
             forwarded,
             connection,
-            in_flight: VecDeque::new(),
+            queues: (0..queues).map(|_| VecDeque::new()).collect(),
+            turn: 0,
+            in_flight: 0,
             in_flight_bytes: 0,
+            refusals: 0,
             answers_in_a_row: 0,
             overdue: Box::pin(sleep_until(
                 Instant::now() + limits::REQUEST_DEADLINE_DEFAULT,
@@ -133,9 +154,19 @@ where
         }
     }
 
+    /// Whether several partitions share the stream.
+    fn is_shared(&self) -> bool {
+        self.queues.len() > 1
+    }
+
+    fn queue_of(&self, partition: PartitionId) -> usize {
+        (partition.0 as usize).min(self.queues.len() - 1)
+    }
+
     fn take_requests(&mut self, cx: &mut Context<'_>) -> Taking {
         for _ in 0..REQUESTS_IN_A_ROW_MAX {
-            let has_room = self.in_flight.len() < limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX
+            let has_room = self.in_flight < limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX
+                && self.refusals < limits::APPEND_STREAM_REFUSALS_MAX
                 && self.in_flight_bytes < limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX;
             let Some(requests) = self.requests.as_mut().filter(|_| has_room) else {
                 return Taking::Done;
@@ -174,7 +205,7 @@ where
         let counted = batch
             .as_ref()
             .and(self.connection.as_ref())
-            .map(|connection| connection.count_append(self.context.untaken(), trace.bytes))
+            .map(|connection| connection.count_append(&self.context, trace.partition, trace.bytes))
             .transpose()
             .map(Option::flatten);
         let proposed = counted.and_then(|counted| {
@@ -195,9 +226,19 @@ where
                 taken.pending = Pending::Failed(Box::new(error.into_failure()));
             }
         }
-        taken.bytes = taken.bytes.max(limits::IN_FLIGHT_BYTES_PER_APPEND_MIN);
-        self.in_flight_bytes += taken.bytes;
-        self.in_flight.push_back(taken);
+        self.enqueue_batch(taken);
+    }
+
+    fn enqueue_batch(&mut self, mut taken: InFlight) {
+        if self.is_shared() && matches!(taken.pending, Pending::Failed(_)) {
+            self.refusals += 1;
+        } else {
+            taken.bytes = taken.bytes.max(limits::IN_FLIGHT_BYTES_PER_APPEND_MIN);
+            self.in_flight += 1;
+            self.in_flight_bytes += taken.bytes;
+        }
+        let queue = self.queue_of(taken.partition);
+        self.queues[queue].push_back(taken);
     }
 
     /// Hands a batch to this node's proposer, or forwards it to the leader.
@@ -210,10 +251,20 @@ where
         let served = self.context.to_write(partition)?;
         let batch = batch.ok_or_else(missing_batch)?;
         self.caller.check_batch(&batch)?;
+        let queued = self.queues[self.queue_of(partition)].len();
+        if self.is_shared() && queued >= limits::APPEND_STREAM_PARTITION_BATCHES_MAX {
+            let resource = Resource::PartitionShare;
+            return Err(ApiError::TooMuch { resource });
+        }
         match Route::of(&served, self.forwarded)? {
             Route::Local => {
-                let named = batch_to_propose(&served, &self.caller, batch, trace.bytes)?;
-                let bytes = named.command.bytes().len();
+                let named =
+                    batch_to_propose(&self.context, &served, &self.caller, batch, trace.bytes)?;
+                let bytes = match self.is_shared() {
+                    // The connection limits a partition's share by this size.
+                    true => trace.bytes,
+                    false => named.command.bytes().len(),
+                };
                 let receiver = served.submit_traced(named.command, Some(trace))?;
                 let pending = Pending::Local {
                     session: named.session,
@@ -246,10 +297,25 @@ where
         }
     }
 
-    /// Polls for the answer to the oldest batch.
+    /// Polls for an answer of any partition. A queue keeps its turn while it has answers.
     fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<v1::AppendStreamResponse> {
+        for queue in (self.turn..self.queues.len()).chain(0..self.turn) {
+            if let Poll::Ready(answer) = self.poll_oldest(queue, cx) {
+                self.turn = queue;
+                return Poll::Ready(answer);
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Polls for the answer to the oldest batch of `queue`.
+    fn poll_oldest(
+        &mut self,
+        queue: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<v1::AppendStreamResponse> {
         use v1::append_stream_response::Result as Wire;
-        let Some(oldest) = self.in_flight.front_mut() else {
+        let Some(oldest) = self.queues[queue].front_mut() else {
             return Poll::Pending;
         };
         let result = match &mut oldest.pending {
@@ -273,19 +339,24 @@ where
                 answered.unwrap_or_else(|error| Wire::Failure(error.into_failure()))
             }
         };
-        Poll::Ready(self.answer_oldest(result))
+        Poll::Ready(self.answer_oldest(queue, result))
     }
 
     fn answer_oldest(
         &mut self,
+        queue: usize,
         result: v1::append_stream_response::Result,
     ) -> v1::AppendStreamResponse {
-        let oldest = self
-            .in_flight
+        let oldest = self.queues[queue]
             .pop_front()
             .expect("it has just been looked at");
+        match oldest.bytes {
+            0 => self.refusals -= 1,
+            _ => self.in_flight -= 1,
+        }
         self.in_flight_bytes -= oldest.bytes;
         v1::AppendStreamResponse {
+            partition: oldest.partition.0,
             session: oldest.session,
             epoch: oldest.epoch,
             sequence: oldest.sequence,
@@ -293,30 +364,35 @@ where
         }
     }
 
-    /// Answers the oldest batch once its deadline has passed. Its outcome is then unknown.
-    fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<v1::AppendStreamResponse> {
-        use v1::append_stream_response::Result as Wire;
+    /// Polls for a queue whose oldest batch is past its deadline, or holds up too many refusals.
+    fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<usize> {
+        let queues = || self.queues.iter().enumerate();
+        if self.refusals >= limits::APPEND_STREAM_REFUSALS_MAX
+            && let Some((longest, _)) = queues().max_by_key(|(_, queue)| queue.len())
+        {
+            return Poll::Ready(longest);
+        }
         loop {
             ready!(self.overdue.as_mut().poll(cx));
             let now = Instant::now();
-            let due = self
-                .in_flight
-                .front()
-                .map_or(now + limits::REQUEST_DEADLINE_DEFAULT, |oldest| oldest.due);
-            if due > now {
-                self.overdue.as_mut().reset(due);
-                continue;
-            }
-            if let Some(InFlight {
-                pending: Pending::Forwarded { link, .. },
-                ..
-            }) = self.in_flight.front()
-            {
-                self.links.give_up(*link);
-            }
-            let failure = ApiError::Deadline.into_failure();
-            return Poll::Ready(self.answer_oldest(Wire::Failure(failure)));
+            let deadlines = queues().filter_map(|(at, queue)| Some((queue.front()?.due, at)));
+            let due = match deadlines.min() {
+                Some((due, queue)) if due <= now => return Poll::Ready(queue),
+                Some((due, _)) => due,
+                None => now + limits::REQUEST_DEADLINE_DEFAULT,
+            };
+            self.overdue.as_mut().reset(due);
         }
+    }
+
+    /// Stops waiting for the oldest batch of `queue`. Its outcome is then unknown.
+    fn give_up_oldest(&mut self, queue: usize) -> v1::AppendStreamResponse {
+        use v1::append_stream_response::Result as Wire;
+        let oldest = self.queues[queue].front();
+        if let Some(Pending::Forwarded { link, .. }) = oldest.map(|oldest| &oldest.pending) {
+            self.links.give_up(*link);
+        }
+        self.answer_oldest(queue, Wire::Failure(ApiError::Deadline.into_failure()))
     }
 
     fn watch_drain(&mut self, cx: &mut Context<'_>) {
@@ -351,18 +427,19 @@ where
             return Poll::Ready(Some(Ok(answer)));
         }
         this.answers_in_a_row = 0;
+        this.turn = (this.turn + 1) % this.queues.len();
         this.watch_drain(cx);
         let taking = this.take_requests(cx);
         this.links.poll_opening(cx);
         if let Poll::Ready(answer) = this.poll_answer(cx) {
             return Poll::Ready(Some(Ok(answer)));
         }
-        if let Poll::Ready(answer) = this.poll_overdue(cx) {
-            return Poll::Ready(Some(Ok(answer)));
+        if let Poll::Ready(queue) = this.poll_overdue(cx) {
+            return Poll::Ready(Some(Ok(this.give_up_oldest(queue))));
         }
         if matches!(taking, Taking::Interrupted) {
             cx.waker().wake_by_ref();
-        } else if this.in_flight.is_empty() {
+        } else if this.in_flight + this.refusals == 0 {
             if this.requests.is_none() {
                 return Poll::Ready(this.requests_failed.take().map(Err));
             }

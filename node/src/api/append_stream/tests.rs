@@ -12,19 +12,24 @@ use super::link::LeaderStreams;
 use super::*;
 use crate::gate::RemoteNode;
 use crate::gate::scripted_leader::{ScriptedLeader, leader_at};
+use crate::partitions::Partitions;
 use crate::telemetry::Health;
 use crate::telemetry::Metrics;
 
 fn context() -> Arc<NodeContext> {
+    context_with(1)
+}
+
+fn context_with(partitions: u32) -> Arc<NodeContext> {
     Arc::new(NodeContext::new(
         Arc::new(Peers::new(
             LocalIdentity {
                 node_id: NodeId(1),
                 ..LocalIdentity::default()
             },
-            None,
+            Arc::new(huntlog_raft::Tcp),
         )),
-        Arc::default(),
+        Arc::new(Partitions::new(partitions)),
         Arc::new(Metrics::new("test", 1, "test")),
         Health::starting(),
     ))
@@ -107,6 +112,43 @@ async fn a_draining_node_ends_idle_streams() {
     assert!(stream.next().await.is_none());
 }
 
+/// Returns a proposed batch of partition 0, which is due after `sequence` default deadlines.
+fn unanswered_batch(sequence: u32) -> (oneshot::Sender<WriteResult>, InFlight) {
+    let (sender, receiver) = oneshot::channel();
+    let batch = InFlight {
+        partition: PartitionId(0),
+        session: "s".to_owned(),
+        epoch: 3,
+        sequence: sequence.into(),
+        bytes: 1,
+        due: Instant::now() + limits::REQUEST_DEADLINE_DEFAULT * sequence,
+        pending: Pending::Local {
+            session: "s".to_owned(),
+            receiver,
+        },
+        _counted: None,
+    };
+    (sender, batch)
+}
+
+/// I15: refusals that pile up behind a stuck batch do not stop the stream.
+#[tokio::test(start_paused = true)]
+async fn a_flood_for_a_stuck_partition_is_answered_in_order_without_waiting() {
+    let last = 2 * limits::APPEND_STREAM_REFUSALS_MAX as u64;
+    let requests = futures::stream::iter((2..=last).map(|sequence| Ok(request("s", sequence))));
+    let mut stream = AppendStream::new(context_with(2), Caller::local(), requests, false, None);
+    let started = Instant::now();
+    let (_sender, stuck) = unanswered_batch(1);
+    stream.enqueue_batch(stuck);
+    let answers: Vec<_> = stream
+        .map(|answer| answer.expect("in band"))
+        .collect()
+        .await;
+    assert_eq!(reason(&answers[0]), "DEADLINE");
+    assert!(answers.iter().map(|answer| answer.sequence).eq(1..=last));
+    assert_eq!(started.elapsed(), Duration::ZERO);
+}
+
 /// I10: a batch has a deadline although its stream has none.
 #[tokio::test(start_paused = true)]
 async fn an_overdue_batch_is_unknown_and_those_behind_it_are_waited_for() {
@@ -115,22 +157,9 @@ async fn an_overdue_batch_is_unknown_and_those_behind_it_are_waited_for() {
     let started = Instant::now();
     let mut senders = Vec::new();
     for sequence in 1..=2 {
-        let (sender, receiver) = oneshot::channel();
+        let (sender, batch) = unanswered_batch(sequence);
         senders.push(sender);
-        stream.in_flight_bytes += 1;
-        stream.in_flight.push_back(InFlight {
-            partition: PartitionId(0),
-            session: "s".to_owned(),
-            epoch: 3,
-            sequence,
-            bytes: 1,
-            due: started + limits::REQUEST_DEADLINE_DEFAULT * u32::try_from(sequence).expect("2"),
-            pending: Pending::Local {
-                session: "s".to_owned(),
-                receiver,
-            },
-            _counted: None,
-        });
+        stream.enqueue_batch(batch);
     }
     for sequence in 1..=2 {
         let answer = stream.next().await.expect("one").expect("in band");
@@ -260,7 +289,7 @@ async fn what_another_node_than_the_leader_refuses_was_not_applied() {
             cluster_id: "another".to_owned(),
             ..LocalIdentity::default()
         },
-        None,
+        Arc::new(huntlog_raft::Tcp),
     ));
     let leader = ScriptedLeader::start_guarded(NodeId(2), other).await;
     let mut sending = Sending::new();

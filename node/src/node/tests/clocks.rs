@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::partition::{AdminError, wall_clock_ms};
-use huntlog_raft::{NodeId, PartitionId};
+use huntlog_raft::NodeId;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -11,7 +11,7 @@ const DAY_MS: u64 = 86_400_000;
 fn set_ahead(nodes: &Nodes, days: i64) {
     let partition = nodes.partition(NodeId(1));
     let clock = partition.replica().clock();
-    clock.set_voters(PartitionId(0), vec![NodeId(7)]);
+    clock.set_voters([NodeId(7)].into());
     let clock_ms = wall_clock_ms() + days * DAY_MS as i64;
     clock.observe(NodeId(7), clock_ms, Duration::ZERO);
 }

@@ -23,8 +23,8 @@ const PIPE_BYTES: usize = 1024 * 1024;
 struct FarHost;
 
 impl Host for FarHost {
-    fn dialer(&self) -> Option<Arc<dyn Dial>> {
-        Some(Arc::new(FarHost))
+    fn dialer(&self) -> Arc<dyn Dial> {
+        Arc::new(FarHost)
     }
 }
 

@@ -10,13 +10,10 @@ use super::snapshots::purge;
 use super::transfer::{Answers, produce};
 use super::*;
 
-/// A host in a cluster of two partitions.
-struct Two;
-
-impl Host for Two {
-    fn partitions(&self) -> u32 {
-        2
-    }
+/// Configures two partitions, whose leaders stay where a test puts them.
+fn two_partitions(config: &mut Config) {
+    config.cluster.partitions = 2;
+    config.cluster.balance_after_seconds = 0;
 }
 
 const PARTITIONS: [u32; 2] = [0, 1];
@@ -28,7 +25,7 @@ impl Nodes {
     }
 
     /// Makes the node `to` the leader of the partition.
-    async fn have_lead(&self, number: u32, to: NodeId) {
+    pub(super) async fn have_lead(&self, number: u32, to: NodeId) {
         let led = async {
             while !self.replica_of(number, to).group().state().leads() {
                 for id in self.running.keys() {
@@ -81,8 +78,7 @@ async fn goes_on(answers: &Answers, more: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_of_two_partitions_goes_on_by_itself() {
-    let host = |id| (NodeId(id), Arc::new(Two) as Arc<dyn Host>);
-    let mut nodes = Nodes::start_on((1..=3).map(host).collect()).await;
+    let mut nodes = Nodes::start_with(3, two_partitions).await;
     nodes.have_lead(0, NodeId(1)).await;
     nodes.have_lead(1, NodeId(2)).await;
 
@@ -157,5 +153,64 @@ async fn each_of_two_partitions_goes_on_by_itself() {
             .last_purged()
             .is_none()
     );
+    nodes.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaving_one_group_is_not_leaving_the_cluster() {
+    let mut nodes = Nodes::start_with(2, two_partitions).await;
+    let (staying, leaving) = (NodeId(1), NodeId(2));
+    nodes.have_lead(0, staying).await;
+    nodes.have_lead(1, leaving).await;
+
+    // Partition 1 needs both nodes to hand its leadership over, and then to remove one.
+    let changer = MemberChanger::new(nodes.running[&staying].cluster.clone());
+    let first = nodes.partition(staying);
+    let removing = tokio::spawn(async move { changer.remove(&first, leaving, false).await });
+    let error = nodes.failure(leaving).await;
+    assert!(matches!(error, NodeError::Removed(_)), "{error}");
+    let second = nodes.replica_of(1, staying);
+    assert!(
+        second
+            .group()
+            .state()
+            .committed_members()
+            .has_removed(leaving)
+    );
+    removing.abort();
+
+    nodes.stop(leaving).await;
+    let opened = second.submit(opening("s")).expect("it leads");
+    opened.await.expect("an answer").expect("it is applied");
+    nodes.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_ends_only_when_its_last_partition_differs() {
+    let mut nodes = Nodes::start_with(3, two_partitions).await;
+    let wrong = NodeId(3);
+    nodes.have_lead(0, NodeId(1)).await;
+    nodes.have_lead(1, wrong).await;
+    nodes.partition(wrong).replica().replace_machine(diverged);
+    let partitions = nodes.running[&wrong].cluster.partitions().clone();
+    let quarantined = partitions.until_quarantined(PartitionId(0));
+    tokio::time::timeout(PATIENCE, quarantined)
+        .await
+        .expect("it is noticed");
+
+    for (number, leader) in [(0, NodeId(1)), (1, wrong)] {
+        let opened = nodes
+            .replica_of(number, leader)
+            .submit(opening("s"))
+            .expect("it leads");
+        opened.await.expect("an answer").expect("it is applied");
+    }
+    nodes.have_lead(1, NodeId(2)).await;
+    nodes
+        .replica_of(1, wrong)
+        .replica()
+        .replace_machine(diverged);
+    let error = nodes.failure(wrong).await;
+    assert!(error.is_divergence(), "{error}");
     nodes.stop_all().await;
 }

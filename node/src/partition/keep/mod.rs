@@ -12,4 +12,4 @@ pub(super) use rederive::{fill_missing_records, set_damaged_snapshots_aside};
 pub(super) use retention::Keeper;
 pub(crate) use retention::Retention;
 pub(crate) use snapshots::{SnapshotEvery, SnapshotTaken};
-pub(super) use snapshots::{take_snapshot, take_snapshots};
+pub(super) use snapshots::{SnapshotTurns, take_snapshot, take_snapshots};

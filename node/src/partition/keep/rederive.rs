@@ -260,7 +260,7 @@ fn apply(machine: &mut Machine, entry: &LogEntry) -> Result<Bytes, RederiveError
         source,
     })?;
     if applied.record_is_cut {
-        warn_of_cut_record(id.index);
+        warn_of_cut_record(machine.view().partition(), id.index);
     }
     Ok(applied.record)
 }

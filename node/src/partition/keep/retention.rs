@@ -9,16 +9,23 @@
 //! log is purged through the base: a follower that needs earlier entries then receives a
 //! snapshot. Then readers lose access to the same entries. Last, storage deletes the segments
 //! that hold nothing else.
+//!
+//! Partitions share the segments, so a quiet one must not hold on to those that the others have
+//! filled. It takes snapshots as the node's log grows, however little of that is its own. An idle
+//! partition cannot take a newer snapshot, so a duplicate of the base stands in for one. Nothing
+//! is proposed, so this works on followers too, and without a quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_machine::EntryRef;
+use huntlog_machine::{EntryRef, RecordHeader};
 use huntlog_storage::{ClosedSegment, PartitionLog, SnapshotInfo, SnapshotStore};
 use tokio::sync::oneshot;
 
 use super::rederive;
+use super::snapshots::snapshot_through;
 use crate::limits;
+use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
 use crate::telemetry::Attempts;
 use huntlog_raft::{Group, entry_data};
@@ -83,6 +90,10 @@ pub(in crate::partition) struct Keeper {
     pub(in crate::partition) replica: Arc<Replica>,
     pub(in crate::partition) snapshots: SnapshotStore,
     pub(in crate::partition) retention: Retention,
+    /// Whether other partitions write to the same segments.
+    pub(in crate::partition) shares_segments: bool,
+    /// The growth of shared segments after which new entries need a snapshot.
+    pub(in crate::partition) snapshot_every_bytes: u64,
 }
 
 impl Keeper {
@@ -91,6 +102,7 @@ impl Keeper {
         if self.retention.is_for_ever() {
             return;
         }
+        let partition = self.replica.log().id().0;
         let mut rounds = tokio::time::interval(limits::RETENTION_CHECK_INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -98,12 +110,12 @@ impl Keeper {
             match self.round().await {
                 Ok(()) => attempts.note_success(),
                 Err(RoundError::Unreadable(error)) => {
-                    tracing::warn!(%error, "the snapshots that history is to rest on cannot be read; nothing is given up for now");
+                    tracing::warn!(partition, %error, "the snapshots that history is to rest on cannot be read or copied; nothing is given up for now");
                     attempts.back_off().await;
                 }
                 Err(RoundError::Ending) => {
                     // If storage or Raft has failed, it reports the cause itself.
-                    tracing::debug!("the retention ends with its partition");
+                    tracing::debug!(partition, "the retention ends with its partition");
                     return;
                 }
             }
@@ -111,20 +123,26 @@ impl Keeper {
     }
 
     async fn round(&self) -> Result<(), RoundError> {
-        let Some(last) = self.last_to_go().await? else {
+        let log = self.replica.log();
+        let Some(kept_start) = log.history().first().map(|range| range.start) else {
             return Ok(());
         };
-        let log = self.replica.log();
+        let (segments, last) = self.survey_segments(kept_start).await?;
+        if self.shares_segments && self.lacks_snapshot(&segments) {
+            self.take_snapshot().await?;
+        }
+        // A segment also counts entries that were cut off since.
+        let Some(last) = last.min(log.last().map(|id| id.index)) else {
+            return Ok(());
+        };
+        if self.shares_segments && (kept_start..log.history_start()).contains(&last) {
+            // These entries precede the gap that a peer's snapshot has left. No state can be
+            // derived from them, so they need no base.
+            return self.give_up(last).await;
+        }
         let snapshots = self.snapshots.list(log.id());
         let indexes: Vec<u64> = snapshots.iter().map(|info| info.log_id.index).collect();
-        let history_start = log.history_start();
-        let applied = self
-            .replica
-            .machine()
-            .view()
-            .last_applied()
-            .map(|id| id.index);
-        match next_base(&indexes, last, history_start, applied) {
+        match next_base(&indexes, last, log.history_start(), self.applied_index()) {
             Base::At(base) => {
                 let resting_on: Vec<_> = snapshots
                     .into_iter()
@@ -137,16 +155,52 @@ impl Keeper {
                 }
                 Ok(())
             }
+            Base::Alone if self.shares_segments => self.duplicate_newest().await,
             // No snapshot is usable yet; one of the next rounds may find one.
-            Base::Later => Ok(()),
-            // The snapshot task retries a snapshot that could not be written.
-            Base::Missing if self.replica.snapshot_failure().borrow().is_some() => Ok(()),
-            Base::Missing => self
-                .group
-                .take_snapshot()
-                .await
-                .map_err(|_| RoundError::Ending),
+            Base::Alone | Base::Later => Ok(()),
+            Base::Missing => self.take_snapshot().await,
         }
+    }
+
+    /// Returns whether the segments have grown by [`Self::snapshot_every_bytes`] since the first
+    /// applied entry that no snapshot covers.
+    fn lacks_snapshot(&self, segments: &[ClosedSegment]) -> bool {
+        let newest = self.snapshots.newest(self.replica.log().id());
+        let covered = newest.map(|info| info.log_id.index);
+        let since = segments
+            .iter()
+            .skip_while(|segment| segment.last_index <= covered);
+        covered < self.applied_index()
+            && since.map(|segment| segment.bytes).sum::<u64>() >= self.snapshot_every_bytes
+    }
+
+    fn applied_index(&self) -> Option<u64> {
+        self.replica.tail().mark().next_index.checked_sub(1)
+    }
+
+    /// Takes a snapshot, unless the last one has failed: the snapshot task retries that.
+    async fn take_snapshot(&self) -> Result<(), RoundError> {
+        let failed = self.replica.snapshot_failure().borrow().is_some();
+        let Some(index) = self.applied_index().filter(|_| !failed) else {
+            return Ok(());
+        };
+        match snapshot_through(&self.group, &self.replica, index).await {
+            Ok(()) | Err(AdminError::Snapshot(_)) => Ok(()),
+            Err(_) => Err(RoundError::Ending),
+        }
+    }
+
+    /// Duplicates the newest snapshot, so that the next round can choose it as the base.
+    async fn duplicate_newest(&self) -> Result<(), RoundError> {
+        let _turn = self.replica.budgets.snapshots.building.lock().await;
+        let (store, id) = (self.snapshots.clone(), self.replica.log().id());
+        let copied = huntlog_raft::blocking::spawn_blocking(move || {
+            store
+                .newest(id)
+                .map_or(Ok(()), |info| store.duplicate(&info).map(drop))
+        });
+        let copied = copied.await.map_err(|_| RoundError::Ending)?;
+        copied.map_err(|error| RoundError::Unreadable(error.into()))
     }
 
     /// Returns whether every byte of the snapshots is as it was written. A damaged one is
@@ -165,27 +219,40 @@ impl Keeper {
         whole.map_err(RoundError::Unreadable)
     }
 
-    async fn last_to_go(&self) -> Result<Option<u64>, RoundError> {
-        // While the clocks are too far ahead of the log, nothing counts as too old.
-        let Ok(now_ms) = self.replica.now_ms() else {
-            return Ok(None);
-        };
+    /// Returns the closed segments from the first that holds a kept entry, and the last log
+    /// index to be deleted.
+    async fn survey_segments(
+        &self,
+        kept_start: u64,
+    ) -> Result<(Vec<ClosedSegment>, Option<u64>), RoundError> {
         let replica = self.replica.clone();
-        let retention = self.retention;
+        let (retention, shared) = (self.retention, self.shares_segments);
         let found = huntlog_raft::blocking::spawn_blocking(move || {
             let log = replica.log();
             let (segments, open_bytes) = log.segments();
-            let history_start = log.history_start();
+            let start = if shared {
+                kept_start
+            } else {
+                log.history_start()
+            };
             let kept: Vec<_> = segments
                 .into_iter()
-                .skip_while(|segment| segment.last_index.is_some_and(|last| last < history_start))
+                .skip_while(|segment| segment.last_index < Some(start))
                 .collect();
-            retention.last_to_go(&kept, open_bytes, now_ms, |index| stamp_of(log, index))
+            let time_of = |index| match shared {
+                true => log_time_at(&replica, index),
+                false => stamp_of(log, index),
+            };
+            // While the clocks are too far ahead of the log, nothing counts as too old.
+            let now_ms = replica.now_ms().ok();
+            let last =
+                now_ms.and_then(|now_ms| retention.last_to_go(&kept, open_bytes, now_ms, time_of));
+            (kept, last)
         });
         found.await.map_err(|_| RoundError::Ending)
     }
 
-    /// Purges the log and deletes the history through `base`, the index of a snapshot.
+    /// Purges the log and deletes the history through `base`, which a snapshot covers.
     async fn give_up(&self, base: u64) -> Result<(), RoundError> {
         let log = self.replica.log();
         if log.last_purged().map(|id| id.index) < Some(base) {
@@ -219,7 +286,7 @@ impl Keeper {
 /// The reason why a round of the retention did not finish.
 #[derive(Debug)]
 enum RoundError {
-    /// A snapshot cannot be read at present.
+    /// A snapshot cannot be read or copied at present.
     Unreadable(rederive::RederiveError),
     /// The partition is stopping, so the retention task ends too.
     Ending,
@@ -231,6 +298,8 @@ enum Base {
     /// The snapshot at this index. There is a newer one, so the entries that this one
     /// covers can be deleted.
     At(u64),
+    /// The newest snapshot would be usable, but there are no entries for a newer one.
+    Alone,
     /// No usable snapshot yet; a later round may find one.
     Later,
     /// No usable snapshot, but there are new entries, so a snapshot can be taken.
@@ -249,6 +318,9 @@ fn next_base(indexes: &[u64], last: u64, history_start: u64, applied: Option<u64
     if let Some(base) = usable.clone().rfind(|index| **index <= last) {
         return Base::At(*base);
     }
+    if applied == Some(*newest) && (history_start..=last).contains(newest) {
+        return Base::Alone;
+    }
     if usable.next().is_some() || *newest > last || applied <= Some(*newest) {
         return Base::Later;
     }
@@ -261,6 +333,21 @@ fn stamp_of(log: &PartitionLog, index: u64) -> Option<u64> {
     let entries = log.read_history(index..index + 1, usize::MAX).ok()?;
     let data = entry_data(&entries.first()?.payload).ok()??.clone();
     Some(EntryRef::decode(&data).ok()?.stamp_ms())
+}
+
+/// Returns the log's time after the entry at `index`. Unlike a stamp, it is known for Raft's own
+/// entries, with which an idle partition's log usually ends.
+fn log_time_at(replica: &Replica, index: u64) -> Option<u64> {
+    let log = replica.log();
+    let index = index.min(log.last()?.index);
+    match log.record(index).ok()? {
+        Some(record) => Some(RecordHeader::decode(&record).ok()?.time_ms),
+        // The entry was never applied here, but the snapshot that replaced it is not older.
+        None if index < log.history_start() && log.last() == log.last_purged() => {
+            Some(replica.tail().mark().time_ms)
+        }
+        None => None,
+    }
 }
 
 #[cfg(test)]
@@ -333,7 +420,9 @@ mod tests {
         // A snapshot can be the base only if a newer snapshot exists.
         assert_eq!(next_base(&[90], 100, 0, applied), Base::Missing);
         // Nothing was applied after the snapshot, so another one would be the same.
-        assert_eq!(next_base(&[90], 100, 0, Some(90)), Base::Later);
+        assert_eq!(next_base(&[90], 100, 0, Some(90)), Base::Alone);
+        assert_eq!(next_base(&[90, 90], 100, 0, Some(90)), Base::At(90));
+        assert_eq!(next_base(&[90, 90], 100, 91, Some(90)), Base::Later);
         // The snapshot at 40 is already the base, so it is not chosen again.
         assert_eq!(next_base(&[40], 100, 41, applied), Base::Missing);
         assert_eq!(next_base(&[40, 90], 100, 41, applied), Base::Missing);

@@ -1,15 +1,18 @@
 //! The schedule of snapshots.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use huntlog_storage::SnapshotStore;
+use parking_lot::Mutex;
 
 use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
 use crate::telemetry::Attempts;
-use huntlog_raft::Group;
+use huntlog_raft::{Group, PartitionId};
 
 /// Interval at which the size of the log is compared with the snapshot policy.
 const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,7 +21,7 @@ const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotEvery {
-    /// The payload bytes applied since the last snapshot.
+    /// The payload bytes that no snapshot covers, of all partitions of the node together.
     pub bytes: u64,
     /// The time since the last snapshot.
     pub interval: Duration,
@@ -31,6 +34,40 @@ pub struct SnapshotTaken {
     pub log_index: u64,
     /// The size of the snapshot's file.
     pub size_bytes: u64,
+}
+
+/// The turns that a node's partitions take at snapshots.
+#[derive(Default)]
+pub(in crate::partition) struct SnapshotTurns {
+    /// The bytes that each partition has applied since its newest snapshot. A restart replays
+    /// their sum.
+    pending_bytes: Mutex<BTreeMap<PartitionId, Arc<AtomicU64>>>,
+    /// Held while a snapshot is written.
+    pub(super) building: tokio::sync::Mutex<()>,
+}
+
+impl SnapshotTurns {
+    /// Returns the cell in which a partition counts its bytes since its newest snapshot.
+    pub(in crate::partition) fn track_partition(&self, id: PartitionId) -> Arc<AtomicU64> {
+        self.pending_bytes.lock().entry(id).or_default().clone()
+    }
+
+    pub(in crate::partition) fn forget_partition(&self, id: PartitionId) {
+        self.pending_bytes.lock().remove(&id);
+    }
+
+    /// Returns whether the node needs a snapshot of `id` to get below `bytes_max`. The largest
+    /// go first: a partition is due only if snapshots of all larger ones would not be enough.
+    fn is_due(&self, id: PartitionId, bytes_max: u64) -> bool {
+        let pending = self.pending_bytes.lock();
+        let ranks = pending
+            .iter()
+            .map(|(id, bytes)| (bytes.load(Ordering::Relaxed), *id));
+        let mut ranks: Vec<_> = ranks.collect();
+        ranks.sort_unstable();
+        let rest = ranks.iter().rev().skip_while(|(_, other)| *other != id);
+        rest.map(|(bytes, _)| bytes).sum::<u64>() >= bytes_max
+    }
 }
 
 /// Takes snapshots by the policy `every`. A snapshot that cannot be written is tried again
@@ -52,8 +89,13 @@ pub(in crate::partition) async fn take_snapshots(
             // Clear any earlier failure: an operator may have taken a snapshot since.
             attempts.note_success();
         }
-        let due =
-            failed || bytes >= every.bytes || (bytes > 0 && last_taken.elapsed() >= every.interval);
+        let by_size = || {
+            replica
+                .budgets
+                .snapshots
+                .is_due(replica.log().id(), every.bytes)
+        };
+        let due = failed || (bytes > 0 && (last_taken.elapsed() >= every.interval || by_size()));
         let Some(applied) = replica.machine().view().last_applied().filter(|_| due) else {
             continue;
         };
@@ -87,7 +129,17 @@ pub(in crate::partition) async fn take_snapshot(
 }
 
 /// Takes a snapshot that covers log index `index`, or waits for one that does.
-async fn snapshot_through(group: &Group, replica: &Replica, index: u64) -> Result<(), AdminError> {
+pub(super) async fn snapshot_through(
+    group: &Group,
+    replica: &Replica,
+    index: u64,
+) -> Result<(), AdminError> {
+    let before = group.progress().snapshot_log_index;
+    let _turn = replica.budgets.snapshots.building.lock().await;
+    let newest = group.progress().snapshot_log_index;
+    if newest != before && newest >= Some(index) {
+        return Ok(());
+    }
     let mut failure = replica.snapshot_failure();
     let mut failed = pin!(async {
         loop {
@@ -110,5 +162,30 @@ async fn snapshot_through(group: &Group, replica: &Replica, index: u64) -> Resul
             taken = group.wait_snapshot(index) => return Ok(taken?),
             () = tokio::time::sleep(SNAPSHOT_CHECK_INTERVAL) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_partitions_are_due_until_the_node_is_below_its_limit() {
+        let turns = SnapshotTurns::default();
+        for (id, bytes) in (0..).zip([30, 50, 0, 20]) {
+            turns
+                .track_partition(PartitionId(id))
+                .store(bytes, Ordering::Relaxed);
+        }
+        let due = |max| -> Vec<u32> {
+            (0..4)
+                .filter(|id| turns.is_due(PartitionId(*id), max))
+                .collect()
+        };
+        assert!(due(101).is_empty());
+        assert_eq!(due(100), [1]);
+        assert_eq!(due(50), [0, 1]);
+        turns.forget_partition(PartitionId(3));
+        assert!(due(100).is_empty());
     }
 }

@@ -17,6 +17,8 @@ use crate::telemetry::PartitionMetrics;
 pub struct Lead {
     pub(super) partition: PartitionId,
     pub(super) node_id: NodeId,
+    /// Whether successors are chosen by their turns, to spread the leaders of several partitions.
+    pub(super) by_turns: bool,
     pub(super) group: Group,
     pub(super) replica: Arc<Replica>,
     /// The proposer, which holds appends back while leadership moves.
@@ -31,6 +33,7 @@ pub struct Lead {
 impl Lead {
     /// Creates the state, with no drained nodes known yet.
     pub(in crate::partition) fn new(
+        by_turns: bool,
         group: Group,
         replica: Arc<Replica>,
         proposer: Proposer,
@@ -41,6 +44,7 @@ impl Lead {
         Self {
             partition: replica.log().id(),
             node_id: group.node_id(),
+            by_turns,
             group,
             replica,
             proposer,
@@ -81,9 +85,13 @@ impl Lead {
 
     /// Checks whether the leader is silent, and returns the result if it has changed.
     pub async fn silence_changed(&self) -> Option<bool> {
-        let since = self.since_contact().await;
-        self.contact
-            .update_silence(since, self.quorum.silence_max())
+        let silence_max = self.quorum.silence_max();
+        // A recent heartbeat saves waking Raft's core.
+        let since = match self.group.peer_raft().took_beat_within(silence_max) {
+            true => Some(silence_max),
+            false => self.since_contact().await,
+        };
+        self.contact.update_silence(since, silence_max)
     }
 
     /// Returns whether this node is drained.

@@ -6,13 +6,13 @@
 //! lease valid, so a leader that still reaches a quorum keeps leading. When no connection
 //! breaks, as in a network partition, the election timer works as usual.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::state::Lead;
+use super::turns::turn_of;
 use huntlog_raft::{Ballot, NodeId, RaftTimings};
 
 /// Timings of a follower's requests for votes after a connection has broken.
@@ -96,7 +96,12 @@ impl Lead {
         let mut begun = false;
         while self.follows(&lost) && !self.is_drained() {
             let candidates = self.candidates(&lost);
-            let due = timings.due(candidates.range(..self.node_id).count());
+            let due = timings.due(
+                candidates
+                    .iter()
+                    .take_while(|id| **id != self.node_id)
+                    .count(),
+            );
             let Some(silence) = self.group.leader_contact_age().await else {
                 return;
             };
@@ -131,9 +136,11 @@ impl Lead {
 
     /// Returns the candidates in the order in which they ask for votes. `lost` is the ballot
     /// that elected the old leader.
-    fn candidates(&self, lost: &Ballot) -> BTreeSet<NodeId> {
+    fn candidates(&self, lost: &Ballot) -> Vec<NodeId> {
         let drained = self.drained.others();
-        let mut candidates = self.group.state().voters();
+        let voters = self.group.state().voters();
+        let mut candidates: Vec<_> = voters.iter().copied().collect();
+        candidates.sort_by_key(|id| turn_of(self.partition, &voters, *id));
         candidates.retain(|id| *id != lost.node_id && !drained.contains(id));
         candidates
     }

@@ -1,8 +1,11 @@
 //! Handing leadership over.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::state::Lead;
+use super::turns::turn_of;
 use crate::limits;
 use crate::partition::error::AdminError;
 use huntlog_raft::{MemberProgress, NodeId, ProposeError};
@@ -70,8 +73,26 @@ impl Lead {
         self.quorum.holds() && 2 * ahead.count() > voters.len()
     }
 
+    /// Whether `node` has answered this leader within its lease, and lacks few entries.
+    pub fn keeps_up(&self, node: NodeId) -> bool {
+        let progress = self.group.progress();
+        let lease = Duration::from_millis(self.timings.election_max_ms);
+        let member = progress
+            .members
+            .as_ref()
+            .and_then(|members| members.get(&node));
+        member.is_some_and(|member| {
+            let reach = member
+                .matched
+                .map(|id| id.index + limits::SUCCESSOR_LAG_ENTRIES_MAX);
+            reach >= progress.last_log_index
+                && member.since_contact.is_some_and(|since| since < lease)
+        })
+    }
+
     /// Chooses the best of `candidates` to lead instead of this node. Voters that answer
-    /// come first, then those that are not drained, then those with the most of the log.
+    /// come first, then those that are not drained, then those that keep up by their turns, then
+    /// those with the most of the log.
     fn successor(&self, candidates: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
         let members = self.group.progress().members;
         let members = members.ok_or(AdminError::NotLeader(self.partition))?;
@@ -80,10 +101,22 @@ impl Lead {
             let since = member.since_contact;
             since.is_some_and(|since| since < limits::PEER_CONNECT_TIMEOUT)
         };
+        let voters = self.group.state().voters();
+        let turn = |id| {
+            (self.by_turns && self.keeps_up(id))
+                .then(|| Reverse(turn_of(self.partition, &voters, id)))
+        };
         members
             .iter()
             .filter(|(id, _)| **id != self.node_id && candidates.contains(id))
-            .max_by_key(|(id, member)| (answers(member), !drained.contains(id), member.matched))
+            .max_by_key(|(id, member)| {
+                (
+                    answers(member),
+                    !drained.contains(id),
+                    turn(**id),
+                    member.matched,
+                )
+            })
             .map(|(id, _)| *id)
             .ok_or(AdminError::NoOtherVoter)
     }

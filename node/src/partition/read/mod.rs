@@ -13,4 +13,5 @@ pub(super) use read_index::{Asker, ReadIndex};
 pub(super) use reader::earliest_offset;
 pub(crate) use reader::{EventReader, Flow, ReadEventsError};
 pub(super) use recorded::fill_outcomes_from_log;
+pub(super) use tail::Tails;
 pub(crate) use tail::{AppliedMark, Tail};

@@ -157,6 +157,7 @@ impl Asker {
         };
         let response = response.map_err(|status| {
             tracing::debug!(
+                partition = self.partition.0,
                 leader = leader.0,
                 reason = status.message(),
                 "no read index"

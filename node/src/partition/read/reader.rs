@@ -289,7 +289,7 @@ fn cut_record(replica: &Replica, index: u64, record: Bytes) -> Result<Bytes, Rea
     let Some(cut) = cut.map_err(|source| ReadEventsError::Decode { index, source })? else {
         return Ok(record);
     };
-    warn_of_cut_record(index);
+    warn_of_cut_record(replica.log().id(), index);
     replica.log().put_records(vec![(index, cut.clone())])?;
     Ok(cut)
 }
@@ -299,11 +299,20 @@ pub(in crate::partition) async fn earliest_offset(
     replica: &Arc<Replica>,
 ) -> Result<u64, ReadEventsError> {
     let mark = replica.tail().mark();
+    // Every hello asks this of every partition, and the answer rarely changes.
+    let known = *replica.earliest_read.lock();
+    if let Some((index, offset)) = known
+        && index == earliest_index(replica, mark)
+    {
+        return Ok(offset);
+    }
     let place = replica.place_to_read().await;
     let replica = replica.clone();
     huntlog_raft::blocking::spawn_blocking(move || {
         let _place = place;
-        Ok(earliest_on_disk(&replica, mark)?.1)
+        let (index, offset) = earliest_on_disk(&replica, mark)?;
+        *replica.earliest_read.lock() = Some((index, offset));
+        Ok(offset)
     })
     .await?
 }
@@ -312,14 +321,19 @@ pub(in crate::partition) async fn earliest_offset(
 /// If a peer's snapshot was installed, this is the first entry after the snapshot. That entry
 /// may not exist yet.
 fn earliest_on_disk(replica: &Replica, mark: AppliedMark) -> Result<(u64, u64), ReadEventsError> {
-    let log = replica.log();
-    let start = log.history_start();
-    let gaps = log.missing_records(start..mark.next_index);
-    let first = gaps.last().map_or(start, |gap| gap.end);
+    let first = earliest_index(replica, mark);
     if first >= mark.next_index {
         return Ok((mark.next_index, mark.end_offset));
     }
     Ok((first, record_header(replica, first)?.first_offset))
+}
+
+/// Returns the log index of [`earliest_on_disk`], without reading the disk.
+fn earliest_index(replica: &Replica, mark: AppliedMark) -> u64 {
+    let log = replica.log();
+    let start = log.history_start();
+    let gaps = log.missing_records(start..mark.next_index);
+    gaps.last().map_or(start, |gap| gap.end)
 }
 
 fn record_header(replica: &Replica, index: u64) -> Result<RecordHeader, ReadEventsError> {

@@ -25,7 +25,7 @@ pub(in crate::partition) async fn fill_outcomes_from_log(
         Ok(outcome) => *result = BatchResult::Duplicate(outcome),
         // The caller still learns that the batch was applied.
         Err(error) => {
-            tracing::warn!(log_index, %error, "the outcome of a repeated batch cannot be read again");
+            tracing::warn!(partition = replica.log().id().0, log_index, %error, "the outcome of a repeated batch cannot be read again");
         }
     }
 }
@@ -98,7 +98,13 @@ pub(super) mod tests {
             let metrics = Metrics::new("test", 1, "test").partition(PartitionId(0));
             let clock = Arc::new(LogClock::new(NodeId(1)));
             Self {
-                replica: Arc::new(Replica::new(shown, log.clone(), clock, metrics)),
+                replica: Arc::new(Replica::new(
+                    shown,
+                    log.clone(),
+                    clock,
+                    Default::default(),
+                    metrics,
+                )),
                 log,
                 machine: Machine::new(PartitionId(0), Limits::default()),
                 _dir: dir,

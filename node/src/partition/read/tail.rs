@@ -3,14 +3,14 @@
 //! Readers pull at their own pace. A reader that falls behind the tail reads from the disk,
 //! so that no reader slows down the writers.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use crate::limits;
-use huntlog_raft::AppliedEntry;
+use huntlog_raft::{AppliedEntry, PartitionId};
 
 /// Progress of this node in applying the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -36,9 +36,14 @@ pub enum TailLookup {
 
 /// A bounded window on the newest applied entries.
 pub struct Tail {
-    window: RwLock<Window>,
+    partition: PartitionId,
+    tails: Tails,
     mark: watch::Sender<AppliedMark>,
 }
+
+/// The windows of a node's partitions, which hold [`limits::TAIL_CACHE_BYTES`] together.
+#[derive(Clone, Default)]
+pub(in crate::partition) struct Tails(Arc<RwLock<BTreeMap<PartitionId, Window>>>);
 
 #[derive(Default)]
 struct Window {
@@ -47,32 +52,59 @@ struct Window {
     bytes: usize,
 }
 
+impl Window {
+    /// Drops the oldest entry, and returns its size.
+    fn drop_oldest(&mut self) -> Option<usize> {
+        let bytes = self.entries.pop_front()?.memory_bytes();
+        self.bytes -= bytes;
+        Some(bytes)
+    }
+}
+
 impl Tail {
     /// Creates an empty tail of a log that is applied up to `mark`.
-    pub fn new(mark: AppliedMark) -> Self {
+    pub(in crate::partition) fn new(
+        tails: Tails,
+        partition: PartitionId,
+        mark: AppliedMark,
+    ) -> Self {
+        tails.0.write().insert(partition, Window::default());
         Self {
-            window: RwLock::default(),
+            partition,
+            tails,
             mark: watch::Sender::new(mark),
         }
     }
 
-    /// Adds the entry just applied.
+    /// Adds the entry just applied. The largest window makes room for it, so a busy partition
+    /// can use the whole budget, but cannot push out the entries of a quiet one.
     pub fn push(&self, entry: AppliedEntry, mark: AppliedMark) {
-        let mut window = self.window.write();
+        let mut windows = self.tails.0.write();
+        let window = windows.entry(self.partition).or_default();
         window.bytes += entry.memory_bytes();
         window.entries.push_back(Arc::new(entry));
-        while window.bytes > limits::TAIL_CACHE_BYTES && window.entries.len() > 1 {
-            if let Some(oldest) = window.entries.pop_front() {
-                window.bytes -= oldest.memory_bytes();
-            }
+        let mut bytes: usize = windows.values().map(|window| window.bytes).sum();
+        while bytes > limits::TAIL_CACHE_BYTES {
+            // The new entry stays, however large it is.
+            let largest = windows
+                .iter_mut()
+                .filter(|(id, window)| **id != self.partition || window.entries.len() > 1)
+                .max_by_key(|(_, window)| window.bytes);
+            let Some(freed) = largest.and_then(|(_, window)| window.drop_oldest()) else {
+                break;
+            };
+            bytes -= freed;
         }
-        drop(window);
+        drop(windows);
         self.mark.send_replace(mark);
     }
 
-    /// Starts over at `mark`, after a snapshot has been installed.
+    /// Starts over at `mark`, without entries.
     pub fn reset(&self, mark: AppliedMark) {
-        *self.window.write() = Window::default();
+        self.tails
+            .0
+            .write()
+            .insert(self.partition, Window::default());
         self.mark.send_replace(mark);
     }
 
@@ -88,7 +120,8 @@ impl Tail {
 
     /// Returns the entry at `index`.
     pub fn get(&self, index: u64) -> TailLookup {
-        let window = self.window.read();
+        let windows = self.tails.0.read();
+        let window = &windows[&self.partition];
         let Some(first) = window.entries.front() else {
             return if index < self.mark.borrow().next_index {
                 TailLookup::Older
@@ -108,7 +141,8 @@ impl Tail {
     /// Returns the index of the entry that holds `offset`; `None` when the offset is older than
     /// the tail, or not applied yet.
     pub fn index_of_offset(&self, offset: u64) -> Option<u64> {
-        let window = self.window.read();
+        let windows = self.tails.0.read();
+        let window = &windows[&self.partition];
         let first = window.entries.front()?;
         if offset < first.first_offset {
             return None;
@@ -117,5 +151,59 @@ impl Tail {
             .entries
             .partition_point(|entry| entry.first_offset + entry.accepted <= offset);
         window.entries.get(position).map(|entry| entry.index())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use huntlog_raft::{LogId, NodeId};
+
+    use super::*;
+
+    /// Pushes `count` entries, of which the node's budget holds nine.
+    fn fill(tail: &Tail, count: u64) {
+        for _ in 0..count {
+            let index = tail.mark().next_index;
+            let entry = AppliedEntry {
+                log_id: LogId {
+                    term: 1,
+                    node_id: NodeId(1),
+                    index,
+                },
+                data: vec![0; limits::TAIL_CACHE_BYTES / 10].into(),
+                record: bytes::Bytes::new(),
+                first_offset: 0,
+                accepted: 0,
+                time_ms: 0,
+            };
+            tail.push(
+                entry,
+                AppliedMark {
+                    next_index: index + 1,
+                    ..tail.mark()
+                },
+            );
+        }
+    }
+
+    fn held(tail: &Tail) -> usize {
+        let all = (0..tail.mark().next_index).map(|index| tail.get(index));
+        all.filter(|found| matches!(found, TailLookup::Entry(_)))
+            .count()
+    }
+
+    #[test]
+    fn the_largest_tail_makes_room() {
+        let tails = Tails::default();
+        let [hot, cold] =
+            [0, 1].map(|id| Tail::new(tails.clone(), PartitionId(id), AppliedMark::default()));
+        fill(&hot, 20);
+        fill(&cold, 2);
+        assert_eq!((held(&hot), held(&cold)), (7, 2));
+        fill(&hot, 20);
+        assert_eq!((held(&hot), held(&cold)), (7, 2));
+        hot.reset(hot.mark());
+        fill(&cold, 20);
+        assert_eq!((held(&hot), held(&cold)), (0, 9));
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::proposer::WriteError;
 use crate::limits;
 
 /// A node's budget for appends in flight: [`limits::IN_FLIGHT_BYTES_MAX`]. It covers all
@@ -26,9 +27,7 @@ impl AppendBudget {
     /// Reserves room for an append of `bytes`, until the permit is dropped. Returns `None`
     /// when there is too little.
     pub(crate) fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        // Round up to the next unit, because an append's bookkeeping takes memory too.
-        let units = u32::try_from(bytes / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN + 1).ok()?;
-        self.units.clone().try_acquire_many_owned(units).ok()
+        reserve_units(&self.units, bytes)
     }
 
     /// Returns the bytes in flight.
@@ -36,6 +35,43 @@ impl AppendBudget {
         let used = limits::IN_FLIGHT_APPENDS_MAX - self.units.available_permits();
         used * limits::IN_FLIGHT_BYTES_PER_APPEND_MIN
     }
+}
+
+/// One partition's share of an [`AppendBudget`]. A partition that is busy or stuck leaves the
+/// rest to the others.
+pub(super) struct AppendShare {
+    node: AppendBudget,
+    /// `None` for a node's only partition.
+    units: Option<Arc<Semaphore>>,
+}
+
+/// The room of one append in the node's budget and in its partition's share.
+pub(super) type AppendRoom = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+
+impl AppendShare {
+    /// Creates the share of one out of `partitions` partitions.
+    pub(super) fn new(node: AppendBudget, partitions: u32) -> Self {
+        let units =
+            limits::IN_FLIGHT_BYTES_PER_PARTITION_MAX / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN;
+        let units = (partitions > 1).then(|| Arc::new(Semaphore::new(units)));
+        Self { node, units }
+    }
+
+    /// Reserves room for an append of `bytes`. The error names the limit that was reached.
+    pub(super) fn reserve(&self, bytes: usize) -> Result<AppendRoom, WriteError> {
+        let reserve = |units| reserve_units(units, bytes).ok_or(WriteError::PartitionOverloaded);
+        let share = self.units.as_ref().map(reserve).transpose()?;
+        let node = self.node.reserve(bytes).ok_or(WriteError::Overloaded {
+            in_flight_bytes: limits::IN_FLIGHT_BYTES_MAX,
+        })?;
+        Ok((node, share))
+    }
+}
+
+fn reserve_units(units: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    // Round up to the next unit, because an append's bookkeeping takes memory too.
+    let count = u32::try_from(bytes / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN + 1).ok()?;
+    units.clone().try_acquire_many_owned(count).ok()
 }
 
 #[cfg(test)]
@@ -51,5 +87,23 @@ mod tests {
         assert_eq!(budget.used_bytes(), limits::IN_FLIGHT_BYTES_MAX);
         drop(small);
         assert_eq!(budget.used_bytes(), 0);
+    }
+
+    #[test]
+    fn one_of_several_partitions_takes_half_at_most() {
+        let node = AppendBudget::default();
+        let all = limits::IN_FLIGHT_BYTES_MAX - 1;
+        assert!(AppendShare::new(node.clone(), 1).reserve(all).is_ok());
+        let [first, second, third] = [(); 3].map(|()| AppendShare::new(node.clone(), 3));
+        let _first = first.reserve(all / 2).expect("its half");
+        assert!(matches!(
+            first.reserve(0),
+            Err(WriteError::PartitionOverloaded)
+        ));
+        let _second = second.reserve(all / 2).expect("the other half");
+        assert!(matches!(
+            third.reserve(0),
+            Err(WriteError::Overloaded { .. })
+        ));
     }
 }

@@ -64,9 +64,9 @@ pub struct LogClock {
 }
 
 struct State {
-    /// The voters of each partition.
-    voters_of: BTreeMap<PartitionId, Vec<NodeId>>,
-    /// The voters of all partitions.
+    /// The running partitions, with or without a stamp.
+    partitions: BTreeSet<PartitionId>,
+    /// The cluster's voters.
     voters: BTreeSet<NodeId>,
     own_id: NodeId,
     /// The other voters' clocks: the reading in milliseconds, and when it was taken.
@@ -95,7 +95,7 @@ impl LogClock {
     pub fn new(own_id: NodeId) -> Self {
         Self {
             state: Mutex::new(State {
-                voters_of: BTreeMap::new(),
+                partitions: BTreeSet::new(),
                 voters: BTreeSet::new(),
                 own_id,
                 clocks_ms: BTreeMap::new(),
@@ -105,12 +105,11 @@ impl LogClock {
         }
     }
 
-    /// Sets the voters of `partition`. The median includes the voters of all partitions.
-    pub fn set_voters(&self, partition: PartitionId, voters: Vec<NodeId>) {
+    /// Sets the cluster's voters. The median of their clocks bounds the stamps of all partitions.
+    pub fn set_voters(&self, voters: BTreeSet<NodeId>) {
         let mut state = self.state.lock();
         let state = &mut *state;
-        state.voters_of.insert(partition, voters);
-        state.voters = state.voters_of.values().flatten().copied().collect();
+        state.voters = voters;
         state
             .clocks_ms
             .retain(|peer, _| state.voters.contains(peer));
@@ -132,10 +131,16 @@ impl LogClock {
         let mut state = self.state.lock();
         let now = Instant::now();
         let last = state.last.get(&partition).copied();
+        state.partitions.insert(partition);
         // At 0 the log has no time yet.
         if time_ms > 0 && extrapolated(last, now).is_none_or(|at| at < time_ms) {
             state.last.insert(partition, (time_ms, now));
         }
+    }
+
+    /// Leaves a stopped partition out of [`Self::too_far_ahead`].
+    pub(in crate::partition) fn forget_partition(&self, partition: PartitionId) {
+        self.state.lock().partitions.remove(&partition);
     }
 
     /// Waits until the log has a stamp or a quorum's clocks are known. Before that, a stamp
@@ -175,7 +180,7 @@ impl LogClock {
     pub fn too_far_ahead(&self) -> Option<(PartitionId, TimeJump)> {
         let state = self.state.lock();
         let (now, wall_ms) = (Instant::now(), wall_clock_ms());
-        state.voters_of.keys().find_map(|partition| {
+        state.partitions.iter().find_map(|partition| {
             let last = state.last.get(partition).copied();
             let jump = state.checked(last, now, wall_ms).err()?;
             Some((*partition, jump))
@@ -318,7 +323,7 @@ mod tests {
         let now = Instant::now();
         let clock = |(id, ahead): &(NodeId, i64)| (*id, (WALL_MS + ahead, now));
         let state = State {
-            voters_of: BTreeMap::new(),
+            partitions: BTreeSet::new(),
             voters: [1, 2, 3].map(NodeId).into(),
             own_id,
             clocks_ms: ahead.iter().map(clock).collect(),
@@ -430,7 +435,7 @@ mod tests {
         let log_ms = wall_clock_ms();
         clock.note_applied(LOG, log_ms as u64);
         clock.note_applied(OTHER, log_ms as u64);
-        clock.set_voters(PartitionId(0), vec![NodeId(7)]);
+        clock.set_voters([NodeId(7)].into());
         clock.observe(NodeId(7), log_ms + 800 * DAY_MS, Duration::ZERO);
         let until_ms = |days: i64| (log_ms + days * DAY_MS) as u64;
         assert!(clock.accept(LOG, until_ms(700)).is_err());
@@ -444,6 +449,9 @@ mod tests {
         clock.note_applied(LOG, accepted.time_ms);
         assert!(clock.now_ms(LOG).expect("no step") >= accepted.time_ms);
         assert!(clock.now_ms(OTHER).is_err(), "it was accepted for one log");
+        assert_eq!(clock.too_far_ahead().map(|(id, _)| id), Some(OTHER));
+        clock.forget_partition(OTHER);
+        assert_eq!(clock.too_far_ahead(), None);
     }
 
     /// Time that passes without writes on a running node is not a jump.
@@ -461,7 +469,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_log_waits_for_the_clocks_of_others() {
         let clock = LogClock::new(NodeId(1));
-        clock.set_voters(PartitionId(0), vec![NodeId(1), NodeId(2), NodeId(3)]);
+        clock.set_voters([1, 2, 3].map(NodeId).into());
         let others = async {
             tokio::task::yield_now().await;
             clock.observe(NodeId(2), 5 * HOUR_MS, Duration::ZERO);

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::append_budget::AppendBudget;
+use super::append_budget::{AppendBudget, AppendRoom, AppendShare};
 use super::clock::TimeJump;
 use crate::limits;
 use crate::partition::quorum_contact::QuorumContact;
@@ -59,6 +59,12 @@ pub enum WriteError {
         /// The limit that was reached.
         in_flight_bytes: usize,
     },
+    /// The partition's share of the node's budget for appends in flight is used up.
+    #[error(
+        "this partition has {} bytes of appends in flight, its share of the node's limit",
+        limits::IN_FLIGHT_BYTES_PER_PARTITION_MAX
+    )]
+    PartitionOverloaded,
     /// The node is shutting down.
     #[error("this node is stopping")]
     Stopping,
@@ -96,7 +102,7 @@ struct Submission {
     command: EncodedCommand,
     answer: oneshot::Sender<WriteResult>,
     /// Held until the answer is given.
-    budget: OwnedSemaphorePermit,
+    budget: AppendRoom,
     submitted: Instant,
     trace: Option<Box<AppendTrace>>,
 }
@@ -142,9 +148,11 @@ struct Shared {
     has_proposed: Notify,
     /// Permits: one for each entry that is proposed but not applied yet.
     in_flight: Arc<Semaphore>,
+    /// Permits for the entries that need none of the node's shared permits.
+    reserved: Arc<Semaphore>,
     /// True once the proposer is closed and every command answered.
     drained: watch::Sender<bool>,
-    budget: AppendBudget,
+    budget: AppendShare,
     metrics: PartitionMetrics,
 }
 
@@ -157,6 +165,9 @@ struct Queue {
 struct Proposed {
     since: Instant,
     batch: Vec<Submission>,
+    /// A reserved or shared permit. It is released when the callers are answered, so that a
+    /// partition without a quorum does not keep it from the others.
+    _turn: OwnedSemaphorePermit,
 }
 
 /// Guard that keeps new commands from being proposed. Nothing is in flight while it exists.
@@ -179,7 +190,11 @@ pub(in crate::partition) struct ProposerParts {
 
 impl Proposer {
     /// Creates a proposer. Commands are only queued until [`Self::run`] proposes them.
-    pub(in crate::partition) fn new(budget: AppendBudget, metrics: PartitionMetrics) -> Self {
+    pub(in crate::partition) fn new(
+        budget: AppendBudget,
+        partitions: u32,
+        metrics: PartitionMetrics,
+    ) -> Self {
         Self {
             shared: Arc::new(Shared {
                 queue: Mutex::default(),
@@ -187,8 +202,9 @@ impl Proposer {
                 proposed: Mutex::default(),
                 has_proposed: Notify::new(),
                 in_flight: Arc::new(Semaphore::new(limits::ENTRIES_IN_FLIGHT_MAX)),
+                reserved: Arc::new(Semaphore::new(limits::ENTRIES_IN_FLIGHT_RESERVED)),
                 drained: watch::Sender::new(false),
-                budget,
+                budget: AppendShare::new(budget, partitions),
                 metrics,
             }),
         }
@@ -198,19 +214,22 @@ impl Proposer {
     /// failed. Commands are proposed in the order of these calls.
     ///
     /// # Errors
-    /// [`WriteError::Overloaded`] and [`WriteError::Stopping`]: not queued.
+    /// When a budget is used up, or the proposer is closed. The command is not queued.
     pub(crate) fn submit(
         &self,
         command: EncodedCommand,
         trace: Option<Box<AppendTrace>>,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
-        let Some(budget) = self.shared.budget.reserve(command.bytes().len()) else {
-            let overloaded = self.shared.metrics.proposal(ProposalResult::Overloaded);
-            overloaded.inc();
-            return Err(WriteError::Overloaded {
-                in_flight_bytes: limits::IN_FLIGHT_BYTES_MAX,
-            });
-        };
+        let budget = self
+            .shared
+            .budget
+            .reserve(command.bytes().len())
+            .inspect_err(|_| {
+                self.shared
+                    .metrics
+                    .proposal(ProposalResult::Overloaded)
+                    .inc();
+            })?;
         let (answer, receiver) = oneshot::channel();
         let submitted = Instant::now();
         let mut submission = Submission {
@@ -255,10 +274,11 @@ impl Proposer {
     }
 
     /// Refuses the commands that are still queued, as not appended. Called once they can no
-    /// longer be proposed.
+    /// longer be proposed. Callers of proposed commands learn that the outcome is unknown.
     pub(in crate::partition) fn refuse_queued(&self) {
         let waiting = std::mem::take(&mut self.shared.queue.lock().waiting);
         refuse(waiting, &WriteError::Stopping, &self.shared.metrics);
+        self.refuse_older_than(Duration::ZERO);
     }
 
     /// Proposes until [`Self::close`] is called and the queue is empty.
@@ -276,7 +296,7 @@ impl Proposer {
             }
             // Take an in-flight permit only once there is work: `hold_appends` needs all
             // permits, so an idle proposer must not hold one.
-            let place = self.next_place(&parts.quorum).await;
+            let place = self.next_place(parts).await;
             let batch = self.next_batch();
             if parts.quorum.is_lost() {
                 refuse(batch, &WriteError::NoLeader, &self.shared.metrics);
@@ -328,17 +348,26 @@ impl Proposer {
         }
     }
 
-    /// Waits for a permit to put another entry in flight.
+    /// Waits for the permits to put another entry in flight.
     ///
     /// If a leader is cut off while all permits are taken, none is released: openraft answers
     /// the entries in flight only once it hears of another leader. Meanwhile queued commands
     /// are refused as not appended, so that callers can go elsewhere.
-    async fn next_place(&self, quorum: &QuorumContact) -> OwnedSemaphorePermit {
+    async fn next_place(&self, parts: &ProposerParts) -> [OwnedSemaphorePermit; 2] {
+        let shared = &parts.replica.budgets.entries_in_flight;
         loop {
-            let place = self.shared.in_flight.clone().acquire_owned();
-            match tokio::time::timeout(limits::QUORUM_CHECK_INTERVAL, place).await {
-                Ok(place) => return place.expect("this semaphore is never closed"),
-                Err(_) if quorum.holds() => {}
+            let permits = async {
+                let place = self.shared.in_flight.clone().acquire_owned().await;
+                let turn = tokio::select! {
+                    biased;
+                    turn = self.shared.reserved.clone().acquire_owned() => turn,
+                    turn = shared.clone().acquire_owned() => turn,
+                };
+                [place, turn].map(|permit| permit.expect("these semaphores are never closed"))
+            };
+            match tokio::time::timeout(limits::QUORUM_CHECK_INTERVAL, permits).await {
+                Ok(permits) => return permits,
+                Err(_) if parts.quorum.holds() => {}
                 Err(_) => {
                     let waiting = std::mem::take(&mut self.shared.queue.lock().waiting);
                     refuse(waiting, &WriteError::NoLeader, &self.shared.metrics);
@@ -380,7 +409,7 @@ impl Proposer {
         parts: &ProposerParts,
         number: u64,
         mut batch: Vec<Submission>,
-        place: OwnedSemaphorePermit,
+        [place, turn]: [OwnedSemaphorePermit; 2],
     ) {
         let replica = &parts.replica;
         replica.clock().known(replica.log().id()).await;
@@ -405,7 +434,11 @@ impl Proposer {
         for submission in &mut batch {
             submission.enter_stage(Stage::Commit, since);
         }
-        let proposed = Proposed { since, batch };
+        let proposed = Proposed {
+            since,
+            batch,
+            _turn: turn,
+        };
         self.shared.proposed.lock().insert(number, proposed);
         self.shared.has_proposed.notify_one();
         let entry = ProposedEntry {
@@ -515,7 +548,8 @@ fn kind_of(result: &CommandResult) -> ProposalResult {
     match result {
         CommandResult::Batch(BatchResult::Applied(_))
         | CommandResult::SessionOpened { .. }
-        | CommandResult::Level(_) => ProposalResult::Applied,
+        | CommandResult::Level(_)
+        | CommandResult::Partitions(_) => ProposalResult::Applied,
         CommandResult::Batch(BatchResult::Duplicate(_) | BatchResult::DuplicateDropped { .. }) => {
             ProposalResult::Duplicate
         }

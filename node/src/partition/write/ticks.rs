@@ -36,7 +36,9 @@ pub(in crate::partition) async fn propose_ticks(group: Group, replica: Arc<Repli
                 // machine again.
                 match propose_tick(&group, &replica, stamp_ms).await {
                     Ok(()) => continue,
-                    Err(error) => tracing::debug!(%error, "a tick was not applied"),
+                    Err(error) => {
+                        tracing::debug!(partition = replica.log().id().0, %error, "a tick was not applied")
+                    }
                 }
                 Some(DUE_CHECK_INTERVAL)
             }

@@ -363,7 +363,7 @@ impl<'a> Inspector<'a> {
         let file = files.path(&name).display().to_string();
         let misnamed = verdict
             .header
-            .is_some_and(|(partition, id)| snapshot::file_name(partition, id) != name);
+            .is_some_and(|(partition, id)| !snapshot::file_names(partition, id).contains(&name));
         let fault = verdict.fault.or(misnamed.then(|| {
             let what = "the file's name is another snapshot's".to_owned();
             (0, what)

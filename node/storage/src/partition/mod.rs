@@ -82,7 +82,7 @@ impl PartitionLog {
             .iter()
             .map(|group| group.iter().map(|entry| self.frame_of(entry)).collect())
             .collect();
-        match self.pipeline().writer.queue.push(frames, done) {
+        match self.pipeline().writer.queue.push(self.id(), frames, done) {
             Ok(first_stamp) => {
                 for (group, stamp) in groups.into_iter().zip(first_stamp..) {
                     self.keep_in_tail(&mut live, group, stamp);
@@ -190,7 +190,12 @@ impl PartitionLog {
         if is_left_out(&kind) {
             frames.clear();
         }
-        if let Err(done) = self.pipeline().writer.queue.push(vec![frames], done) {
+        if let Err(done) = self
+            .pipeline()
+            .writer
+            .queue
+            .push(self.id(), vec![frames], done)
+        {
             drop(live);
             return done(Err(self.refusal()));
         }

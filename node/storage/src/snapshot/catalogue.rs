@@ -14,6 +14,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// The end of the name of a snapshot's second file; see [`super::SnapshotStore::duplicate`].
+const COPY_SUFFIX: &str = "-copy.snapshot";
+
 /// One snapshot in the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotInfo {
@@ -44,8 +47,20 @@ impl SnapshotInfo {
     }
 
     pub(super) fn name(&self) -> String {
-        file_name(self.partition, self.log_id)
+        match self.path.to_string_lossy().ends_with(COPY_SUFFIX) {
+            true => copy_name(self.partition, self.log_id),
+            false => file_name(self.partition, self.log_id),
+        }
     }
+}
+
+fn copy_name(partition: PartitionId, id: LogId) -> String {
+    file_name(partition, id).replace(".snapshot", COPY_SUFFIX)
+}
+
+/// The names of the two files that a snapshot can have.
+pub(crate) fn file_names(partition: PartitionId, id: LogId) -> [String; 2] {
+    [file_name(partition, id), copy_name(partition, id)]
 }
 
 pub(crate) fn file_name(partition: PartitionId, id: LogId) -> String {
@@ -81,16 +96,20 @@ pub(crate) fn place_of_path(path: &str) -> Option<(PartitionId, LogId)> {
 /// The snapshots by partition and place in the log.
 pub(crate) struct Catalogue {
     pub(super) files: Arc<dyn Files>,
-    snapshots: Mutex<BTreeMap<(PartitionId, u64, u64, u64), SnapshotInfo>>,
+    snapshots: Mutex<BTreeMap<Place, SnapshotInfo>>,
     temporary_files: AtomicU64,
 }
 
-fn place(info: &SnapshotInfo) -> (PartitionId, u64, u64, u64) {
+/// The partition, log index, term, leader and file name of a snapshot.
+type Place = (PartitionId, u64, u64, u64, String);
+
+fn place(info: &SnapshotInfo) -> Place {
     (
         info.partition,
         info.log_id.index,
         info.log_id.term,
         info.log_id.node_id.0,
+        info.name(),
     )
 }
 
@@ -109,7 +128,8 @@ impl Catalogue {
                 continue;
             }
             match read_header(&*files, &name).map_err(files.failed("read", &name))? {
-                Some(info) if info.name() == name => {
+                Some(mut info) if file_names(info.partition, info.log_id).contains(&name) => {
+                    info.path = files.path(&name);
                     snapshots.insert(place(&info), info);
                 }
                 _ => {

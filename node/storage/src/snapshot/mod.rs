@@ -18,7 +18,7 @@ mod verify;
 mod writer;
 
 pub use catalogue::SnapshotInfo;
-pub(crate) use catalogue::{Catalogue, file_name, place_of_path};
+pub(crate) use catalogue::{Catalogue, file_names, place_of_path};
 pub(crate) use reach::{describe, lost_file, to_replay};
 pub use reader::{RawSnapshot, SnapshotReader};
 pub use receiver::{ReceivedSnapshot, SnapshotReceiver};

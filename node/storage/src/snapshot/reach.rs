@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn the_lost_file_is_the_newest_that_covered_what_is_missing() {
         let name = |index, ending| {
-            let name = super::super::file_name(PartitionId(0), id(index));
+            let name = super::super::catalogue::file_name(PartitionId(0), id(index));
             format!("{}{ending}", name.strip_prefix("snapshots/").unwrap())
         };
         let names = [name(30, ""), name(60, ".damaged"), "notes".to_owned()];

@@ -1,9 +1,10 @@
 //! The handle to the snapshots, for the code that uses this crate.
 
-use super::catalogue::{Catalogue, SnapshotInfo};
+use super::catalogue::{Catalogue, SnapshotInfo, file_names};
 use super::writer::TemporaryFile;
 use super::{RawSnapshot, SnapshotReader, SnapshotReceiver, SnapshotWriter};
 use crate::error::SnapshotError;
+use crate::limits::SNAPSHOT_BLOCK_BYTES;
 use crate::owner::Owner;
 use crate::partition::PartitionLog;
 use bytes::Bytes;
@@ -55,6 +56,23 @@ impl SnapshotStore {
         size_bytes: u64,
     ) -> Result<SnapshotReceiver, SnapshotError> {
         SnapshotReceiver::begin(self.begin(partition)?, size_bytes)
+    }
+
+    /// Copies a snapshot into a second file, which is listed as a snapshot of its own. Either
+    /// file then stands in if the other is damaged. The bytes are not verified. Blocks.
+    pub fn duplicate(&self, info: &SnapshotInfo) -> Result<SnapshotInfo, SnapshotError> {
+        let source = self.open_raw(info)?;
+        let mut file = self.begin(info.partition)?;
+        file.check_room(info.size_bytes)?;
+        let mut block = vec![0; SNAPSHOT_BLOCK_BYTES];
+        while let read @ 1.. = source.read_at(&mut block, file.size)? {
+            file.append(&block[..read])?;
+        }
+        file.sync()?;
+        let [first, second] = file_names(info.partition, info.log_id);
+        let name = if info.name() == first { second } else { first };
+        let path = self.catalogue.files.path(&name);
+        file.publish_as(SnapshotInfo { path, ..*info })
     }
 
     /// The partition's newest snapshot.

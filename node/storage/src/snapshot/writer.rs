@@ -113,8 +113,13 @@ impl TemporaryFile {
     }
 
     /// Makes the synced file visible.
-    pub(super) fn publish(mut self, log_id: LogId) -> Result<SnapshotInfo, SnapshotError> {
+    pub(super) fn publish(self, log_id: LogId) -> Result<SnapshotInfo, SnapshotError> {
         let info = SnapshotInfo::new(&*self.catalogue.files, self.log.id(), log_id, self.size);
+        self.publish_as(info)
+    }
+
+    /// Makes the synced file visible under the path of `info`.
+    pub(super) fn publish_as(mut self, info: SnapshotInfo) -> Result<SnapshotInfo, SnapshotError> {
         self.catalogue
             .publish(&self.name, &info, &self.log.history())?;
         self.published = true;

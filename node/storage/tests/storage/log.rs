@@ -535,3 +535,43 @@ fn dropping_every_handle_closes() {
         3
     );
 }
+
+#[test]
+fn small_writes_overtake_another_partition_s_backlog_and_do_not_starve_it() {
+    const BYTES: usize = huntlog_storage::limits::BATCH_BYTES_MAX;
+    let (files, index) = (SimFiles::new(1), SimIndex::new());
+    let options = Options {
+        tail_bytes: 0,
+        ..small_segments()
+    };
+    let (storage, _) = Storage::open_simulated(&files, &index, options).unwrap();
+    let [hot, cold] = [0, 1].map(|id| storage.partition(PartitionId(id)));
+    hot.append(vec![entry(1, 0, BYTES), entry(1, 1, BYTES)], done().0);
+    let (passed, barrier) = std::sync::mpsc::channel();
+    hot.append(
+        Vec::new(),
+        Box::new(move |result| drop(passed.send(result))),
+    );
+    hot.save_vote(vote(2), done().0);
+    cold.save_vote(vote(1), done().0);
+
+    let durable = [(None, 0), (Some(0), 0), (Some(0), 2), (Some(1), 2)];
+    for (index, (of_hot, of_cold)) in (0..).zip(durable) {
+        cold.append(vec![entry(1, index, 100)], done().0);
+        assert!(storage.step());
+        assert_eq!(
+            (hot.durable_index(), cold.durable_index()),
+            (of_hot, Some(of_cold))
+        );
+        assert_eq!((hot.vote(), cold.vote()), (None, Some(vote(1))));
+        assert!(
+            barrier.try_recv().is_err(),
+            "a partition keeps its own order"
+        );
+        // Entries that were overtaken are not on disk, so they must not leave the tail.
+        assert_eq!(hot.read(0..2, usize::MAX).unwrap().len(), 2);
+    }
+    assert!(storage.step());
+    barrier.try_recv().unwrap().unwrap();
+    assert_eq!((hot.vote(), storage.tail_bytes()), (Some(vote(2)), 0));
+}

@@ -357,3 +357,34 @@ fn old_snapshots_thin_out_and_one_being_read_stays_readable() {
     storage.close().unwrap();
     assert_eq!(open(dir.path()).snapshots().list(PartitionId(0)), kept);
 }
+
+#[test]
+fn a_duplicate_stands_in_for_its_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut storage = open(dir.path());
+    append(
+        &storage,
+        &storage.partition(PartitionId(0)),
+        entries(1, 0..10),
+    );
+    let mut info = build(&storage, 9, 600_000);
+    // The second round duplicates the duplicate.
+    for _ in 0..2 {
+        let copy = storage.snapshots().duplicate(&info).unwrap();
+        storage.close().unwrap();
+        let found = huntlog_storage::inspect(dir.path(), &Default::default()).unwrap();
+        assert_eq!(
+            found
+                .snapshots
+                .iter()
+                .filter(|file| file.checksum_ok)
+                .count(),
+            2
+        );
+        storage = open(dir.path());
+        storage.snapshots().set_aside(&info).unwrap();
+        info = storage.snapshots().newest(PartitionId(0)).unwrap();
+        assert_eq!(info, copy);
+        assert!(read(&storage, &info).unwrap() == state(600_000));
+    }
+}

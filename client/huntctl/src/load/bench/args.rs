@@ -46,7 +46,7 @@ pub(crate) enum ClusterCommand {
     /// Append, read history and follow the log, all at once.
     Mix(MixArguments),
     /// Kill the leader of a spawned cluster repeatedly, and measure the time until the next
-    /// append is acknowledged.
+    /// append is acknowledged, in the last of the partitions that the node has led.
     Failover(FailoverArguments),
     /// Fill a spawned cluster, then kill a node and measure the time until it is ready again.
     Restart(RestartArguments),
@@ -63,6 +63,10 @@ pub(crate) struct CommonArguments {
     /// as HUNTLOG_RAFT__HEARTBEAT_MS.
     #[arg(long, value_parser = parse_nodes, value_name = "NODES")]
     pub spawn: Option<u16>,
+    /// The spawned cluster's number of partitions. The benchmark begins when their leaders are
+    /// spread evenly [default: 1].
+    #[arg(long, requires = "spawn", value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub partitions: Option<u32>,
     /// Make the spawned cluster require mutual TLS, with certificates of its own.
     #[arg(long, requires = "spawn")]
     pub spawn_tls: bool,
@@ -102,7 +106,8 @@ pub(crate) struct LoadArguments {
     /// The number of events in a request.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=4_096))]
     pub batch: u16,
-    /// The number of sessions to append under.
+    /// The number of sessions to append under. Each stays in one partition. If there are
+    /// fewer sessions than partitions, each sends its requests to all partitions in turn.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub sessions: u32,
     /// The number of requests in flight in each session: each answer starts the next request (a
@@ -117,9 +122,13 @@ pub(crate) struct LoadArguments {
     /// they include the delay after a stall.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub rate: Option<u64>,
-    /// The number of hunts that the events are spread over.
+    /// The number of hunts that the events are spread over; rounded up, so that all partitions
+    /// have equally many.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub hunts: u32,
+    /// Put all of the load on this partition.
+    #[arg(long, value_name = "PARTITION")]
+    pub only_partition: Option<u32>,
     /// The number of players to register in each hunt first. With 0, the events name
     /// players that are not registered.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100_000))]
@@ -179,7 +188,7 @@ pub(crate) struct ReadArguments {
     /// The number of readers at once, each of which reads all events.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub readers: u16,
-    /// The first offset to read.
+    /// The first offset to read, in each partition.
     #[arg(long, conflicts_with = "spawn", default_value_t = 0)]
     pub from: u64,
     /// Read a node's own copy, which can be out of date, without asking the leader.
@@ -215,7 +224,7 @@ pub(crate) struct FailoverArguments {
     /// The size of an event's payload, in bytes.
     #[arg(long, default_value_t = 256, value_parser = event_bytes())]
     pub event_bytes: u32,
-    /// The number of requests in flight.
+    /// The number of requests in flight, in each partition.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=32))]
     pub in_flight: u16,
 }

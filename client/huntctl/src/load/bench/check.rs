@@ -5,21 +5,22 @@ use std::collections::HashMap;
 
 use huntlog_client::{Client, proto};
 
+use super::recorder::{Offsets, raise_offsets};
 use crate::failure::Failure;
 use crate::progress;
 
 /// The acknowledged batches of a benchmark.
 #[derive(Debug)]
 pub(super) struct Acknowledged {
-    /// The index of each session, by name.
+    /// The index of each session, by name. Each name is used in one partition.
     sessions: HashMap<String, usize>,
     /// For each session, the sequences of its acknowledged batches, ascending.
     sequences: Vec<Vec<u64>>,
     /// The number of events in each batch.
     batch: u64,
-    /// An offset before the first batch, from which the log is read.
-    from_offset: u64,
-    end_offset: u64,
+    /// Offsets before the first batches, from which the logs are read.
+    from_offsets: Offsets,
+    end_offsets: Offsets,
 }
 
 /// The result of comparing the log with the acknowledged batches.
@@ -39,48 +40,52 @@ impl Acknowledged {
     pub(super) fn new(
         sessions: impl IntoIterator<Item = String>,
         batch: u16,
-        from_offset: u64,
+        from_offsets: Offsets,
     ) -> Self {
         let sessions: HashMap<String, usize> = sessions.into_iter().zip(0..).collect();
         Self {
             sequences: vec![Vec::new(); sessions.len()],
             sessions,
             batch: batch.into(),
-            from_offset,
-            end_offset: from_offset,
+            end_offsets: from_offsets.clone(),
+            from_offsets,
         }
     }
 
-    /// Adds batches, each as (session, sequence). `end_offset` is the offset that follows
-    /// their last event.
-    pub(super) fn add(&mut self, batches: impl IntoIterator<Item = (usize, u64)>, end_offset: u64) {
+    /// Adds batches, each as (session, sequence). `end_offsets` follow their last events.
+    pub(super) fn add(
+        &mut self,
+        batches: impl IntoIterator<Item = (usize, u64)>,
+        end_offsets: Offsets,
+    ) {
         for (session, sequence) in batches {
             self.sequences[session].push(sequence);
         }
-        self.end_offset = self.end_offset.max(end_offset);
+        raise_offsets(&mut self.end_offsets, end_offsets);
     }
 
     /// Compares the batches with the log that `client` reads. The read is stale, so a client
     /// that is pinned to one node checks that node's own copy.
     pub(super) async fn compare(&mut self, client: &Client) -> Result<Findings, Failure> {
-        let stale = proto::Stale {
-            min_offset: self.end_offset,
-        };
-        let mut reader = client.read(proto::ReadRequest {
-            from_offset: self.from_offset,
-            consistency: Some(proto::Consistency {
-                level: Some(proto::consistency::Level::Stale(stale)),
-            }),
-            ..Default::default()
-        });
         self.sequences.iter_mut().for_each(|s| s.sort_unstable());
         let mut comparison = Comparison::new(self);
-        let bar = progress::bar(self.end_offset - self.from_offset, "verify");
-        while let Some(page) = reader.next_page().await? {
-            bar.inc(page.len() as u64);
-            page.iter().for_each(|event| comparison.take(event));
+        for (&partition, &from_offset) in &self.from_offsets {
+            let min_offset = self.end_offsets[&partition];
+            let stale = proto::Stale { min_offset };
+            let mut reader = client.at(partition).read(proto::ReadRequest {
+                from_offset,
+                consistency: Some(proto::Consistency {
+                    level: Some(proto::consistency::Level::Stale(stale)),
+                }),
+                ..Default::default()
+            });
+            let bar = progress::bar(min_offset - from_offset, "verify");
+            while let Some(page) = reader.next_page().await? {
+                bar.inc(page.len() as u64);
+                page.iter().for_each(|event| comparison.take(event));
+            }
+            bar.finish_and_clear();
         }
-        bar.finish_and_clear();
         Ok(comparison.finish())
     }
 }
@@ -166,8 +171,8 @@ mod tests {
     /// (session, sequence, log index); a batch is (session, sequence).
     fn findings(acknowledged: &[(usize, u64)], log: &[(&str, u64, u64)]) -> Findings {
         let names = ["a", "b"].map(str::to_owned);
-        let mut all = Acknowledged::new(names, 2, 0);
-        all.add(acknowledged.iter().copied(), 100);
+        let mut all = Acknowledged::new(names, 2, Offsets::new());
+        all.add(acknowledged.iter().copied(), Offsets::new());
         let mut comparison = Comparison::new(&all);
         for (session, sequence, log_index) in log {
             comparison.take(&proto::CommittedEvent {

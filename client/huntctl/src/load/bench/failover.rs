@@ -1,9 +1,10 @@
-//! Benchmark of failovers: leaders are killed while a writer appends.
+//! Benchmark of failovers: leaders are killed while a writer appends in each partition.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures::future::try_join_all;
 use huntlog_client::{ClientOptions, Producer};
 use rand::RngExt;
 use tokio::sync::oneshot;
@@ -54,14 +55,15 @@ impl Watch {
 struct Writer {
     producer: Producer,
     payloads: Payloads,
-    recorder: Recorder,
     watch: Watch,
+    /// The longest append that has ended since the last kill.
+    longest_us: AtomicU64,
     stop: AtomicBool,
 }
 
 impl Writer {
     /// Appends one request after the other, until told to stop.
-    async fn write(self: Arc<Self>) {
+    async fn write(self: Arc<Self>, session: usize, recorder: Arc<Recorder>) {
         let mut request = 0;
         while !self.stop.load(Ordering::Relaxed) {
             let began = Instant::now();
@@ -71,7 +73,9 @@ impl Writer {
                 Ok(ticket) => ticket.await,
                 Err(error) => Err(error),
             };
-            self.recorder.answered(0, began, &result);
+            recorder.answered(session, began, &result);
+            let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+            self.longest_us.fetch_max(took_us, Ordering::Relaxed);
             match result {
                 Ok(appended) => self.watch.acknowledged(appended.sent_at),
                 Err(_) => tokio::time::sleep(AFTER_FAILURE).await,
@@ -81,41 +85,50 @@ impl Writer {
 }
 
 pub(super) async fn run(target: &mut Target, bench: &FailoverArguments) -> Result<Report, Failure> {
-    let (hunts, from_offset) = target.create_hunts(1, 0).await?;
-    let producer = target.client()?.session(&target.name).await?;
+    let (hunts, from_offsets) = target.create_hunts(1, 0).await?;
+    let client = target.client()?;
     let start = Instant::now();
     let window = Window {
         start,
         end: start + WINDOW,
     };
-    let session = producer.session().to_owned();
-    let writer = Arc::new(Writer {
-        producer,
-        payloads: Payloads::new(hunts, 0, bench.batch, bench.event_bytes, None),
-        recorder: Recorder::new(window, true),
-        watch: Watch::default(),
-        stop: AtomicBool::new(false),
-    });
-    let mut writers = JoinSet::new();
-    for _ in 0..bench.in_flight {
-        writers.spawn(Arc::clone(&writer).write());
+    let recorder = Arc::new(Recorder::new(window, true));
+    let (mut writers, mut tasks) = (Vec::new(), JoinSet::new());
+    for (partition, hunts) in target.partitions.clone().zip(hunts) {
+        let name = format!("{}-{partition}", target.name);
+        let writer = Arc::new(Writer {
+            producer: client.at(partition).session(&name).await?,
+            payloads: Payloads::new(hunts, 0, bench.batch, bench.event_bytes, None),
+            watch: Watch::default(),
+            longest_us: AtomicU64::new(0),
+            stop: AtomicBool::new(false),
+        });
+        for _ in 0..bench.in_flight {
+            tasks.spawn(Arc::clone(&writer).write(writers.len(), Arc::clone(&recorder)));
+        }
+        writers.push(writer);
     }
     let bar = progress::bar(bench.kills.into(), "failover");
-    let mut times_ms = Vec::new();
+    let (mut times_ms, mut others_us) = (Vec::new(), None);
     for _ in 0..bench.kills {
-        times_ms.push(fail_over(target, &writer.watch).await?.as_secs_f64() * 1e3);
+        let (recovery, longest_us) = fail_over(target, &writers).await?;
+        times_ms.push(recovery.as_secs_f64() * 1e3);
+        others_us = others_us.max(longest_us);
         bar.inc(1);
     }
     bar.finish_and_clear();
-    writer.stop.store(true, Ordering::Relaxed);
-    while let Some(ended) = writers.join_next().await {
+    for writer in &writers {
+        writer.stop.store(true, Ordering::Relaxed);
+    }
+    while let Some(ended) = tasks.join_next().await {
         ended.map_err(|error| Failure::Other(format!("a writer failed: {error}")))?;
     }
-    let writer = Arc::into_inner(writer).expect("all writers have ended");
-    let mut tally = writer.recorder.finish();
-    let mut acknowledged = Acknowledged::new([session], bench.batch, from_offset);
+    let recorder = Arc::into_inner(recorder).expect("all writers have ended");
+    let mut tally = recorder.finish();
+    let sessions = writers.iter().map(|it| it.producer.session().to_owned());
+    let mut acknowledged = Acknowledged::new(sessions, bench.batch, from_offsets);
     let batches = tally.acknowledged.take().unwrap_or_default();
-    acknowledged.add(batches, tally.end_offset);
+    acknowledged.add(batches, tally.end_offsets.clone());
     let found = compare_all(target, &mut acknowledged).await?;
 
     let mut figures = Figures::new();
@@ -129,6 +142,7 @@ pub(super) async fn run(target: &mut Target, bench: &FailoverArguments) -> Resul
         ("lost", found.lost as f64),
         ("duplicated", found.duplicated as f64),
     ]);
+    figures.extend(others_us.map(|us| ("others_max", us as f64 / 1e3)));
     Ok(Report {
         runs: vec![RunReport {
             figures,
@@ -139,25 +153,53 @@ pub(super) async fn run(target: &mut Target, bench: &FailoverArguments) -> Resul
     })
 }
 
-/// Kills the leader, and restarts it once the other nodes acknowledge appends again. Returns
-/// the time from the kill to the next acknowledgement.
-async fn fail_over(target: &mut Target, watch: &Watch) -> Result<Duration, Failure> {
+/// Kills the leader of partition 0, and restarts it once all partitions acknowledge appends
+/// again. Returns the time from the kill until the last of that node's partitions did so, and the
+/// longest append of the other partitions in microseconds.
+async fn fail_over(
+    target: &mut Target,
+    writers: &[Arc<Writer>],
+) -> Result<(Duration, Option<u64>), Failure> {
     let options = ClientOptions::clone(&target.options);
     let cluster = target.spawned.as_mut().expect("failover needs --spawn");
     cluster.wait_ready().await?;
-    let leader = cluster.leader(&options).await?;
+    let leaders = cluster.even_leaders(&options).await?;
+    let victim = leaders[0];
+    let (mut hit, mut others) = (Vec::new(), Vec::new());
+    for (writer, leader) in writers.iter().zip(leaders) {
+        match leader == victim {
+            true => hit.push(&**writer),
+            false => others.push(&**writer),
+        }
+    }
     let pause = rand::rng().random_range(BETWEEN_MS);
     tokio::time::sleep(Duration::from_millis(pause)).await;
+    for writer in &others {
+        writer.longest_us.store(0, Ordering::Relaxed);
+    }
     let before = Instant::now();
-    cluster.kill(leader)?;
-    let next = watch.arm(Instant::now());
-    let acknowledged = tokio::time::timeout(PATIENCE, next).await;
-    let Ok(Ok(acknowledged)) = acknowledged else {
+    cluster.kill(victim)?;
+    let recovered = await_acknowledgements(&hit).await?;
+    // An append that is still stalled counts as well.
+    await_acknowledgements(&others).await?;
+    let longest_us = others
+        .iter()
+        .map(|it| it.longest_us.load(Ordering::Relaxed))
+        .max();
+    cluster.restart(victim)?;
+    Ok((recovered - before, longest_us))
+}
+
+/// Waits until each writer has an acknowledgement of a request sent from now on. Returns the
+/// time of the last.
+async fn await_acknowledgements(writers: &[&Writer]) -> Result<Instant, Failure> {
+    let now = Instant::now();
+    let next = try_join_all(writers.iter().map(|writer| writer.watch.arm(now)));
+    let Ok(Ok(times)) = tokio::time::timeout(PATIENCE, next).await else {
         let words = "nothing was acknowledged within 30 s after the leader was killed";
         return Err(Failure::Unavailable(words.to_owned()));
     };
-    cluster.restart(leader)?;
-    Ok(acknowledged - before)
+    Ok(times.into_iter().fold(now, Instant::max))
 }
 
 /// Compares each node's own copy of the log with the acknowledged events.

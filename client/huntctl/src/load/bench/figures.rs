@@ -119,6 +119,7 @@ pub(super) const FAILOVERS: &[Kind] = kinds! {
     "kills" Count "leaders killed";
     "recovery_median" Millis "from the kill to the next acknowledged append";
     "recovery_max" Millis "the longest";
+    "others_max" Millis "the longest append meanwhile, in partitions that other nodes led";
     "acknowledged" Count "events acknowledged";
     "errors" Count "appends that failed";
     "retries" Count "requests sent again";

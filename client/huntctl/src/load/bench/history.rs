@@ -25,27 +25,19 @@ const FILL_IN_FLIGHT: usize = 8;
 
 /// Measures reads of a cluster's history. A spawned cluster is filled first.
 pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Report, Failure> {
-    let from = if target.spawned.is_some() {
+    if target.spawned.is_some() {
         append_history(target, &bench.history).await?;
-        0
-    } else {
-        bench.from
-    };
-    let range = Range {
-        from,
-        events: bench.history.events,
-        stale: bench.stale,
-    };
+    }
     let clients = (0..bench.readers).map(|_| target.client());
     let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
-    must_hold(&clients[0], range).await?;
+    let ranges = plan_ranges(&clients[0], bench).await?;
     let mut report = Report::default();
     for _ in 0..bench.common.runs {
         let before = target.observer.observe().await;
-        let total = range.events * u64::from(bench.readers);
+        let total = bench.history.events * u64::from(bench.readers);
         let bar = progress::bar(total, "read");
         let began = Instant::now();
-        let events = read_all(&clients, range, &bar).await?;
+        let events = read_all(&clients, &ranges, &bar).await?;
         let took = began.elapsed();
         bar.finish_and_clear();
         let after = target.observer.observe().await;
@@ -65,21 +57,34 @@ pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Repor
     Ok(report)
 }
 
-/// Refuses a range that goes beyond the end of the log.
-async fn must_hold(client: &Client, range: Range) -> Result<(), Failure> {
-    let mut reader = client.read(proto::ReadRequest {
-        from_offset: range.from,
-        max_events: 1,
-        ..Default::default()
-    });
-    reader.next_page().await?;
-    let end = reader.end_offset().unwrap_or_default();
-    if end < range.from + range.events {
+/// Takes the events to read from one partition after the other. Fails if there are too few.
+async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range>, Failure> {
+    let (from, stale) = (bench.from, bench.stale);
+    let (mut ranges, mut left) = (Vec::new(), bench.history.events);
+    for partition in 0..client.partitions().await? {
+        let mut reader = client.at(partition).read(proto::ReadRequest {
+            from_offset: from,
+            max_events: 1,
+            ..Default::default()
+        });
+        reader.next_page().await?;
+        let events = left.min(reader.end_offset().unwrap_or_default().saturating_sub(from));
+        if events > 0 {
+            ranges.push(Range {
+                partition,
+                from,
+                events,
+                stale,
+            });
+        }
+        left -= events;
+    }
+    if left > 0 {
         return Err(Failure::Usage(format!(
-            "the log ends at offset {end}; read fewer --events, or append some first"
+            "the log ends {left} events too early; read fewer --events, or append some first"
         )));
     }
-    Ok(())
+    Ok(ranges)
 }
 
 /// Fills the cluster, then kills and restarts one node per run, and measures the time until it
@@ -127,7 +132,8 @@ async fn append_history(target: &Target, history: &HistoryArguments) -> Result<u
     let (hunts, _) = target.create_hunts(1, 0).await?;
     let client = target.client()?;
     let batch = most_in_a_batch(history.event_bytes).min(FILL_BATCH);
-    let payloads = Payloads::new(hunts, 0, batch, history.event_bytes, None);
+    let payloads = |hunts| Payloads::new(hunts, 0, batch, history.event_bytes, None);
+    let payloads = Vec::from_iter(hunts.into_iter().map(payloads));
     let requests = history.events.div_ceil(batch.into());
     let next = AtomicU64::new(0);
     let bar = progress::bar(requests * u64::from(batch), "fill");
@@ -143,7 +149,8 @@ async fn append_history(target: &Target, history: &HistoryArguments) -> Result<u
             if request >= requests {
                 return Ok::<_, Failure>(());
             }
-            let events = payloads.batch(request, session, Duration::ZERO);
+            let turn = usize::try_from(request % payloads.len() as u64).expect("below a length");
+            let events = payloads[turn].batch(request, session, Duration::ZERO);
             producers[session].append_batch(events).await?.await?;
             bar.inc(batch.into());
         }

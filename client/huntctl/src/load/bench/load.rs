@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt};
-use huntlog_client::{Appended, Client, Producer, Ticket};
+use huntlog_client::{Appended, Producer, Ticket};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -14,6 +14,7 @@ use super::args::LoadArguments;
 use super::payload::Payloads;
 use super::recorder::{Recorder, Window};
 use super::schedule::Schedule;
+use super::target::Target;
 use crate::failure::Failure;
 
 /// The maximum number of sessions to open at once.
@@ -30,7 +31,11 @@ const OVERTIME: Duration = Duration::from_secs(10);
 /// The sessions of a load.
 #[derive(Debug)]
 pub(super) struct Load {
+    /// The producers, pinned to the partitions of the load in turn.
     pub producers: Arc<[Producer]>,
+    /// The number of producers that share the requests in flight of one of `--sessions`, so
+    /// that as much is in flight over several partitions as over one.
+    spread: usize,
     arguments: LoadArguments,
 }
 
@@ -38,19 +43,26 @@ pub(super) struct Load {
 pub(super) struct LoadRun {
     pub origin: Instant,
     pub window: Window,
-    pub payloads: Arc<Payloads>,
+    /// The events for each partition of the load.
+    pub payloads: Vec<Payloads>,
     pub recorder: Arc<Recorder>,
 }
 
+impl LoadRun {
+    fn payloads_of(&self, session: usize) -> &Payloads {
+        &self.payloads[session % self.payloads.len()]
+    }
+}
+
 impl Load {
-    /// Opens the sessions, named after `name`.
-    pub(super) async fn open(
-        client: &Client,
-        name: &str,
-        arguments: &LoadArguments,
-    ) -> Result<Self, Failure> {
-        let openings = (0..arguments.sessions).map(|session| {
-            let name = format!("{name}-{session}");
+    /// Opens the sessions.
+    pub(super) async fn open(target: &Target, arguments: &LoadArguments) -> Result<Self, Failure> {
+        let client = target.client()?;
+        let (sessions, partitions) = (arguments.sessions as usize, target.partitions.len());
+        let spread = if sessions < partitions { partitions } else { 1 };
+        let places = (0..sessions * spread).zip(target.partitions.clone().cycle());
+        let openings = places.map(|(session, partition)| {
+            let (client, name) = (client.at(partition), format!("{}-{session}", target.name));
             async move { client.session(&name).await }
         });
         let producers: Vec<Producer> = futures::stream::iter(openings)
@@ -59,6 +71,7 @@ impl Load {
             .await?;
         Ok(Self {
             producers: producers.into(),
+            spread,
             arguments: arguments.clone(),
         })
     }
@@ -77,9 +90,14 @@ impl Load {
 
     async fn run_closed(&self, run: Arc<LoadRun>) -> Result<(), Failure> {
         let mut callers = JoinSet::new();
-        for session in 0..self.producers.len() {
+        let spread = self.spread;
+        for first in (0..self.producers.len()).step_by(spread) {
             for _ in 0..self.arguments.in_flight() {
-                let caller = call_in_turn(Arc::clone(&self.producers), session, Arc::clone(&run));
+                // Callers begin in different partitions.
+                let turns = (first as u64..)
+                    .flat_map(move |request| (first..first + spread).map(move |it| (request, it)))
+                    .skip(callers.len() % spread);
+                let caller = call_in_turn(Arc::clone(&self.producers), turns, Arc::clone(&run));
                 callers.spawn(caller);
             }
         }
@@ -120,18 +138,21 @@ async fn join_all(mut tasks: JoinSet<()>) -> Result<(), Failure> {
 }
 
 /// Runs one caller of a closed loop, which sends the next request when the last is
-/// answered.
-async fn call_in_turn(producers: Arc<[Producer]>, session: usize, run: Arc<LoadRun>) {
-    let producer = &producers[session];
-    let mut request = session as u64;
-    loop {
+/// answered. Each of its `turns` is a request's number and its session.
+async fn call_in_turn(
+    producers: Arc<[Producer]>,
+    turns: impl Iterator<Item = (u64, usize)>,
+    run: Arc<LoadRun>,
+) {
+    for (request, session) in turns {
         let began = Instant::now();
         if began >= run.window.end {
             return;
         }
-        let events = run.payloads.batch(request, session, began - run.origin);
-        request += 1;
-        let result = match producer.append_batch(events).await {
+        let events = run
+            .payloads_of(session)
+            .batch(request, session, began - run.origin);
+        let result = match producers[session].append_batch(events).await {
             Ok(ticket) => ticket.await,
             Err(error) => Err(error),
         };
@@ -174,7 +195,10 @@ fn submit_on_time(
             break;
         }
         let session = usize::try_from(request % producers.len() as u64).expect("below a length");
-        let events = run.payloads.batch(request, session, due - run.origin);
+        let round = request / run.payloads.len() as u64;
+        let events = run
+            .payloads_of(session)
+            .batch(round, session, due - run.origin);
         // This waits while the library's buffer is full. The next requests are then late,
         // and their latencies show it.
         match runtime.block_on(producers[session].append_batch(events)) {

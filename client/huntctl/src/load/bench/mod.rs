@@ -28,6 +28,7 @@ mod under_load;
 
 use huntlog_client::ClientOptions;
 
+use crate::command::partitions;
 use crate::failure::Failure;
 use crate::output::Format;
 use crate::security::Destination;
@@ -61,6 +62,7 @@ async fn of_cluster(
     }
     let mut target = Target::prepare(destination, options, command.common()).await?;
     if let Some(load) = command.load() {
+        target.partitions = partitions::choose(target.partition_count, load.only_partition)?;
         target.options.connections = usize::from(load.connections);
         target.options.max_buffered_bytes = load.buffer_bytes();
     }

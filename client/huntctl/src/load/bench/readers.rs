@@ -9,9 +9,10 @@ use indicatif::ProgressBar;
 use super::recorder::Window;
 use crate::failure::Failure;
 
-/// The events that each reader reads.
+/// The events that each reader reads in one partition.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Range {
+    pub partition: u32,
     pub from: u64,
     pub events: u64,
     pub stale: bool,
@@ -34,35 +35,41 @@ impl Range {
     }
 }
 
-/// Reads all of the range with each of these clients at once. Returns the number of
+/// Reads the ranges in turn, with each of these clients at once. Returns the number of
 /// events read.
 pub(super) async fn read_all(
     clients: &[Client],
-    range: Range,
+    ranges: &[Range],
     bar: &ProgressBar,
 ) -> Result<u64, Failure> {
     let readers = clients.iter().map(async |client| {
-        let mut reader = client.read(range.request());
-        let mut events = 0;
-        while let Some(page) = reader.next_page().await? {
-            events += page.len() as u64;
-            bar.inc(page.len() as u64);
+        for range in ranges {
+            let mut reader = client.at(range.partition).read(range.request());
+            let mut events = 0;
+            while let Some(page) = reader.next_page().await? {
+                events += page.len() as u64;
+                bar.inc(page.len() as u64);
+            }
+            if events != range.events {
+                let words = format!("{events} events were read of {}", range.events);
+                return Err(Failure::Refused(words));
+            }
         }
-        if events != range.events {
-            let words = format!("{events} events were read of {}", range.events);
-            return Err(Failure::Refused(words));
-        }
-        Ok(events)
+        Ok(ranges.iter().map(|range| range.events).sum::<u64>())
     });
     Ok(try_join_all(readers).await?.into_iter().sum())
 }
 
-/// Reads the log from its start, again and again, until the window's end. Returns the
+/// Reads each log from its start, again and again, until the window's end. Returns the
 /// number of events read within the window.
-pub(super) async fn read_over_and_over(client: Client, window: Window) -> Result<u64, Failure> {
+pub(super) async fn read_over_and_over(
+    client: Client,
+    partitions: std::ops::Range<u32>,
+    window: Window,
+) -> Result<u64, Failure> {
     let mut events = 0;
-    loop {
-        let mut reader = client.read(proto::ReadRequest::default());
+    for partition in partitions.cycle() {
+        let mut reader = client.at(partition).read(proto::ReadRequest::default());
         while let Some(page) = reader.next_page().await? {
             let now = Instant::now();
             if now >= window.end {
@@ -73,4 +80,5 @@ pub(super) async fn read_over_and_over(client: Client, window: Window) -> Result
             }
         }
     }
+    Ok(events)
 }

@@ -14,6 +14,17 @@ use crate::load::run::offset;
 /// The number of locks that the callers are spread over, to reduce contention.
 const SHARDS: usize = 16;
 
+/// Offsets by partition.
+pub(super) type Offsets = BTreeMap<u32, u64>;
+
+/// Raises each offset to the one that its partition has `reached`.
+pub(super) fn raise_offsets(offsets: &mut Offsets, reached: impl IntoIterator<Item = (u32, u64)>) {
+    for (partition, reached) in reached {
+        let offset = offsets.entry(partition).or_default();
+        *offset = reached.max(*offset);
+    }
+}
+
 /// The part of a run that is measured.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Window {
@@ -61,8 +72,8 @@ pub(super) struct Tally {
     pub errors: BTreeMap<String, u64>,
     /// The acknowledged sequences, by session, when they are to be verified.
     pub acknowledged: Option<Vec<(usize, u64)>>,
-    /// The offset after the last acknowledged event.
-    pub end_offset: u64,
+    /// The offsets after the last acknowledged events.
+    pub end_offsets: Offsets,
     latest: Latest,
 }
 
@@ -103,7 +114,7 @@ impl Tally {
             unsent: 0,
             errors: BTreeMap::new(),
             acknowledged: keep.then(Vec::new),
-            end_offset: 0,
+            end_offsets: Offsets::new(),
             latest: Latest::new(),
         }
     }
@@ -123,7 +134,7 @@ impl Tally {
         if let (Some(all), Some(more)) = (&mut self.acknowledged, other.acknowledged) {
             all.extend(more);
         }
-        self.end_offset = self.end_offset.max(other.end_offset);
+        raise_offsets(&mut self.end_offsets, other.end_offsets);
     }
 
     /// Adds the figures of appending.
@@ -201,7 +212,10 @@ impl Recorder {
             tally.rejected += rejected as u64;
             tally.retries += u64::from(appended.attempts.saturating_sub(1));
             tally.duplicates += u64::from(appended.duplicate);
-            tally.end_offset = tally.end_offset.max(last.map_or(0, |last| last + 1));
+            raise_offsets(
+                &mut tally.end_offsets,
+                last.map(|last| (appended.partition, last + 1)),
+            );
             if let Some(kept) = &mut tally.acknowledged {
                 kept.push((session, appended.sequence));
             }
@@ -294,6 +308,7 @@ mod tests {
             outcome: Some(proto::event_outcome::Outcome::Accepted(accepted)),
         };
         Ok(Appended {
+            partition: 2,
             sequence,
             duplicate: attempts > 1,
             log_index: 1,
@@ -330,7 +345,7 @@ mod tests {
         );
         assert_eq!(recorder.end_interval(now).rate, 0.0);
         let tally = recorder.finish();
-        assert_eq!(tally.end_offset, 21);
+        assert_eq!(tally.end_offsets, Offsets::from([(2, 21)]));
         assert_eq!(tally.acknowledged, Some(vec![(3, 1), (3, 2)]));
         assert_eq!(
             tally.errors,

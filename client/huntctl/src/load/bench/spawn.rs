@@ -47,6 +47,7 @@ struct Node {
     admin: String,
     directory: PathBuf,
     binary: PathBuf,
+    partitions: Option<u32>,
     process: Option<Child>,
 }
 
@@ -70,6 +71,7 @@ impl Spawned {
             admin: addresses[2].clone(),
             directory: directory.path().join(format!("node{id}")),
             binary: binary.clone(),
+            partitions: arguments.partitions,
             process: None,
         });
         let mut cluster = Self {
@@ -139,8 +141,12 @@ impl Spawned {
         Ok(began.elapsed())
     }
 
-    /// Returns the position of the node that all nodes name as the leader.
-    pub(super) async fn leader(&mut self, options: &ClientOptions) -> Result<usize, Failure> {
+    /// Waits until the nodes agree on all leaders, and no node leads two partitions more than
+    /// another. Returns the position of each partition's leader.
+    pub(super) async fn even_leaders(
+        &mut self,
+        options: &ClientOptions,
+    ) -> Result<Vec<usize>, Failure> {
         let clients = self.nodes.iter().map(|node| only(&node.client, options));
         let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
         let began = Instant::now();
@@ -148,20 +154,25 @@ impl Spawned {
             let mut said = Vec::new();
             for client in &clients {
                 let status = client.status().await?;
-                let partition = client.partition();
-                let of = status.partitions.iter().find(|p| p.partition == partition);
-                said.push(of.map_or(0, |partition| partition.leader_id));
+                said.push(Vec::from_iter(
+                    status.partitions.iter().map(|p| p.leader_id),
+                ));
             }
-            let agreed = said.iter().all(|leader| *leader == said[0]);
-            let leader = self.nodes.iter().position(|node| node.id == said[0]);
-            if let Some(leader) = leader.filter(|_| agreed) {
-                return Ok(leader);
+            let agreed = said.iter().all(|leaders| *leaders == said[0]);
+            let position = |id: &u64| self.nodes.iter().position(|node| node.id == *id);
+            let leaders: Option<Vec<usize>> = said[0].iter().map(position).collect();
+            let share = said[0].len() / self.len()..=said[0].len().div_ceil(self.len());
+            let led = |node: &Node| said[0].iter().filter(|id| **id == node.id).count();
+            let even = self.nodes.iter().all(|node| share.contains(&led(node)));
+            if let Some(leaders) = leaders.filter(|_| agreed && even) {
+                return Ok(leaders);
             }
             for node in &mut self.nodes {
                 node.must_run()?;
             }
             if began.elapsed() > PATIENCE {
-                let words = format!("the nodes do not agree on a leader: they name {said:?}");
+                let words =
+                    format!("the nodes do not agree on evenly spread leaders: they name {said:?}");
                 return Err(Failure::Unavailable(words));
             }
             tokio::time::sleep(POLL).await;
@@ -194,6 +205,11 @@ impl Node {
             .arg("run")
             .arg("--config")
             .arg(self.file("node.toml"))
+            // An inherited variable would take precedence over a line in the file.
+            .envs(
+                self.partitions
+                    .map(|count| ("HUNTLOG_CLUSTER__PARTITIONS", count.to_string())),
+            )
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)

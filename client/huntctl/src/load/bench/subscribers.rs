@@ -4,22 +4,24 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use hdrhistogram::Histogram;
-use huntlog_client::{Client, Start, Subscription};
+use huntlog_client::{Start, Subscription};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::figures::{Figures, add_latencies};
 use super::payload::due_of;
-use super::recorder::{Window, new_histogram, record};
+use super::recorder::{Offsets, Window, new_histogram, record};
+use super::target::Target;
 use crate::failure::Failure;
 
 /// The longest wait for a subscriber's missing events after the last acknowledgement.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Subscribers that follow the log, starting before the run.
+/// Subscribers that follow the log, starting before the run. Each has a subscription in every
+/// partition of the load.
 pub(super) struct Subscribers {
-    /// The offset that each subscriber has to reach; 0 until it is known.
-    target: watch::Sender<u64>,
+    /// The offsets that each subscriber has to reach; `None` until they are known.
+    target: watch::Sender<Option<Offsets>>,
     tasks: Vec<JoinHandle<Result<Received, Failure>>>,
 }
 
@@ -40,21 +42,30 @@ impl Subscribers {
     /// Starts `count` subscribers, and returns once each is known to receive new events.
     pub(super) async fn start(
         count: u16,
-        client: &Client,
+        cluster: &Target,
         run: u64,
         origin: Instant,
         window: Window,
     ) -> Result<Self, Failure> {
-        let (target, _) = watch::channel(0);
-        let starting = (0..count).map(async |_| {
-            let mut subscription = client.subscribe(Start::End, None);
+        let (target, _) = watch::channel(None);
+        let client = cluster.client()?;
+        let partitions = (0..count).flat_map(|_| cluster.partitions.clone());
+        let starting = partitions.map(async |partition| {
+            let mut subscription = client.at(partition).subscribe(Start::End, None);
             subscription.next_page().await?;
-            Ok::<_, Failure>(subscription)
+            Ok::<_, Failure>((partition, subscription))
         });
         let tasks = try_join_all(starting).await?.into_iter();
-        let tasks = tasks.map(|subscription| {
+        let tasks = tasks.map(|(partition, subscription)| {
             let target = target.subscribe();
-            tokio::spawn(receive(subscription, run, origin, window, target))
+            tokio::spawn(receive(
+                partition,
+                subscription,
+                run,
+                origin,
+                window,
+                target,
+            ))
         });
         Ok(Self {
             tasks: tasks.collect(),
@@ -62,15 +73,15 @@ impl Subscribers {
         })
     }
 
-    /// Waits until each subscriber has everything below `end_offset`, for [`PATIENCE`] at
+    /// Waits until each subscriber has everything below `end_offsets`, for [`PATIENCE`] at
     /// most, and adds the subscribers' figures.
     pub(super) async fn finish(
         mut self,
-        end_offset: u64,
+        end_offsets: Offsets,
         window: &Window,
         figures: &mut Figures,
     ) -> Result<u64, Failure> {
-        self.target.send_replace(end_offset);
+        self.target.send_replace(Some(end_offsets));
         let mut times_us = new_histogram();
         let (mut events, mut undelivered) = (0, 0);
         for task in std::mem::take(&mut self.tasks) {
@@ -99,11 +110,12 @@ impl Subscribers {
 }
 
 async fn receive(
+    partition: u32,
     mut subscription: Subscription,
     run: u64,
     origin: Instant,
     window: Window,
-    mut target: watch::Receiver<u64>,
+    mut target: watch::Receiver<Option<Offsets>>,
 ) -> Result<Received, Failure> {
     let mut received = Received {
         times_us: new_histogram(),
@@ -113,8 +125,9 @@ async fn receive(
     let mut deadline = None;
     loop {
         let reached = subscription.next_offset().unwrap_or_default();
-        let wanted = *target.borrow_and_update();
-        if wanted > 0 {
+        let own = |offsets: &Offsets| offsets.get(&partition).copied().unwrap_or_default();
+        let wanted = target.borrow_and_update().as_ref().map(own);
+        if let Some(wanted) = wanted {
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + PATIENCE);
             if reached >= wanted || Instant::now() >= deadline {
                 received.undelivered = wanted.saturating_sub(reached);

@@ -1,12 +1,14 @@
 //! The cluster under measurement: an existing one, or one spawned for the benchmark.
 
 use std::iter;
+use std::ops::Range;
 
-use huntlog_client::{Client, ClientOptions, Producer, event, proto};
+use huntlog_client::{Client, ClientOptions, Producer, event, partition_of, proto};
 
 use super::args::CommonArguments;
 use super::observe::Observer;
 use super::payload;
+use super::recorder::Offsets;
 use super::spawn::Spawned;
 use crate::command::nodes::survey;
 use crate::failure::Failure;
@@ -26,6 +28,9 @@ pub(super) struct Target {
     pub endpoints: Vec<String>,
     pub options: ClientOptions,
     pub observer: Observer,
+    pub partition_count: u32,
+    /// The partitions that receive the load.
+    pub partitions: Range<u32>,
     /// The prefix of the names of this benchmark's sessions and hunts.
     pub name: String,
 }
@@ -37,7 +42,7 @@ impl Target {
         options: &ClientOptions,
         common: &CommonArguments,
     ) -> Result<Self, Failure> {
-        let spawned = match common.spawn {
+        let mut spawned = match common.spawn {
             Some(nodes) => Some(Spawned::start(nodes, common).await?),
             None => None,
         };
@@ -55,7 +60,15 @@ impl Target {
             }
             None => Observer::of_all(scraper, common.metrics.clone()).await?,
         };
+        if let Some(cluster) = &mut spawned {
+            cluster.even_leaders(&options).await?;
+        }
+        let partition_count = Client::connect(&endpoints, options.clone())?
+            .partitions()
+            .await?;
         Ok(Self {
+            partition_count,
+            partitions: 0..partition_count,
             spawned,
             endpoints,
             options,
@@ -69,14 +82,36 @@ impl Target {
         Ok(Client::connect(&self.endpoints, self.options.clone())?)
     }
 
-    /// Creates the benchmark's hunts, each with `players` players. Returns the hunts' ids and
-    /// the offset at which the first hunt was created.
+    /// Creates at least `count` hunts, equally many in each partition of the load, each with
+    /// `players` players. Returns each partition's hunts, and the offset of its first one.
     pub(super) async fn create_hunts(
         &self,
         count: u32,
         players: u32,
-    ) -> Result<(Vec<String>, u64), Failure> {
-        let hunts: Vec<String> = (0..count).map(|n| format!("{}-{n}", self.name)).collect();
+    ) -> Result<(Vec<Vec<String>>, Offsets), Failure> {
+        let client = self.client()?;
+        let share = (count as usize).div_ceil(self.partitions.len());
+        let (mut all, mut offsets) = (Vec::new(), Offsets::new());
+        for partition in self.partitions.clone() {
+            let ids = (0_u64..).map(|n| format!("{}-{n}", self.name));
+            let here = ids.filter(|id| partition_of(id, self.partition_count) == partition);
+            let hunts = Vec::from_iter(here.take(share));
+            let first = self
+                .create_hunts_in(&client.at(partition), &hunts, players)
+                .await?;
+            offsets.insert(partition, first);
+            all.push(hunts);
+        }
+        Ok((all, offsets))
+    }
+
+    /// Creates hunts of the client's partition, and returns the offset of the first.
+    async fn create_hunts_in(
+        &self,
+        client: &Client,
+        hunts: &[String],
+        players: u32,
+    ) -> Result<u64, Failure> {
         let clue = proto::Clue {
             id: "unasked".to_owned(),
             title: "Nobody looks for it".to_owned(),
@@ -89,10 +124,7 @@ impl Target {
             clues: vec![clue],
             ..Default::default()
         };
-        let producer = self
-            .client()?
-            .session(&format!("{}-hunts", self.name))
-            .await?;
+        let producer = client.session(&format!("{}-hunts", self.name)).await?;
         let mut first = None;
         for hunts in hunts.chunks(CREATED_AT_ONCE) {
             let created = hunts
@@ -116,7 +148,7 @@ impl Target {
             }
         }
         producer.close().await?;
-        Ok((hunts, first.expect("at least one hunt is created")))
+        Ok(first.expect("at least one hunt is created"))
     }
 }
 

@@ -31,15 +31,15 @@ pub(super) async fn run(
     subscribers: u16,
     readers: u16,
 ) -> Result<Report, Failure> {
-    let (hunts, from_offset) = target
+    let (hunts, from_offsets) = target
         .create_hunts(arguments.hunts, arguments.players)
         .await?;
-    let load = Load::open(&target.client()?, &target.name, arguments).await?;
+    let load = Load::open(target, arguments).await?;
     let names = load
         .producers
         .iter()
         .map(|p: &Producer| p.session().to_owned());
-    let mut acknowledged = Acknowledged::new(names, arguments.batch, from_offset);
+    let mut acknowledged = Acknowledged::new(names, arguments.batch, from_offsets);
     let bench = UnderLoad {
         target,
         arguments,
@@ -63,7 +63,7 @@ pub(super) async fn run(
 struct UnderLoad<'a> {
     target: &'a Target,
     arguments: &'a LoadArguments,
-    hunts: Vec<String>,
+    hunts: Vec<Vec<String>>,
     load: Load,
     subscribers: u16,
     readers: u16,
@@ -79,8 +79,8 @@ impl UnderLoad<'_> {
         let stamped = (self.subscribers > 0).then_some(stamp);
         let (batch, bytes) = (self.arguments.batch, self.arguments.event_bytes);
         let players = self.arguments.players;
-        let payloads = Payloads::new(self.hunts.clone(), players, batch, bytes, stamped);
-        let following = self.target.client()?;
+        let payloads = |hunts| Payloads::new(hunts, players, batch, bytes, stamped);
+        let payloads = self.hunts.iter().cloned().map(payloads).collect();
         // Subscribers are in place before the first event is due.
         let origin = Instant::now() + self.subscribing_time();
         let start = origin + self.arguments.warm_up;
@@ -89,21 +89,21 @@ impl UnderLoad<'_> {
             end: start + self.arguments.duration,
         };
         let subscribers =
-            Subscribers::start(self.subscribers, &following, stamp, origin, window).await?;
+            Subscribers::start(self.subscribers, self.target, stamp, origin, window).await?;
         sleep_until(origin).await;
 
         let recorder = Arc::new(Recorder::new(window, self.arguments.verify));
         let load = self.load.run(LoadRun {
             origin,
             window,
-            payloads: Arc::new(payloads),
+            payloads,
             recorder: Arc::clone(&recorder),
         });
         let clients = (0..self.readers).map(|_| self.target.client());
         let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
         let reading = clients
             .into_iter()
-            .map(|client| read_over_and_over(client, window));
+            .map(|client| read_over_and_over(client, self.target.partitions.clone(), window));
         let ((), (before, after, timeline), read) = try_join!(
             load,
             self.observe(number, window, &recorder),
@@ -116,7 +116,7 @@ impl UnderLoad<'_> {
         tally.add_to(&mut figures, &window);
         if self.subscribers > 0 {
             subscribers
-                .finish(tally.end_offset, &window, &mut figures)
+                .finish(tally.end_offsets.clone(), &window, &mut figures)
                 .await?;
         }
         if self.readers > 0 {
@@ -130,7 +130,7 @@ impl UnderLoad<'_> {
         };
         usages.add_to(&mut figures);
         let batches = tally.acknowledged.take().unwrap_or_default();
-        acknowledged.add(batches, tally.end_offset);
+        acknowledged.add(batches, tally.end_offsets);
         Ok(RunReport {
             figures,
             errors: tally.errors,

@@ -38,6 +38,7 @@ pub(crate) async fn run(
     let mut world = World::new(&arguments);
     let setup = setup(&world);
     let setup_batches = setup.len() as u64;
+    let client = &client.at(client.locate(world.hunt()).await?);
     let run = Run::new(
         client,
         world.hunt(),

@@ -43,6 +43,7 @@ pub(crate) async fn run(
         Recording::parse(&bytes).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
     let plan = Plan::new(&recording, &arguments);
     plan.check()?;
+    let client = &client.at(client.locate(plan.hunt()).await?);
     check_hunt(client, &plan).await?;
     let total = recording.guesses.len() as u64;
     let run = Run::new(client, &arguments.hunt, total, &arguments.run, "replay")?;

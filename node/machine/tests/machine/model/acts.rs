@@ -65,6 +65,8 @@ pub(crate) enum Act {
     Resend(Index),
     /// Raises the feature level.
     RaiseLevel,
+    /// Sets the number of partitions.
+    Partitions(u32),
 }
 
 #[derive(Debug, Clone)]
@@ -215,6 +217,7 @@ pub(super) fn make_batch(
 
 /// Generates entries. In half of the cases they begin by setting up sessions and hunts,
 /// so that most random acts make sense. The other cases try acts without any set-up.
+/// A quarter of the logs are those of partition 0 of two, which has hunt `h` but not `g`.
 pub(crate) fn any_entries() -> impl Strategy<Value = Vec<(u64, Vec<Act>)>> {
     let act = |session, sequence, events| Act::Batch {
         session,
@@ -243,8 +246,17 @@ pub(crate) fn any_entries() -> impl Strategy<Value = Vec<(u64, Vec<Act>)>> {
         prop_oneof![5 => 0_u64..500, 1 => 0_u64..20_000],
         prop::collection::vec(any_act(), 0..6),
     );
-    (any::<bool>(), prop::collection::vec(entry, 1..40)).prop_map(move |(prepared, entries)| {
-        let mut all = if prepared { setup.clone() } else { Vec::new() };
+    let entries = prop::collection::vec(entry, 1..40);
+    let parts = (prop::bool::weighted(0.25), any::<bool>(), entries);
+    parts.prop_map(move |(partitioned, prepared, entries)| {
+        let mut all = Vec::new();
+        if partitioned {
+            all.push((1, vec![Act::RaiseLevel]));
+            all.push((1, [2, 2, 3].map(Act::Partitions).into()));
+        }
+        if prepared {
+            all.extend(setup.clone());
+        }
         all.extend(entries);
         all
     })

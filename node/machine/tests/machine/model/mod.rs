@@ -18,7 +18,8 @@ use crate::text;
 use acts::{Act, make_batch};
 use huntlog_machine::{
     Batch, BatchResult, CommandResult, EncodedCommand, FIRST_LEVEL, LATEST_LEVEL, Limits, Machine,
-    RejectReason, encode_batch, encode_raise_level, encode_reopen_session, history,
+    RejectReason, encode_batch, encode_partitions, encode_raise_level, encode_reopen_session,
+    history,
 };
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -72,6 +73,12 @@ pub(crate) fn run(entries: Vec<(u64, Vec<Act>)>) -> Replica {
                     commands.push(encode_raise_level(LATEST_LEVEL));
                     model.level = LATEST_LEVEL;
                     expected.push(vec![format!("level {LATEST_LEVEL}")]);
+                    continue;
+                }
+                Act::Partitions(count) => {
+                    commands.push(encode_partitions(count));
+                    let first = model.partitions.get_or_insert(count);
+                    expected.push(vec![format!("partitions {first}")]);
                     continue;
                 }
                 Act::Resend(index) if !sent.is_empty() => index.get(&sent).clone(),
@@ -174,6 +181,7 @@ fn the_random_logs_reach_every_decision() {
         "SequenceGap",
         "PayloadMismatch",
         "RevisionMismatch",
+        "NotHere",
         "SessionUnknown",
         "Contended",
         "duplicate",

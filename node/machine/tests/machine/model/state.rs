@@ -2,6 +2,7 @@
 
 use super::acts::definition;
 use super::limits;
+use huntlog_ids::{PartitionId, partition_of};
 use huntlog_machine::HuntState::{Cancelled, Draft, Finished, Open, Paused, Running};
 use huntlog_machine::{Batch, Event, EventKind, HuntState, PlayerStatus, View};
 use std::collections::HashMap;
@@ -12,6 +13,7 @@ pub(super) struct Model {
     pub hunts: HashMap<String, ModelHunt>,
     /// The feature level in force.
     pub level: u32,
+    pub partitions: Option<u32>,
     offset: u64,
     time_ms: u64,
 }
@@ -157,7 +159,8 @@ impl Model {
         if sequence <= last {
             let (first, lines, entry, time_ms) = &session.batches[sequence as usize - 1];
             if last - sequence >= u64::from(limits().results_per_session) {
-                return vec!["duplicate, outcome not kept".into()];
+                let dropped = "duplicate, outcome not kept".into();
+                return vec![self.not_here(batch).unwrap_or(dropped)];
             }
             if (&first.events, &first.expected) != (&batch.events, &batch.expected) {
                 return refused(format!("PayloadMismatch {{ sequence: {sequence} }}"));
@@ -176,7 +179,23 @@ impl Model {
         lines
     }
 
+    /// Returns the refusal of a batch that names a hunt of another partition.
+    fn not_here(&self, batch: &Batch) -> Option<String> {
+        let partitions = self.partitions?;
+        let expected = batch.expected.iter().map(|(hunt, _)| hunt);
+        let (hunt, partition) = expected
+            .chain(batch.events.iter().map(|event| &event.hunt))
+            .map(|hunt| (hunt, partition_of(hunt, partitions)))
+            .find(|(_, partition)| *partition != PartitionId(0))?;
+        Some(format!(
+            "refused NotHere {{ hunt: {hunt:?}, partition: {partition:?}, partitions: {partitions} }}"
+        ))
+    }
+
     fn apply(&mut self, batch: &Batch, entry: u64) -> Vec<String> {
+        if let Some(refusal) = self.not_here(batch) {
+            return vec![refusal];
+        }
         for (hunt, expected) in &batch.expected {
             let actual = self.hunts.get(hunt).map_or(0, |hunt| hunt.revision);
             if actual != expected.revision() {

@@ -1,0 +1,180 @@
+//! Partitions: the choice of those that a command acts on, and their state over all nodes.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use huntlog_client::{Client, proto};
+use serde_json::{Value, json};
+
+use super::nodes::NodeReport;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+/// Returns the partition that `--partition` has `chosen`, or else all.
+pub(crate) fn choose(count: u32, chosen: Option<u32>) -> Result<Range<u32>, Failure> {
+    match chosen {
+        None => Ok(0..count),
+        Some(partition) if partition < count => Ok(partition..partition + 1),
+        Some(partition) => Err(Failure::Usage(format!(
+            "there is no partition {partition}: the cluster has {count}, numbered from 0"
+        ))),
+    }
+}
+
+/// Returns the beginning of a line about a partition; empty if the cluster has no other.
+pub(super) fn label(partition: u32, count: u32) -> String {
+    match count {
+        1 => String::new(),
+        _ => format!("partition {partition}: "),
+    }
+}
+
+/// Names partitions for people, such as `partitions 1, 3`.
+pub(super) fn in_words(partitions: &[u32]) -> String {
+    let numbers = Vec::from_iter(partitions.iter().map(u32::to_string));
+    let plural = if numbers.len() == 1 { "" } else { "s" };
+    format!("partition{plural} {}", numbers.join(", "))
+}
+
+/// Makes a call in each chosen partition, and prints the JSON object or the line that it returns.
+/// The objects of several partitions form an array. A partition that fails stops no other.
+pub(super) async fn call_each(
+    client: &Client,
+    format: Format,
+    chosen: Option<u32>,
+    call: impl AsyncFn(Client) -> Result<(Value, String), Failure>,
+) -> Result<(), Failure> {
+    let count = client.partitions().await?;
+    let partitions = choose(count, chosen)?;
+    let several = partitions.len() > 1;
+    let (mut objects, mut failure) = (Vec::new(), None);
+    for partition in partitions {
+        match call(client.at(partition)).await {
+            Ok((mut object, _)) if format == Format::Json => {
+                object["partition"] = partition.into();
+                objects.push(object);
+            }
+            Ok((_, line)) => output::line(&format!("{}{line}", label(partition, count)))?,
+            Err(error) if several => {
+                if let Some(earlier) = failure.replace(error.during(&in_words(&[partition]))) {
+                    output::print_message(&earlier.to_string());
+                }
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    match format {
+        Format::Json if several => output::json(&Value::Array(objects))?,
+        _ => objects.iter().try_for_each(output::json)?,
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+/// Returns the cluster's number of partitions, as the nodes report it.
+pub(super) fn count(reports: &[NodeReport]) -> u32 {
+    let nodes = reports.iter().filter_map(|it| it.status.as_ref().ok());
+    nodes.map(|node| node.partition_count).fold(1, u32::max)
+}
+
+/// Lists each fault of the partitions once. A fault names its partitions, unless all have it.
+pub(super) fn merge_faults(
+    count: u32,
+    mut faults_of: impl FnMut(u32) -> Vec<String>,
+) -> Vec<String> {
+    let mut merged: Vec<(String, Vec<u32>)> = Vec::new();
+    for partition in 0..count {
+        for fault in faults_of(partition) {
+            match merged.iter_mut().find(|(known, _)| *known == fault) {
+                Some((_, partitions)) => partitions.push(partition),
+                None => merged.push((fault, vec![partition])),
+            }
+        }
+    }
+    let lines =
+        merged.into_iter().map(
+            |(fault, partitions)| match partitions.len() < count as usize {
+                true => format!("{}: {fault}", in_words(&partitions)),
+                false => fault,
+            },
+        );
+    lines.collect()
+}
+
+/// Whether two replicas of a partition have different digests at the same log index.
+pub(super) fn digests_differ(replicas: &[&proto::PartitionStatus]) -> bool {
+    let mut first = BTreeMap::new();
+    replicas
+        .iter()
+        .any(|it| *first.entry(it.digest_log_index).or_insert(&it.digest) != &it.digest)
+}
+
+/// Prints a row for each partition.
+pub(super) fn list(format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
+    let rows = Vec::from_iter((0..count(reports)).map(|partition| row(partition, reports)));
+    let columns = [
+        ("PARTITION#", "partition"),
+        ("LEADER#", "leader_id"),
+        ("TERM#", "term"),
+        ("APPLIED#", "applied_log_index"),
+        ("LAG#", "lag_entries"),
+        ("HUNTS#", "hunts"),
+        ("EVENTS#", "end_offset"),
+        ("BYTES SINCE SNAPSHOT#", "bytes_since_snapshot"),
+        ("DIGEST", "digest"),
+        ("FAULTS", "faults"),
+    ];
+    match format {
+        Format::Json => output::json(&Value::Array(rows)),
+        Format::Table => output::table_of_json(&columns, &rows),
+    }
+}
+
+/// Describes a partition by its newest replica. The lag is that of the slowest one that answers.
+fn row(partition: u32, reports: &[NodeReport]) -> Value {
+    let replicas = Vec::from_iter(reports.iter().filter_map(|it| it.partition(partition)));
+    let absent = reports
+        .iter()
+        .filter(|it| it.partition(partition).is_none());
+    let mut faults = Vec::from_iter(absent.map(|it| it.describe_absence(partition)));
+    if digests_differ(&replicas) {
+        faults.push("the digests differ".to_owned());
+    }
+    let newest = replicas
+        .iter()
+        .max_by_key(|it| (it.term, it.leader_id != 0, it.applied_log_index));
+    let Some(newest) = newest else {
+        return json!({"partition": partition, "faults": faults});
+    };
+    let applied = newest.applied_log_index;
+    let lags = replicas
+        .iter()
+        .map(|it| applied.saturating_sub(it.applied_log_index));
+    json!({
+        "partition": partition,
+        "leader_id": newest.leader_id,
+        "term": newest.term,
+        "applied_log_index": applied,
+        "lag_entries": lags.max(),
+        "hunts": newest.hunts,
+        "end_offset": newest.end_offset,
+        "bytes_since_snapshot": newest.bytes_since_snapshot,
+        "digest": hex::encode(&newest.digest),
+        "digest_log_index": newest.digest_log_index,
+        "faults": faults,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_names_its_partitions_unless_all_have_it() {
+        let faults = [["dead", "slow"], ["dead", "lost"], ["slow", "dead"]];
+        let merged = merge_faults(3, |at| faults[at as usize].map(str::to_owned).to_vec());
+        assert_eq!(
+            merged,
+            ["dead", "partitions 0, 2: slow", "partition 1: lost"]
+        );
+    }
+}

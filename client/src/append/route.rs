@@ -1,0 +1,130 @@
+//! The two halves of an uplink: a route for each partition, and a link for each node in use.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::congestion::CongestionWindow;
+use super::sequencer::Moment;
+use super::session::SessionId;
+use super::stream::AppendStream;
+use crate::backoff::Backoff;
+use crate::limits;
+
+/// The number of a link within its connection. It is never used again.
+pub(super) type LinkId = u64;
+
+/// The batches that are sent and not answered.
+#[derive(Debug, Default)]
+pub(super) struct InFlight {
+    pub(super) batches: usize,
+    pub(super) bytes: usize,
+}
+
+/// An append stream to one node, shared by the partitions that the node leads.
+pub(super) struct Link {
+    pub(super) stream: AppendStream,
+    /// The node's congestion window, shared by all connections of this client.
+    pub(super) window: Arc<CongestionWindow>,
+    pub(super) in_flight: InFlight,
+    /// Whether any answer has arrived on the stream.
+    pub(super) useful: bool,
+    /// Whether a route has given up batches on the stream. No route joins such a link, since it
+    /// could take their late answers for those of its retries.
+    pub(super) retired: bool,
+}
+
+/// The state of one partition's appends.
+pub(super) struct Route {
+    /// Sessions that may have something to send.
+    pub(super) ready: VecDeque<SessionId>,
+    /// The number of the route's last batch among all that its connection has sent.
+    pub(super) last_turn: u64,
+    pub(super) link: Option<LinkId>,
+    pub(super) in_flight: InFlight,
+    /// Whether the route is draining: nothing more is sent over its link, and once everything is
+    /// answered, a node is chosen anew.
+    pub(super) leaving: bool,
+    /// Whether a leader other than the link's node has been reported.
+    pub(super) deposed: bool,
+    pub(super) reconnect_at: Moment,
+    /// Recovery from an outage: nothing is sent before this moment. Afterwards, batches are
+    /// sent one at a time until the first acknowledgement. This keeps thousands of sessions
+    /// from hammering nodes that are electing a leader.
+    pub(super) probe_at: Option<Moment>,
+    pub(super) backoff: Backoff,
+    /// The number of leader hints followed since the last acknowledged batch.
+    pub(super) hops: u32,
+    /// The deadline for the partition's next answer. After it, the client suspects that the node
+    /// has failed.
+    pub(super) trusted_until: Moment,
+    /// The number of queries in a row that found no leader.
+    asked_in_vain: u32,
+}
+
+impl Route {
+    pub(super) fn new(backoff: Backoff) -> Self {
+        Self {
+            ready: VecDeque::new(),
+            last_turn: 0,
+            link: None,
+            in_flight: InFlight::default(),
+            leaving: false,
+            deposed: false,
+            reconnect_at: Moment::ZERO,
+            probe_at: None,
+            backoff,
+            hops: 0,
+            trusted_until: Moment::ZERO,
+            asked_in_vain: 0,
+        }
+    }
+
+    /// Returns whether another batch may be in flight on `link`, which other partitions use too
+    /// if `is_shared`.
+    pub(super) fn has_window(&self, link: &Link, is_shared: bool) -> bool {
+        let (own, all) = (&self.in_flight, &link.in_flight);
+        let fits = if own.batches == 0 {
+            true
+        } else if self.probe_at.is_some() {
+            false
+        } else if is_shared {
+            // A partition holds no more than it leaves free, so one that is stuck cannot use up
+            // the room of the others (dynamic thresholds, Choudhury and Hahne, 1998). Alone on
+            // its link, it gets one congestion window.
+            let batches =
+                (2 * link.window.limit()).min(limits::IN_FLIGHT_BATCHES_PER_SHARED_STREAM);
+            own.batches + all.batches < batches
+                && own.bytes + all.bytes < limits::IN_FLIGHT_BYTES_PER_CONNECTION
+        } else {
+            own.batches < link.window.limit()
+        };
+        fits && all.bytes < limits::IN_FLIGHT_BYTES_PER_CONNECTION
+            && !self.leaving
+            && link.stream.has_room()
+    }
+
+    pub(super) fn trust_node(&mut self, now: Moment) {
+        self.trusted_until = now + limits::STREAM_DOUBT;
+        self.asked_in_vain = 0;
+    }
+
+    /// Schedules the next query after one that found no leader.
+    pub(super) fn doubt_again(&mut self, now: Moment) {
+        let (pause, times) = limits::STREAM_DOUBT_AGAIN;
+        let soon = self.asked_in_vain < times;
+        let pause = if soon { pause } else { limits::STREAM_DOUBT };
+        // The pause counts from when the last query was due, not from when it ended.
+        self.trusted_until = now.max(self.trusted_until + pause);
+        self.asked_in_vain += 1;
+    }
+
+    /// Leaves `link` without the answers to the batches in flight.
+    pub(super) fn lose_link(&mut self, link: &Link, now: Moment) {
+        if !link.useful {
+            self.reconnect_at = now + self.backoff.next(None);
+        }
+        self.link = None;
+        self.probe_at = Some(now);
+        self.in_flight = InFlight::default();
+    }
+}

@@ -1,0 +1,128 @@
+//! The leaders of a cluster with several partitions. One `WatchCluster` stream reports them. The
+//! statuses that the client asks for anyway are the fallback when that stream's node hangs or is
+//! cut off.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use huntlog_proto::v1;
+use tokio::sync::watch;
+
+use super::{Attempt, Cluster, NO_PARTITION, parse_address};
+use crate::backoff::Backoff;
+use crate::limits;
+
+impl Cluster {
+    /// Starts the watch, unless it runs or is of no use. With one partition, the append stream
+    /// itself names the leader.
+    pub(crate) fn watch_leaders(self: &Arc<Self>) {
+        let is_useful = self.is_partitioned() && self.options.follow_leader;
+        if is_useful && !self.watching.swap(true, Ordering::Relaxed) {
+            let backoff = Backoff::new(
+                limits::BACKOFF_MIN,
+                limits::MEMBERS_INTERVAL,
+                self.next_seed(),
+            );
+            tokio::spawn(keep_watching(Arc::downgrade(self), backoff));
+        }
+    }
+
+    pub(super) fn is_watching(&self) -> bool {
+        self.watching.load(Ordering::Relaxed)
+    }
+
+    /// Returns a receiver that wakes when leaders have been reported.
+    pub(crate) fn leader_reports(&self) -> watch::Receiver<()> {
+        self.leaders_reported.subscribe()
+    }
+
+    fn report_leader(&self, partition: u32, address: &str) {
+        self.note_leader(partition, address);
+        self.leaders_reported.send_replace(());
+    }
+
+    /// Learns the leaders from the status of the node at `address`.
+    pub(super) fn learn_leaders(&self, address: &str, status: &v1::GetStatusResponse) {
+        if !self.is_watching() {
+            return;
+        }
+        self.succeeded(address);
+        for view in &status.partitions {
+            let Some(leader) = view.members.iter().find(|it| it.node_id == view.leader_id) else {
+                continue;
+            };
+            let order = self
+                .directory()
+                .note_leadership(view.partition, (view.term, view.leader_id));
+            // A failure makes the client forget a leader that may go on leading, which no watch
+            // reports. The leader's own answer brings the appends back from a forwarding node.
+            let confirms = order.is_ge() && view.ready && leader.client_address == address;
+            if confirms || order.is_gt() {
+                self.report_leader(view.partition, &leader.client_address);
+            }
+            if order.is_gt() {
+                self.better_informed.send_replace(address.into());
+            }
+        }
+    }
+
+    fn learn_from_watch(&self, report: &v1::WatchClusterResponse) {
+        let members = report.nodes.iter();
+        let members = members.filter_map(|node| parse_address(&node.client_address).ok());
+        let members: Vec<_> = members.map(|address| address.to_string()).collect();
+        self.directory().learn_members(&members, false);
+        for led in &report.partitions {
+            if let Some(node) = report.nodes.iter().find(|it| it.node_id == led.leader_id) {
+                let order = self
+                    .directory()
+                    .note_leadership(led.partition, (led.term, led.leader_id));
+                if order.is_gt() {
+                    self.report_leader(led.partition, &node.client_address);
+                }
+            }
+        }
+    }
+}
+
+/// Watches one node after the other, for as long as the client exists.
+async fn keep_watching(weak: Weak<Cluster>, mut backoff: Backoff) {
+    let mut preferred = None;
+    while let Some(cluster) = weak.upgrade() {
+        let address = preferred
+            .take()
+            .unwrap_or_else(|| cluster.target(NO_PARTITION));
+        cluster.pass_over(NO_PARTITION, &address);
+        let attempt = cluster.attempt(&address, cluster.options.answer_timeout);
+        let mut better_informed = cluster.better_informed.subscribe();
+        drop(cluster);
+        tokio::select! {
+            biased;
+            // The end of the client wakes this branch too.
+            _ = better_informed.changed() => preferred = Some(better_informed.borrow().clone()),
+            _ = watch_node(&weak, &address, attempt, &mut backoff) => {}
+        }
+        tokio::time::sleep(backoff.next(None)).await;
+    }
+}
+
+/// Follows one node's reports until its stream ends. The cause does not matter: appends and calls
+/// judge the node by themselves.
+async fn watch_node(
+    cluster: &Weak<Cluster>,
+    address: &str,
+    attempt: Attempt,
+    backoff: &mut Backoff,
+) -> Option<()> {
+    let request = attempt.request_without_deadline(v1::WatchClusterRequest {});
+    let response = attempt.admin().watch_cluster(request).await.ok()?;
+    cluster
+        .upgrade()?
+        .check_headers(address, response.metadata())
+        .ok()?;
+    let mut reports = response.into_inner();
+    loop {
+        let report = reports.message().await.ok()??;
+        cluster.upgrade()?.learn_from_watch(&report);
+        backoff.reset();
+    }
+}

@@ -1,0 +1,157 @@
+//! Subscriptions to all partitions at once.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures::future::{self, BoxFuture, FutureExt};
+use futures::stream::{FuturesUnordered, StreamExt};
+use huntlog_planted::{Bug, is_planted};
+use huntlog_proto::v1::{CommittedEvent, ErrorReason, Filter};
+use tonic::Code;
+
+use super::pages::Pages;
+use super::{Start, Subscription, VectorCursor};
+use crate::cluster::Cluster;
+use crate::error::CallError;
+use crate::routing::partition_of;
+use crate::status::own_refusal;
+
+/// The start of a subscription to all partitions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StartAll {
+    /// Offset 0 of each partition.
+    Beginning,
+    /// The end of each partition's log, at the time of the call.
+    End,
+    /// The position that [`SubscriptionAll::cursor`] has returned.
+    Cursor(VectorCursor),
+}
+
+/// A subscription to all partitions. The events of a partition, and so of a hunt, keep their
+/// order. Those of different partitions come as they arrive.
+#[derive(Debug)]
+pub struct SubscriptionAll {
+    /// One fetch for each partition. They outlive a call, so that a busy partition does not
+    /// restart the retries and time-outs of the others.
+    fetches: FuturesUnordered<BoxFuture<'static, Fetched>>,
+    /// The offset after the last page of each partition.
+    offsets: Vec<u64>,
+    /// The rest of the last page, and its partition.
+    buffer: VecDeque<CommittedEvent>,
+    buffered: usize,
+}
+
+/// A partition, its subscription, and its next page.
+type Fetched = (usize, Subscription, Result<Vec<CommittedEvent>, CallError>);
+
+async fn fetch_page(partition: usize, mut subscription: Subscription) -> Fetched {
+    let page = subscription.next_page().await;
+    (partition, subscription, page)
+}
+
+impl SubscriptionAll {
+    pub(crate) async fn start(
+        cluster: &Arc<Cluster>,
+        from: StartAll,
+        filter: Option<Filter>,
+    ) -> Result<Self, CallError> {
+        let partitions = cluster.partitions(cluster.options.timeout).await?;
+        let count = partitions as usize;
+        let mut offsets = match &from {
+            StartAll::Cursor(cursor) => cursor.offsets().to_vec(),
+            StartAll::Beginning | StartAll::End => vec![0; count],
+        };
+        if offsets.len() != count {
+            let message = format!(
+                "a cursor needs one part for each partition: the cluster has {count}, the cursor {}",
+                offsets.len()
+            );
+            let refusal = own_refusal(Code::InvalidArgument, ErrorReason::Invalid, message);
+            return Err(CallError::Refused(refusal.into()));
+        }
+        // The unread pages of many streams fill a connection's HTTP/2 window. On the client's
+        // common connections, that would block the calls that a subscriber makes between events.
+        let channels = Arc::default();
+        let mut fetches = FuturesUnordered::new();
+        let hunts = filter.iter().flat_map(|filter| &filter.hunts);
+        let homes: Vec<u32> = hunts.map(|hunt| partition_of(hunt, partitions)).collect();
+        for (partition, offset) in (0..).zip(&offsets) {
+            // A partition refuses a filter that names none of its hunts.
+            if !homes.is_empty() && !homes.contains(&partition) {
+                continue;
+            }
+            let start = if from == StartAll::End {
+                Start::End
+            } else {
+                Start::Offset(*offset)
+            };
+            let mut pages = Pages::new(Arc::clone(cluster), partition, true);
+            pages.channels = Arc::clone(&channels);
+            let subscription = Subscription::new(pages, start, filter.clone());
+            fetches.push(fetch_page(partition as usize, subscription).boxed());
+        }
+        // The cursor needs the ends of the logs, which the first pages tell.
+        if from == StartAll::End {
+            let mut firsts = std::mem::take(&mut fetches);
+            while let Some((partition, subscription, page)) = firsts.next().await {
+                let page = page?;
+                let first = page.first().map(|event| event.offset);
+                offsets[partition] = first
+                    .or(subscription.next_offset())
+                    .expect("a page has come");
+                fetches.push(future::ready((partition, subscription, Ok(page))).boxed());
+            }
+        }
+        Ok(Self {
+            fetches,
+            offsets,
+            buffer: VecDeque::new(),
+            buffered: 0,
+        })
+    }
+
+    /// Returns the next event of any partition. Cancel safe: no event is lost.
+    ///
+    /// # Errors
+    /// As [`Subscription::next`], for one partition. The next call goes on with all of them.
+    pub async fn next(&mut self) -> Result<CommittedEvent, CallError> {
+        loop {
+            if let Some(event) = self.buffer.pop_front() {
+                return Ok(event);
+            }
+            self.buffer = self.next_page().await?.into();
+        }
+    }
+
+    /// Returns the next page of any partition. It is empty if it only reports progress.
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn next_page(&mut self) -> Result<Vec<CommittedEvent>, CallError> {
+        if !self.buffer.is_empty() {
+            return Ok(std::mem::take(&mut self.buffer).into());
+        }
+        let fetched = self.fetches.next().await;
+        let (partition, subscription, page) = fetched.expect("each fetch is followed by another");
+        let next_offset = subscription.next_offset().expect("known since the start");
+        self.offsets[partition] = next_offset;
+        if is_planted(Bug::CursorTakesOtherProgress) {
+            self.offsets.fill(next_offset);
+        }
+        self.buffered = partition;
+        self.fetches
+            .push(fetch_page(partition, subscription).boxed());
+        page
+    }
+
+    /// Returns the position after the events returned so far, from which another subscription
+    /// with the same filter continues without a gap or a duplicate.
+    #[must_use]
+    pub fn cursor(&self) -> VectorCursor {
+        let mut offsets = self.offsets.clone();
+        if let Some(event) = self.buffer.front() {
+            offsets[self.buffered] = event.offset;
+        }
+        offsets.into()
+    }
+}

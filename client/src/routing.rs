@@ -1,0 +1,49 @@
+//! The partitions of hunts. A client computes them as the nodes do, so it has no map that could
+//! become stale.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use huntlog_proto::v1::ErrorReason;
+use tonic::Code;
+
+use crate::error::Refusal;
+use crate::status::own_refusal;
+
+/// Returns the partition of a hunt, existing or not, in a cluster with this many `partitions`.
+#[must_use]
+pub fn partition_of(hunt: &str, partitions: u32) -> u32 {
+    huntlog_ids::partition_of(hunt, partitions).0
+}
+
+/// Returns the one partition of all `hunts`. If they have several, the refusal names each with
+/// one of its hunts, and ends with `advice`.
+pub(crate) fn common_partition<'a>(
+    hunts: impl Iterator<Item = &'a String>,
+    partitions: u32,
+    advice: &str,
+) -> Result<u32, Arc<Refusal>> {
+    let mut found = BTreeMap::new();
+    // Most batches have one hunt, which is then hashed once.
+    let mut previous = None;
+    for hunt in hunts.filter(|hunt| previous.replace(*hunt) != Some(*hunt)) {
+        found.entry(partition_of(hunt, partitions)).or_insert(hunt);
+    }
+    if found.len() <= 1 {
+        return Ok(found.into_keys().next().unwrap_or_default());
+    }
+    let (numbers, places): (Vec<_>, Vec<_>) = found
+        .iter()
+        .map(|(at, hunt)| {
+            (
+                at.to_string(),
+                format!("hunt {hunt:?} is in partition {at}"),
+            )
+        })
+        .unzip();
+    let message = format!("{}; {advice}", places.join(", "));
+    Err(Arc::new(Refusal {
+        metadata: [("partitions".to_owned(), numbers.join(","))].into(),
+        ..own_refusal(Code::InvalidArgument, ErrorReason::SpansPartitions, message)
+    }))
+}

@@ -1,0 +1,65 @@
+//! Clusters with several partitions.
+
+mod bad_input;
+mod commands;
+mod leaders;
+mod operations;
+pub(crate) mod quarantine;
+
+use huntlog_client::{Client, ClientOptions};
+use huntlog_jepsen::Cluster;
+
+use crate::failover::Load;
+use crate::monitoring::CALM;
+use crate::support::{check_all_nodes, no_node_panicked};
+
+/// The sessions of a load. Each appends to all partitions.
+const SESSIONS: u32 = 2;
+/// The rounds of a load to wait for. They are more than [`SESSIONS`], so one of them begins
+/// after the wait does.
+const ROUNDS: u64 = 4;
+
+/// Declares the tests of a function that takes the number of partitions.
+macro_rules! with_4_and_12 {
+    ($body:ident) => {
+        mod $body {
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn with_4() {
+                super::$body(4).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "scripts/test --all partitions"]
+            async fn with_12() {
+                super::$body(12).await;
+            }
+        }
+    };
+}
+use with_4_and_12;
+
+/// Starts three nodes, and waits until they are ready.
+pub(crate) async fn start_three(partitions: u32, balance_after_seconds: u64) -> Cluster {
+    let cluster = Cluster::prepare(3, CALM).and_then(|it| it.with_partitions(partitions));
+    let mut cluster = cluster.expect("files");
+    for node in cluster.nodes_mut() {
+        node.set_env(
+            "HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS",
+            &balance_after_seconds.to_string(),
+        );
+    }
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    cluster
+}
+
+fn client_of(cluster: &Cluster) -> Client {
+    Client::connect(cluster.endpoints(), ClientOptions::default()).expect("addresses")
+}
+
+/// Ends a load after further rounds, and compares what was acknowledged with every node.
+async fn check_load(cluster: &Cluster, load: Load) {
+    load.progress(cluster, ROUNDS).await;
+    check_all_nodes(cluster, &load.finish().await).await;
+    no_node_panicked(cluster);
+}

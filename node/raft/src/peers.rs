@@ -1,0 +1,236 @@
+//! The connections of a node to its peers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use huntlog_ids::NodeId;
+use huntlog_machine::LevelRange;
+use huntlog_proto::peer;
+use huntlog_proto::peer::peer_service_client::PeerServiceClient;
+use parking_lot::{Mutex, RwLock};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
+
+use crate::beats::BeatStream;
+use crate::dial::{Dial, connect_lazy};
+use crate::in_flight::Intake;
+use crate::limits;
+use crate::types::MemberNode;
+
+/// The version of the peer protocol. It is raised by a release whose messages the previous
+/// release cannot understand.
+pub const PROTOCOL_VERSION: u32 = 1;
+
+/// This node's identity, as its peers check it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LocalIdentity {
+    /// The cluster's name, from the configuration.
+    pub cluster_name: String,
+    /// The cluster's id, minted when the cluster is formed; empty before.
+    pub cluster_id: String,
+    /// This node's id.
+    pub node_id: NodeId,
+    /// This data directory's uuid.
+    pub node_uuid: String,
+    /// The feature levels that this node's release reads.
+    pub levels: LevelRange,
+    /// The cluster's number of partitions.
+    pub partitions: u32,
+}
+
+/// The purpose of a connection to a peer. Each purpose has a connection of its own, so that
+/// a full replication window or a snapshot never delays a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    /// Streams of entries.
+    Replication,
+    /// Heartbeats, votes, read indexes, hellos.
+    Control,
+    /// Snapshots.
+    Snapshot,
+    /// Clients' requests on their way to the leader.
+    Forward,
+    /// Forwarded reads of data that only the peer stores. They flow only as fast as the clients
+    /// read.
+    Read,
+}
+
+/// The connections of this node to its peers, shared by all partitions.
+pub struct Peers {
+    identity: RwLock<LocalIdentity>,
+    dialer: Arc<dyn Dial>,
+    channels: Mutex<BTreeMap<Destination, Channel>>,
+    beats: Mutex<BTreeMap<NodeId, BeatStream>>,
+    /// The peers for which this node's latest request failed.
+    lost: Mutex<BTreeMap<NodeId, Lost>>,
+    pub(crate) intake: Intake,
+}
+
+/// The address, the expected peer and the purpose of a connection.
+type Destination = (String, Option<NodeId>, Purpose);
+
+/// The reason why a peer does not answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lost {
+    /// The peer is unreachable, busy or starting.
+    Away,
+    /// The peer rejects this node's requests because the cluster, the data directory or the
+    /// protocol version does not match.
+    Refusing,
+}
+
+impl Peers {
+    /// Creates the connections over `dialer`. Each connects on first use.
+    pub fn new(identity: LocalIdentity, dialer: Arc<dyn Dial>) -> Self {
+        Self {
+            identity: RwLock::new(identity),
+            dialer,
+            beats: Mutex::default(),
+            channels: Mutex::new(BTreeMap::new()),
+            lost: Mutex::default(),
+            intake: Intake::default(),
+        }
+    }
+
+    /// Returns this node's identity.
+    pub fn identity(&self) -> LocalIdentity {
+        self.identity.read().clone()
+    }
+
+    /// Sets the cluster's id, once the cluster has been formed.
+    pub fn set_cluster_id(&self, cluster_id: &str) {
+        cluster_id.clone_into(&mut self.identity.write().cluster_id);
+    }
+
+    /// Returns the header of a request to `target`, which is reached at `node`.
+    pub fn header(&self, target: NodeId, node: &MemberNode) -> peer::Header {
+        let identity = self.identity.read();
+        peer::Header {
+            protocol_version: PROTOCOL_VERSION,
+            cluster_id: identity.cluster_id.clone(),
+            from_node_id: identity.node_id.0,
+            from_node_uuid: identity.node_uuid.clone(),
+            to_node_id: target.0,
+            to_node_uuid: node.uuid.clone(),
+            feature_level_max: identity.levels.max,
+        }
+    }
+
+    /// Returns the connection to `address` for `purpose`; it connects, and reconnects, by
+    /// itself. `peer` is as in [`Dial::dial`].
+    ///
+    /// # Errors
+    /// When `address` is not a `host:port`.
+    pub fn channel(
+        &self,
+        peer: Option<NodeId>,
+        address: &str,
+        purpose: Purpose,
+    ) -> Result<Channel, tonic::transport::Error> {
+        let mut channels = self.channels.lock();
+        if let Some(channel) = channels.get(&(address.to_owned(), peer, purpose)) {
+            return Ok(channel.clone());
+        }
+        let (stream_window_bytes, connection_window_bytes) = match purpose {
+            Purpose::Read => (
+                limits::FORWARDED_READ_WINDOW_BYTES,
+                limits::FORWARDED_READS_WINDOW_BYTES,
+            ),
+            _ => (
+                limits::PEER_STREAM_WINDOW_BYTES,
+                limits::PEER_CONNECTION_WINDOW_BYTES,
+            ),
+        };
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?
+            .connect_timeout(limits::PEER_CONNECT_TIMEOUT)
+            .tcp_nodelay(true)
+            .http2_keep_alive_interval(limits::PEER_KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(limits::PEER_KEEPALIVE_TIMEOUT)
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(stream_window_bytes)
+            .initial_connection_window_size(connection_window_bytes);
+        let channel = connect_lazy(&endpoint, self.dialer.clone(), peer);
+        channels.insert((address.to_owned(), peer, purpose), channel.clone());
+        Ok(channel)
+    }
+
+    /// Whether the node paces the heartbeats of its groups, and sends them together. With one
+    /// partition it does not: a peer may run a release that has no such stream.
+    pub(crate) fn coalesces_beats(&self) -> bool {
+        self.identity.read().partitions > 1
+    }
+
+    /// Returns the stream of heartbeats to `peer`. Opens a new one if the last has ended.
+    pub(crate) fn beat_stream(
+        &self,
+        peer: NodeId,
+        node: &MemberNode,
+    ) -> Result<BeatStream, tonic::transport::Error> {
+        let mut streams = self.beats.lock();
+        if let Some(stream) = streams.get(&peer).filter(|stream| stream.is_open()) {
+            return Ok(stream.clone());
+        }
+        let client = self.client(peer, &node.peer_address, Purpose::Control)?;
+        let stream = BeatStream::open(client, self.header(peer, node));
+        streams.insert(peer, stream.clone());
+        Ok(stream)
+    }
+
+    /// Logs a change in a peer's state: it becomes unreachable, refuses this node, or answers
+    /// again. Repeated failures of the same kind are not logged.
+    pub(crate) fn note_answer(&self, peer: NodeId, node: &MemberNode, failed: Option<&Status>) {
+        let address = &node.peer_address;
+        let mut lost = self.lost.lock();
+        let Some(status) = failed else {
+            if lost.remove(&peer).is_some() {
+                tracing::info!(peer = peer.0, address, "a peer answers again");
+            }
+            return;
+        };
+        let how = match status.code() {
+            // Only one of the peer's partitions refuses.
+            Code::Aborted => return,
+            Code::FailedPrecondition => Lost::Refusing,
+            _ => Lost::Away,
+        };
+        if lost.insert(peer, how) == Some(how) {
+            return;
+        }
+        let reason = status.message();
+        match how {
+            Lost::Refusing => {
+                tracing::error!(peer = peer.0, address, reason, "a peer refuses this node")
+            }
+            Lost::Away => {
+                tracing::warn!(peer = peer.0, address, reason, "a peer cannot be reached")
+            }
+        }
+    }
+
+    /// Drops the connections and the state of `peer` at `address`, which is no longer a
+    /// member.
+    pub fn forget(&self, peer: NodeId, address: &str) {
+        self.lost.lock().remove(&peer);
+        self.beats.lock().remove(&peer);
+        self.channels
+            .lock()
+            .retain(|(known, ..), _| known != address);
+    }
+
+    /// Returns a client of the peer service of `peer`, at `address`.
+    ///
+    /// # Errors
+    /// When `address` is not a `host:port`.
+    pub fn client(
+        &self,
+        peer: NodeId,
+        address: &str,
+        purpose: Purpose,
+    ) -> Result<PeerServiceClient<Channel>, tonic::transport::Error> {
+        Ok(
+            PeerServiceClient::new(self.channel(Some(peer), address, purpose)?)
+                .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
+                .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX),
+        )
+    }
+}

@@ -1,0 +1,94 @@
+//! This node's view of the others, from their answers to its hellos.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use huntlog_machine::{Digest, DigestCheck};
+use huntlog_proto::peer;
+use huntlog_raft::{NodeId, PartitionId};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::cluster::roster::Roster;
+
+/// The nodes that have answered the last hello, and the newest roster that any node knows.
+#[derive(Default)]
+pub(crate) struct Liveness {
+    answering: Mutex<BTreeMap<NodeId, Report>>,
+    /// A node that is being removed no longer gets the log of partition 0, and hears of its
+    /// removal only by hellos.
+    roster: watch::Sender<Option<Roster>>,
+}
+
+#[derive(Default)]
+struct Report {
+    /// The time since which every answer has said that the node is fit to lead.
+    fit_since: Option<Instant>,
+    replicas: Vec<peer::ReplicaReport>,
+}
+
+impl Liveness {
+    pub(super) fn note_hello(&self, answer: &peer::HelloResponse) {
+        self.note_roster(answer.roster.clone().map(Roster::from_proto));
+        let mut answering = self.answering.lock();
+        let report = answering.entry(NodeId(answer.node_id)).or_default();
+        report.fit_since = answer
+            .fit_to_lead
+            .then(|| report.fit_since.unwrap_or_else(Instant::now));
+        report.replicas.clone_from(&answer.replicas);
+    }
+
+    pub(super) fn keep_only(&self, reached: &BTreeSet<NodeId>) {
+        self.answering.lock().retain(|id, _| reached.contains(id));
+    }
+
+    /// Whether `node` has been fit to lead for at least `time`.
+    pub(crate) fn is_fit_for(&self, node: NodeId, time: Duration) -> bool {
+        let since = self
+            .answering
+            .lock()
+            .get(&node)
+            .and_then(|report| report.fit_since);
+        since.is_some_and(|since| since.elapsed() >= time)
+    }
+
+    /// Returns the digest that `node` has last reported for `partition`.
+    pub(crate) fn digest_of(&self, node: NodeId, partition: PartitionId) -> Option<DigestCheck> {
+        let answering = self.answering.lock();
+        let replica = answering
+            .get(&node)?
+            .replicas
+            .iter()
+            .find(|it| it.partition == partition.0)?;
+        Some(DigestCheck {
+            index: replica.applied_log_index,
+            digest: Digest((*replica.digest).try_into().ok()?),
+        })
+    }
+
+    /// Keeps `roster`, if it is newer than the known one.
+    pub(in crate::cluster) fn note_roster(&self, roster: Option<Roster>) {
+        let index = |roster: &Option<Roster>| roster.as_ref().map(|roster| roster.log_index);
+        self.roster.send_if_modified(|known| {
+            let is_newer = index(&roster) > index(known);
+            if is_newer {
+                *known = roster;
+            }
+            is_newer
+        });
+    }
+
+    pub(in crate::cluster) fn roster(&self) -> Option<Roster> {
+        self.roster.borrow().clone()
+    }
+
+    pub(in crate::cluster) fn watch_roster(&self) -> watch::Receiver<Option<Roster>> {
+        self.roster.subscribe()
+    }
+
+    /// Returns the roster for the answer to a hello.
+    pub(crate) fn roster_to_tell(&self) -> Option<peer::Roster> {
+        self.roster.borrow().as_ref().map(Roster::to_proto)
+    }
+}

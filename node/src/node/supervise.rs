@@ -1,0 +1,56 @@
+//! The verdict on a partition that fails: it is quarantined, or the node ends.
+
+use std::sync::Arc;
+
+use huntlog_raft::PartitionId;
+
+use super::error::NodeError;
+use super::tasks::Tasks;
+use crate::gate::NodeContext;
+use crate::partition::Partition;
+use crate::telemetry::Condition;
+
+/// Runs the `tasks` of `partition` until one fails.
+///
+/// A state that differs concerns that partition alone. A leader's wrong digest stops all its
+/// replicas, so ending their nodes would end the cluster (I15).
+///
+/// # Errors
+/// Any other failure, and that of the last partition that runs.
+pub(super) async fn supervise_partition(
+    partition: Arc<Partition>,
+    mut tasks: Tasks,
+    context: Arc<NodeContext>,
+) -> Result<(), NodeError> {
+    let error = tasks.failed().await;
+    let (id, partitions) = (partition.id(), context.partitions());
+    if error.is_divergence() && partitions.quarantine(id, error.to_string()) {
+        partition.stop_at_once().await;
+        tasks.shutdown().await;
+        report_quarantine(&context, id, &error.to_string());
+        return Ok(());
+    }
+    // Spare the other partitions an election. They fall back on one if this fails.
+    let all = partitions.all();
+    let others = all.values().filter(|other| other.id() != id);
+    futures::future::join_all(others.map(|other| other.lead().give_up())).await;
+    Err(error)
+}
+
+/// Tells the log, the probes and the metrics that partition `id` is quarantined.
+pub(super) fn report_quarantine(context: &NodeContext, id: PartitionId, error: &str) {
+    tracing::error!(
+        partition = id.0,
+        error,
+        "a partition is quarantined; the node serves the others"
+    );
+    let (health, partitions) = (context.health(), context.partitions());
+    health.forget_partition(id);
+    health.set_partitions(partitions.all().len());
+    context.metrics().quarantine(id);
+    let all: Vec<_> = partitions.quarantined().keys().map(|id| id.0).collect();
+    health.warn(
+        Condition::PartitionQuarantined,
+        format!("this node has stopped partitions {all:?}: {error}"),
+    );
+}

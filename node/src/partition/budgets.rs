@@ -1,0 +1,38 @@
+//! The budgets that a node's partitions share, so that their number does not multiply the
+//! node's memory and work.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use super::keep::SnapshotTurns;
+use super::read::Tails;
+use crate::limits;
+
+/// The budgets of one node. Clones share them.
+#[derive(Clone)]
+pub struct Budgets {
+    /// The newest applied entries.
+    pub(super) tails: Tails,
+    /// Permits to read a log from the disk.
+    pub(super) disk_reads: Arc<Semaphore>,
+    /// The budget, in bytes, for entries that readers keep in memory from one message to
+    /// the next.
+    pub(super) entries_kept: Arc<Semaphore>,
+    /// Permits for entries in flight, beyond those reserved for each partition.
+    pub(super) entries_in_flight: Arc<Semaphore>,
+    pub(super) snapshots: Arc<SnapshotTurns>,
+}
+
+impl Default for Budgets {
+    fn default() -> Self {
+        let permits = |count| Arc::new(Semaphore::new(count));
+        Self {
+            tails: Tails::default(),
+            disk_reads: permits(limits::DISK_READS_MAX),
+            entries_kept: permits(limits::ENTRIES_KEPT_BYTES_MAX),
+            entries_in_flight: permits(limits::ENTRIES_IN_FLIGHT_SHARED),
+            snapshots: Arc::default(),
+        }
+    }
+}

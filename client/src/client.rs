@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_proto::v1;
-use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use crate::append::{self, Commands, Producer};
+use crate::append::{self, Buffer, Commands, Producer};
 use crate::cluster::{Attempt, Cluster, MEMBERS_PARTITION, Repeat};
 use crate::error::{CallError, ConfigError};
 use crate::options::{ClientOptions, SessionOptions};
@@ -20,7 +19,7 @@ use crate::routing::partition_of;
 pub struct Client {
     cluster: Arc<Cluster>,
     connections: Arc<[Commands]>,
-    buffer: Arc<Semaphore>,
+    buffer: Arc<Buffer>,
     /// The partition given to [`Self::at`].
     pin: Option<u32>,
 }
@@ -42,7 +41,7 @@ impl Client {
         if cluster.options.follow_leader {
             tokio::spawn(Cluster::follow_members(Arc::downgrade(&cluster)));
         }
-        let buffer = Arc::new(Semaphore::new(cluster.options.max_buffered_bytes));
+        let buffer = Arc::new(Buffer::new(cluster.options.max_buffered_bytes));
         Ok(Self {
             cluster,
             connections,
@@ -62,7 +61,7 @@ impl Client {
         }
     }
 
-    /// Returns the cluster's number of partitions. A node is asked only once.
+    /// Returns the cluster's number of partitions. It is kept once a member has told it.
     ///
     /// # Errors
     /// Refused, or no answer in time.
@@ -78,9 +77,23 @@ impl Client {
         Ok(partition_of(hunt, self.partitions().await?))
     }
 
-    /// Opens a named session. This fences every earlier producer of that session, in any
-    /// process. With several partitions, the session is opened in each when it is first needed
-    /// there, unless the client is from [`Self::at`]: see [`Producer`].
+    /// Asks a node for the partition of a hunt. Unlike [`Self::locate`], this checks the id.
+    ///
+    /// # Errors
+    /// INVALID, or no answer in time.
+    pub async fn locate_hunt(&self, hunt: String) -> Result<v1::LocateHuntResponse, CallError> {
+        let request = v1::LocateHuntRequest { hunt };
+        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
+            attempt.hunts().locate_hunt(request).await
+        })
+        .await
+    }
+
+    /// Returns the producer of a named session. Opening the session in a partition fences every
+    /// earlier producer of it there, in any process. With one partition, or a client from
+    /// [`Self::at`], this call opens it. Otherwise this call fences nobody: the session is opened
+    /// in each partition when it is first needed there, unless
+    /// [`SessionOptions::open_all_partitions`] is set. See [`Producer`].
     ///
     /// # Errors
     /// When no node opens the session in time, its name is refused, or this client has it open
@@ -132,7 +145,7 @@ impl Client {
         Subscription::new(self.pages(), start, filter)
     }
 
-    /// Follows the logs of all partitions.
+    /// Follows the logs of all partitions. Each counts as a subscription in a quota.
     ///
     /// # Errors
     /// INVALID if the cursor does not have one part for each partition; no answer in time, which

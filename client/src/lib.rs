@@ -58,4 +58,4 @@ pub use options::{ClientOptions, SessionOptions};
 pub use read::{
     InvalidCursor, Reader, Start, StartAll, Subscription, SubscriptionAll, VectorCursor,
 };
-pub use routing::partition_of;
+pub use routing::{narrow_filter, partition_of};

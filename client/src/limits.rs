@@ -101,6 +101,15 @@ pub const FOREIGN: Duration = Duration::from_mins(1);
 /// The maximum number of learned nodes that a client remembers beside the given ones.
 pub const LEARNED_NODES: usize = 32;
 
+/// The time that a watch of the leaders must last for the next one to begin without a backoff.
+pub const WATCH_STABLE: Duration = Duration::from_secs(5);
+
+/// The HTTP/2 window of a stream, in bytes.
+pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+
+/// The HTTP/2 window of a connection, in bytes.
+pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+
 /// The interval at which a client asks for the members.
 pub const MEMBERS_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -24,7 +24,7 @@ pub struct ClientOptions {
     /// [`limits::STREAM_DOUBT`], if the other nodes report a different leader.
     pub answer_timeout: Duration,
     /// The maximum total size of unacknowledged events, in bytes. At this limit, appending
-    /// waits. Must fit at least two full batches (8 MiB).
+    /// waits. Must fit at least two full batches (8 MiB). One of several partitions gets half.
     pub max_buffered_bytes: usize,
     /// Whether to learn the cluster's other nodes and go to the leader. If false, only the
     /// given endpoints are ever used, which is the way to ask one particular node.
@@ -113,6 +113,10 @@ pub struct SessionOptions {
     /// The time limit of a batch, all attempts included; at most 30 minutes. If unset, the
     /// client's limit applies.
     pub timeout: Option<Duration>,
+    /// Whether a routing producer opens its session in all partitions at once, and so needs a
+    /// leader in each to start. Set it if an earlier process of this session may still run, which
+    /// could otherwise open a further partition, and fence its own successor.
+    pub open_all_partitions: bool,
 }
 
 impl Default for SessionOptions {
@@ -122,6 +126,7 @@ impl Default for SessionOptions {
             max_batch_events: 512,
             max_batch_bytes: 256 << 10,
             timeout: None,
+            open_all_partitions: false,
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use huntlog_proto::v1::ErrorReason;
+use huntlog_proto::v1::{ErrorReason, Filter};
 use tonic::Code;
 
 use crate::error::Refusal;
@@ -14,6 +14,17 @@ use crate::status::own_refusal;
 #[must_use]
 pub fn partition_of(hunt: &str, partitions: u32) -> u32 {
     huntlog_ids::partition_of(hunt, partitions).0
+}
+
+/// Returns `filter` without the hunts of other partitions, which `partition` would refuse as
+/// NOT_HERE; `None` if it names only such hunts.
+#[must_use]
+pub fn narrow_filter(filter: &Filter, partition: u32, partitions: u32) -> Option<Filter> {
+    let mut narrow = filter.clone();
+    narrow
+        .hunts
+        .retain(|hunt| partition_of(hunt, partitions) == partition);
+    (filter.hunts.is_empty() || !narrow.hunts.is_empty()).then_some(narrow)
 }
 
 /// Returns the one partition of all `hunts`. If they have several, the refusal names each with

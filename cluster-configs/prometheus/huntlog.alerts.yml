@@ -149,7 +149,7 @@ groups:
           severity: critical
         annotations:
           summary: "A node has stopped a partition, because its state differs from another node's"
-          description: "The partition has one replica less, and stops if a majority of them does. The node serves its other partitions. Keep the data directories, and report it with a bundle. The node's message says how to tell which side is wrong, and how to repair it."
+          description: "The partition has one replica less, and stops if a majority of them does. The node serves its other partitions, but its retention frees no more disk space. Keep the data directories, and report it with a bundle. The node's message says how to tell which side is wrong, and how to repair it."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#partition_quarantined
       - alert: HuntlogPartitionsBehind
@@ -183,7 +183,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#failure_tolerance_zero
       - alert: HuntlogDigestsIgnored
-        expr: 'min by (job, instance) (huntlog_applied_log_index) < on (job, instance) huntlog_setting{key="raft.ignore_digests_through"}'
+        expr: 'min by (job, instance) (huntlog_applied_log_index and on (job, instance, partition) count_values by (job, instance) ("partition", huntlog_setting{key="raft.ignore_digests_partition"})) < on (job, instance) huntlog_setting{key="raft.ignore_digests_through"}'
         for: 1h
         labels:
           severity: warning

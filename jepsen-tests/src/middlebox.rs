@@ -199,7 +199,7 @@ impl Middlebox {
                 ended = &mut far_end => return ended.unwrap_or(Ok(())),
                 accepted = incoming.accept() => match accepted {
                     Some(Ok((request, respond))) => {
-                        tokio::spawn(self.clone().pass(request, respond, requests.clone()));
+                        tokio::spawn(self.clone().pass_request(request, respond, requests.clone()));
                     }
                     Some(Err(error)) => return Err(error),
                     None => {
@@ -211,7 +211,7 @@ impl Middlebox {
         }
     }
 
-    async fn pass(
+    async fn pass_request(
         self,
         request: Request<RecvStream>,
         mut respond: server::SendResponse<Bytes>,

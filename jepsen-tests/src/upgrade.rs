@@ -364,7 +364,7 @@ impl Upgrade {
                 return Err(wrong(format!("the leader goes last, and is next: {check}")));
             }
             let new = self.new.clone();
-            self.take(next, &new, "upgraded").await?;
+            self.swap_program(next, &new, "upgraded").await?;
             taken.push(next);
             if taken.len() == 2 {
                 // An upgraded node refuses to finalize and names the remaining old node, even
@@ -376,16 +376,21 @@ impl Upgrade {
                 let told = self.ask_at(&upgraded, &["cluster", "finalize"]).await;
                 check_refused(told, &["feature level", &format!("node {left}")])?;
                 let old = self.old.clone();
-                self.take(next, &old, "downgraded").await?;
+                self.swap_program(next, &old, "downgraded").await?;
                 self.ask_patiently(&["cluster", "upgrade-check"]).await?;
-                self.take(next, &new, "upgraded again").await?;
+                self.swap_program(next, &new, "upgraded again").await?;
             }
         }
         Ok(())
     }
 
     /// Restarts a node with another binary.
-    async fn take(&mut self, id: u64, program: &Path, what: &str) -> Result<(), UpgradeError> {
+    async fn swap_program(
+        &mut self,
+        id: u64,
+        program: &Path,
+        what: &str,
+    ) -> Result<(), UpgradeError> {
         let began = Instant::now();
         let dies = self.random.as_mut().is_some_and(|random| random.random());
         let node = self.cluster.node(id);

@@ -79,12 +79,12 @@ impl EntryPosition {
 }
 
 /// The pending appends of one batch, which are answered together.
-pub(crate) struct Batch<'a> {
+pub(crate) struct PendingBatch<'a> {
     op: fn(Append) -> Op,
     open: Vec<(OpenOp<'a>, Append)>,
 }
 
-impl<'a> Batch<'a> {
+impl<'a> PendingBatch<'a> {
     /// Begins an operation for each of `appends`, with one client each. `op` decides whether
     /// the operations are recorded as appends or as resends.
     pub(crate) fn invoke(
@@ -182,10 +182,10 @@ mod tests {
 
     /// Completes a batch with `end`. Returns the kind of each completion in the history, and
     /// its offset if it succeeded.
-    fn recorded(end: impl FnOnce(Batch<'_>)) -> (Vec<Kind>, Vec<Option<u64>>) {
+    fn recorded(end: impl FnOnce(PendingBatch<'_>)) -> (Vec<Kind>, Vec<Option<u64>>) {
         let recorder = Recorder::new(|| 0);
         let mut clients: Vec<Client> = (0..3).map(|_| recorder.client()).collect();
-        end(Batch::invoke(&mut clients, appends(), Op::Append));
+        end(PendingBatch::invoke(&mut clients, appends(), Op::Append));
         let history = recorder.history();
         let ends = &history.events()[3..];
         let offset = |op: &Op| match op {

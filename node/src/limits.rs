@@ -281,7 +281,7 @@ pub const IN_FLIGHT_BYTES_MAX: usize = 64 * MIB;
 /// Maximum size of the unanswered appends of one connection, so that one client cannot take
 /// the whole budget.
 pub const IN_FLIGHT_BYTES_PER_CONNECTION_MAX: usize = 8 * MIB;
-/// Maximum size of one partition's unanswered appends on its leader, if there are several
+/// Maximum size of one partition's unanswered appends on a node, if there are several
 /// partitions.
 pub const IN_FLIGHT_BYTES_PER_PARTITION_MAX: usize = IN_FLIGHT_BYTES_MAX / 2;
 /// Minimum number of bytes charged to the budget for one append. A small append's bookkeeping
@@ -293,15 +293,11 @@ pub const IN_FLIGHT_APPENDS_MAX: usize = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_P
 /// Maximum number of unanswered batches of one `AppendStream`. At this number the node
 /// stops reading from the stream.
 pub const APPEND_STREAM_IN_FLIGHT_BATCHES_MAX: usize = 4096;
-/// Maximum number of a stream's batches in flight that belong to one of several partitions.
-/// More are refused, so that the rest of the stream stays open to the other partitions.
-pub const APPEND_STREAM_PARTITION_BATCHES_MAX: usize = APPEND_STREAM_IN_FLIGHT_BATCHES_MAX / 4 * 3;
 /// Maximum number of refusals that wait for earlier answers, on a stream of several partitions.
-/// At this number the node stops waiting for those answers.
+/// At this number the node stops reading from the stream.
 pub const APPEND_STREAM_REFUSALS_MAX: usize = 4096;
-/// Maximum size of a connection's appends in flight that belong to one of several partitions.
-pub const CONNECTION_PARTITION_BYTES_MAX: usize = IN_FLIGHT_BYTES_PER_CONNECTION_MAX / 4 * 3;
-const _: () = assert!(CLIENT_MESSAGE_BYTES_MAX <= CONNECTION_PARTITION_BYTES_MAX);
+/// Age at which a batch is given up if it holds up that many refusals.
+pub const APPEND_STREAM_STALL_MAX: Duration = Duration::from_millis(200);
 
 /// Size up to which the proposer puts waiting commands into one entry.
 pub const ENTRY_BYTES_TARGET: usize = MIB;
@@ -406,6 +402,8 @@ pub const READ_INDEX_WAITERS_MAX: usize = 65_536;
 
 /// Maximum number of `WatchCluster` streams on a port.
 pub const CLUSTER_WATCHERS_MAX: usize = CLIENT_CONNECTIONS_MAX;
+/// Maximum number of these streams on one connection.
+pub const CLUSTER_WATCHERS_PER_CONNECTION_MAX: usize = 4;
 /// Shortest time between two reports to these streams. Many leaders change when a node dies.
 pub const CLUSTER_REPORT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
@@ -471,6 +469,8 @@ pub const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 pub const PARTITIONS_FOLLOW_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time after which a node warns of partitions that have not followed such a change.
 pub const PARTITIONS_BEHIND_WARNING: Duration = Duration::from_secs(10);
+/// The time for which a partition without a leader keeps a starting node unready.
+pub const PARTITIONS_READY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Partitions that replay their logs at once while a node starts.
 pub const PARTITIONS_STARTING_MAX: usize = 4;
 /// Leaderships that a node hands over at once, to drain or to even out the leaders.

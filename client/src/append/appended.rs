@@ -71,6 +71,12 @@ impl<T> Ticket<T> {
         let (caller, result) = oneshot::channel();
         (caller, Self(result))
     }
+
+    pub(super) fn resolved(result: Result<T, AppendError>) -> Self {
+        let (caller, ticket) = Self::new();
+        drop(caller.send(result));
+        ticket
+    }
 }
 
 impl<T> Future for Ticket<T> {

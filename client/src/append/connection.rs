@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{Abortable, BoxFuture, FutureExt, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
 use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1;
@@ -95,7 +95,7 @@ struct Connection {
     /// The producers that are not closed.
     owners: BTreeMap<ProducerId, Arc<Owner>>,
     timers: BTreeSet<(Moment, SessionId)>,
-    openings: FuturesUnordered<BoxFuture<'static, (SessionId, Opened)>>,
+    openings: FuturesUnordered<Abortable<BoxFuture<'static, (SessionId, Opened)>>>,
     uplink: Uplink,
 }
 
@@ -124,8 +124,8 @@ impl Connection {
                     Some(command) => self.on_command(command),
                     None => is_orphaned = true,
                 },
-                Some((id, result)) = self.openings.next() => {
-                    if let Some(session) = self.sessions.get_mut(&id) {
+                Some(ended) = self.openings.next() => {
+                    if let Ok((id, result)) = ended && let Some(session) = self.sessions.get_mut(&id) {
                         session.opened(result);
                         self.attend(id);
                     }
@@ -204,7 +204,7 @@ impl Connection {
                 .expect("work comes between claim and close");
             OpenSession::new(&self.cluster, Arc::clone(owner), id.partition)
         });
-        session.take(work);
+        session.take_work(work);
         self.attend(id);
     }
 
@@ -296,7 +296,7 @@ impl Connection {
             Some(v1::append_stream_response::Result::Appended(appended)) => Ok(appended),
             Some(v1::append_stream_response::Result::Failure(failure)) => {
                 let refusal = refusal_of_failure(failure);
-                self.uplink.heed_quota(&refusal);
+                self.uplink.heed_quota(partition, &refusal);
                 Err(refusal)
             }
             None => return self.lose_route(partition, "an answer without a result"),
@@ -320,6 +320,9 @@ impl Connection {
             let Some(session) = self.sessions.get_mut(&id) else {
                 continue;
             };
+            if self.cluster.is_partitioned() && self.uplink.defer_batch(id, session.next_bytes()) {
+                break;
+            }
             session.queued = false;
             if let Some((request, events)) = session.next_request() {
                 self.uplink.send(request, events);
@@ -345,12 +348,29 @@ impl Connection {
         }
     }
 
+    /// Ends all sessions of a producer that is fenced in one partition.
+    fn fence_producer(&mut self, producer: ProducerId) {
+        for id in self.sessions_of(Claim {
+            producer,
+            pin: None,
+        }) {
+            self.on_work(id, Work::Fence);
+        }
+    }
+
     /// Updates the connection's queue, timers and openings after a change to a session.
     fn attend(&mut self, id: SessionId) {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
+        if session.is_fenced() && !session.owner.fenced.send_replace(true) {
+            return self.fence_producer(id.producer);
+        }
         if session.is_done() {
+            // An opening that went on would fence the next producer of this name.
+            if let Some(opening) = &session.opening {
+                opening.abort();
+            }
             if let Some(set) = session.timer {
                 self.timers.remove(&(set, id));
             }
@@ -360,9 +380,10 @@ impl Connection {
             return;
         }
         if session.wants_opening() {
-            let opening = session.open();
-            self.openings
-                .push(opening.map(move |result| (id, result)).boxed());
+            let (opening, handle) =
+                abortable(session.open().map(move |result| (id, result)).boxed());
+            session.opening = Some(handle);
+            self.openings.push(opening);
         }
         if !session.queued && session.has_work() {
             session.queued = true;

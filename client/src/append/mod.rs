@@ -12,6 +12,7 @@
 //! stream to each node that leads any of its partitions.
 
 mod appended;
+mod buffer;
 mod congestion;
 mod connection;
 mod encoding;
@@ -24,5 +25,6 @@ mod stream;
 mod uplink;
 
 pub use appended::{Appended, EventAppended, Ticket};
+pub(crate) use buffer::Buffer;
 pub(crate) use connection::{Commands, connect};
 pub use producer::Producer;

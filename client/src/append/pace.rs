@@ -1,4 +1,4 @@
-//! The pace of a connection whose identity has run into its quota.
+//! The pace of a connection's appends to a node at which its identity has run into its quota.
 //!
 //! A quota's refusal names the rates and the time at which there is room, so nothing has to be
 //! found out by trial, as it has with an overloaded cluster.
@@ -19,7 +19,7 @@ pub(super) struct Pace {
     pub(super) next: Option<Moment>,
     /// The quota's events and bytes per second; 0 for no limit.
     rates: [u64; 2],
-    end: Moment,
+    pub(super) end: Moment,
 }
 
 impl Pace {

@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::future::try_join_all;
+use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1;
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tonic::Code;
 
 use super::appended::{Appended, Callers, EventAppended, Ticket};
+use super::buffer::{Buffer, BufferPermit};
 use super::connection::{Claim, Command, Commands};
 use super::encoding::encode_body;
 use super::sequencer::Numbering;
@@ -24,7 +28,7 @@ use crate::status::own_refusal;
 ///
 /// Each partition has its own session of a name, with its own order, epoch and sequences. A
 /// *routing* producer sends each batch to the partition of its hunts, and opens the session there
-/// with the first one. Once it is fenced in one partition, it opens no further one. A *pinned*
+/// with the first one. Once it is fenced in one partition, it stops in all of them. A *pinned*
 /// producer sends everything to one partition, which refuses other partitions' hunts as NOT_HERE.
 /// In a cluster with one partition, every producer is pinned.
 ///
@@ -44,7 +48,7 @@ struct Shared {
     name: Arc<str>,
     partitions: u32,
     commands: Commands,
-    buffer: Arc<Semaphore>,
+    buffer: Arc<Buffer>,
 }
 
 impl Producer {
@@ -56,8 +60,9 @@ impl Producer {
         pin: Option<u32>,
         partitions: u32,
         commands: Commands,
-        buffer: Arc<Semaphore>,
+        buffer: Arc<Buffer>,
     ) -> Result<Self, CallError> {
+        let opens_all = options.open_all_partitions;
         let owner = Owner {
             name: Arc::clone(&name),
             options,
@@ -85,6 +90,10 @@ impl Producer {
         claimed.ok_or(CallError::Closed)??;
         match pin {
             Some(partition) => producer.at(partition).await,
+            None if opens_all => {
+                try_join_all((0..partitions).map(|partition| producer.at(partition))).await?;
+                Ok(producer)
+            }
             None => Ok(producer),
         }
     }
@@ -153,7 +162,9 @@ impl Producer {
         let partition = self
             .pin
             .unwrap_or_else(|| partition_of(&event.hunt, self.shared.partitions));
-        let permit = self.room(bytes + limits::EVENT_OVERHEAD_BYTES).await?;
+        let permit = self
+            .room(partition, bytes + limits::EVENT_OVERHEAD_BYTES)
+            .await;
         let (caller, ticket) = Ticket::new();
         let body = encode_body(vec![event], Vec::new());
         self.send(
@@ -249,13 +260,39 @@ impl Producer {
                 max: limits::BATCH_BYTES,
             }));
         }
+        if is_planted(Bug::UnknownSentElsewhere) && self.pin.is_none() {
+            let ticket = self.send_batch(partition, body.clone(), count, numbering);
+            let (answer, next) = (
+                ticket.await?.await,
+                (partition + 1) % self.shared.partitions,
+            );
+            return match answer {
+                Err(AppendError::Unknown { .. }) => {
+                    self.send_batch(next, body, count, numbering).await
+                }
+                answer => Ok(Ticket::resolved(answer)),
+            };
+        }
+        self.send_batch(partition, body, count, numbering).await
+    }
+
+    async fn send_batch(
+        &self,
+        partition: u32,
+        body: Bytes,
+        events: usize,
+        numbering: Numbering,
+    ) -> Result<Ticket<Appended>, AppendError> {
         let permit = self
-            .room(body.len() + count * limits::EVENT_OVERHEAD_BYTES)
-            .await?;
+            .room(
+                partition,
+                body.len() + events * limits::EVENT_OVERHEAD_BYTES,
+            )
+            .await;
         let (caller, ticket) = Ticket::new();
         let payload = Payload {
             body,
-            events: count,
+            events,
             callers: Callers::Batch(caller),
             permit,
         };
@@ -283,12 +320,9 @@ impl Producer {
         self.flush().await
     }
 
-    async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, AppendError> {
-        let bytes = u32::try_from(bytes).expect("a batch has at most a few MiB");
-        Arc::clone(&self.shared.buffer)
-            .acquire_many_owned(bytes)
-            .await
-            .map_err(|_| closed())
+    async fn room(&self, partition: u32, bytes: usize) -> BufferPermit {
+        let partition = (self.shared.partitions > 1).then_some(partition);
+        self.shared.buffer.reserve(partition, bytes).await
     }
 
     fn claim(&self) -> Claim {

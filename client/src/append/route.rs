@@ -37,6 +37,8 @@ pub(super) struct Link {
 pub(super) struct Route {
     /// Sessions that may have something to send.
     pub(super) ready: VecDeque<SessionId>,
+    /// The size of the batch that waits for room at the head of `ready`; 0 if none does.
+    pub(super) deferred_bytes: usize,
     /// The number of the route's last batch among all that its connection has sent.
     pub(super) last_turn: u64,
     pub(super) link: Option<LinkId>,
@@ -65,6 +67,7 @@ impl Route {
     pub(super) fn new(backoff: Backoff) -> Self {
         Self {
             ready: VecDeque::new(),
+            deferred_bytes: 0,
             last_turn: 0,
             link: None,
             in_flight: InFlight::default(),
@@ -94,7 +97,8 @@ impl Route {
             let batches =
                 (2 * link.window.limit()).min(limits::IN_FLIGHT_BATCHES_PER_SHARED_STREAM);
             own.batches + all.batches < batches
-                && own.bytes + all.bytes < limits::IN_FLIGHT_BYTES_PER_CONNECTION
+                && own.bytes + all.bytes + 2 * self.deferred_bytes
+                    < limits::IN_FLIGHT_BYTES_PER_CONNECTION
         } else {
             own.batches < link.window.limit()
         };

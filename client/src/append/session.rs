@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use huntlog_planted::{Bug, is_planted};
+use futures::future::AbortHandle;
 use huntlog_proto::v1::{self, ErrorReason};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tonic::Code;
 
 use super::appended::{Appended, Caller, Callers, EventAppended};
+use super::buffer::BufferPermit;
 use super::encoding::{EncodedAppendRequest, encode_request};
 use super::sequencer::{Advice, Moment, Numbering, Resolution, Sequencer, SequencerConfig};
 use crate::cluster::{Cluster, Repeat};
@@ -58,6 +59,8 @@ pub(crate) enum Work {
     },
     /// A flush, which is answered once everything before it is resolved.
     Flush(oneshot::Sender<()>),
+    /// The news that the producer is fenced in some partition.
+    Fence,
     /// The end of the producer's requests.
     Close,
 }
@@ -68,7 +71,7 @@ pub(crate) struct EncodedEvent {
     /// added when the batch is sent.
     pub(super) body: Bytes,
     pub(super) caller: Caller<EventAppended>,
-    pub(super) permit: OwnedSemaphorePermit,
+    pub(super) permit: BufferPermit,
 }
 
 /// The content of a batch on its way through the sequencer.
@@ -78,7 +81,7 @@ pub(crate) struct Payload {
     pub(super) events: usize,
     pub(super) callers: Callers,
     /// The batch's share of the client's buffer, released when the batch is resolved.
-    pub(super) permit: OwnedSemaphorePermit,
+    pub(super) permit: BufferPermit,
 }
 
 /// Single events that gather into one batch.
@@ -86,7 +89,7 @@ pub(crate) struct Payload {
 struct Gathering {
     body: BytesMut,
     callers: Vec<Caller<EventAppended>>,
-    permit: OwnedSemaphorePermit,
+    permit: BufferPermit,
     due: Moment,
 }
 
@@ -103,8 +106,8 @@ pub(super) struct OpenSession {
     cluster: Arc<Cluster>,
     sequencer: Sequencer<Payload, v1::AppendResponse>,
     timeout: Duration,
-    /// Whether an opening is in progress.
-    opening: bool,
+    /// The opening in progress.
+    pub(super) opening: Option<AbortHandle>,
     /// The nonce of the current opening. Each opening draws a new nonce and reuses it for
     /// retries, so that the cluster can deduplicate them.
     nonce: Option<Bytes>,
@@ -139,7 +142,7 @@ impl OpenSession {
                 .unwrap_or(cluster.options.timeout)
                 .min(limits::TIMEOUT),
             owner,
-            opening: false,
+            opening: None,
             nonce: None,
             first_opening: None,
             replies: Vec::new(),
@@ -157,13 +160,12 @@ impl OpenSession {
         // A first opening fences other producers, so it is not repeated without a need.
         let is_needed =
             self.first_opening.is_some() || !self.replies.is_empty() || !self.is_empty();
-        self.sequencer.wants_opening() && !self.opening && is_needed && !self.is_done()
+        self.sequencer.wants_opening() && self.opening.is_none() && is_needed && !self.is_done()
     }
 
     /// Opens the session, or opens it again. The answer has to be passed to
     /// [`Self::opened`].
     pub(super) fn open(&mut self) -> impl Future<Output = Opened> + use<> {
-        self.opening = true;
         let nonce = self.nonce.get_or_insert_with(|| {
             let mut rng = StdRng::seed_from_u64(self.cluster.next_seed());
             Bytes::copy_from_slice(&rng.random::<[u8; 16]>())
@@ -199,7 +201,7 @@ impl OpenSession {
     /// Handles the answer to `OpenSession`. After a transient failure, [`Self::wants_opening`]
     /// decides on another attempt.
     pub(super) fn opened(&mut self, result: Opened) {
-        self.opening = false;
+        self.opening = None;
         match &result {
             Ok(opened) => {
                 self.nonce = None;
@@ -221,7 +223,7 @@ impl OpenSession {
         self.deliver();
     }
 
-    pub(super) fn take(&mut self, work: Work) {
+    pub(super) fn take_work(&mut self, work: Work) {
         let now = self.cluster.now();
         match work {
             Work::Open(reply) => match &self.first_opening {
@@ -237,6 +239,9 @@ impl OpenSession {
                 self.seal(now);
                 self.flushes.push(done);
             }
+            // A first opening ends by itself, and answers those who wait for it.
+            Work::Fence if self.first_opening.is_none() => {}
+            Work::Fence => self.sequencer.die(Cause::Fenced),
             Work::Close => self.closing = true,
         }
         self.deliver();
@@ -294,6 +299,14 @@ impl OpenSession {
         let deadline = now + self.timeout;
         if let Err((payload, error)) = self.sequencer.submit(payload, numbering, deadline) {
             payload.callers.answer(Err(error));
+        }
+    }
+
+    /// Returns the size of the events that [`Self::next_request`] would send.
+    pub(super) fn next_bytes(&self) -> usize {
+        match &self.gathering {
+            Some(gathering) if self.sequencer.is_idle() => gathering.body.len(),
+            _ => self.sequencer.next_payload().map_or(0, |it| it.body.len()),
         }
     }
 
@@ -369,9 +382,6 @@ impl OpenSession {
     /// Answers the callers of resolved batches. Returns false when the cluster's answer
     /// breaks the contract: it lacks the outcome of an event.
     fn deliver(&mut self) -> bool {
-        if matches!(self.sequencer.dead(), Some(Cause::Fenced)) {
-            self.owner.fenced.send_replace(true);
-        }
         let mut is_whole = true;
         for done in self.sequencer.take_resolved() {
             is_whole &= self.deliver_one(done);
@@ -390,18 +400,7 @@ impl OpenSession {
         is_whole
     }
 
-    fn deliver_one(&self, mut done: Resolution<Payload, v1::AppendResponse>) -> bool {
-        if is_planted(Bug::UnknownSentElsewhere)
-            && self.cluster.is_partitioned()
-            && done.attempts > 1
-            && done.result.as_ref().is_ok_and(|answer| answer.duplicate)
-        {
-            // The retry gets the answer that any other partition would give.
-            let refusal = own_refusal(Code::FailedPrecondition, ErrorReason::NotHere, "");
-            done.result = Err(AppendError::NotApplied {
-                cause: Cause::Refused(refusal.into()),
-            });
-        }
+    fn deliver_one(&self, done: Resolution<Payload, v1::AppendResponse>) -> bool {
         let mut is_whole = true;
         let result = done.result.map(|answer| {
             is_whole = answer.outcomes_dropped || answer.outcomes.len() == done.payload.events;
@@ -423,6 +422,10 @@ impl OpenSession {
         done.payload.callers.answer(result);
         drop(done.payload.permit);
         is_whole
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        matches!(self.sequencer.dead(), Some(Cause::Fenced))
     }
 
     fn is_empty(&self) -> bool {

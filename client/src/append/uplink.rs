@@ -38,7 +38,8 @@ pub(super) struct Uplink {
     last_heard: LinkId,
     batches_sent: u64,
     windows: Arc<Windows>,
-    pace: Pace,
+    /// The paces, by [`pace_key`].
+    paces: BTreeMap<String, Pace>,
     leader_reports: watch::Receiver<()>,
     /// The pending query for a partition's leader, made when its node is suspected. There is one
     /// at a time, since its answers report the leaders of all partitions.
@@ -64,7 +65,7 @@ impl Uplink {
             last_heard: 0,
             batches_sent: 0,
             windows,
-            pace: Pace::default(),
+            paces: BTreeMap::new(),
             question: None,
             ask_at: Moment::ZERO,
         }
@@ -103,10 +104,28 @@ impl Uplink {
             .pop_front()
     }
 
+    /// Puts a dequeued session back, and returns true, if a batch of `bytes` does not fit into its
+    /// partition's share of the link.
+    pub(super) fn defer_batch(&mut self, id: SessionId, bytes: usize) -> bool {
+        let (route, link) = self.route_and_link(id.partition).expect("it was dequeued");
+        route.deferred_bytes = bytes;
+        let fits = route.has_window(link, true);
+        match fits {
+            true => route.deferred_bytes = 0,
+            false => route.ready.push_front(id),
+        }
+        !fits
+    }
+
     /// Returns the time from which a route may send; `None` while it has no room.
     fn sends_at(&self, route: &Route) -> Option<Moment> {
-        let has_window = route.has_window(&self.links[&route.link?], self.cluster.is_partitioned());
-        has_window.then(|| route.probe_at.max(self.pace.next).unwrap_or_default())
+        let link = &self.links[&route.link?];
+        let paced = self
+            .paces
+            .get(pace_key(&self.cluster, link))
+            .and_then(|pace| pace.next);
+        let has_window = route.has_window(link, self.cluster.is_partitioned());
+        has_window.then(|| route.probe_at.max(paced).unwrap_or_default())
     }
 
     fn route_and_link(&mut self, partition: u32) -> Option<(&mut Route, &mut Link)> {
@@ -228,10 +247,6 @@ impl Uplink {
 
     /// Sends a batch of `events`, for which there must be room.
     pub(super) fn send(&mut self, request: EncodedAppendRequest, events: usize) {
-        if self.pace.next.is_some() {
-            self.pace
-                .note_batch(events, request.batch.len(), self.cluster.now());
-        }
         let route = self
             .routes
             .get_mut(&request.partition)
@@ -242,6 +257,9 @@ impl Uplink {
             .expect("there is room");
         if route.in_flight.batches == 0 {
             route.trust_node(self.cluster.now());
+        }
+        if let Some(pace) = self.paces.get_mut(pace_key(&self.cluster, link)) {
+            pace.note_batch(events, request.batch.len(), self.cluster.now());
         }
         self.batches_sent += 1;
         route.last_turn = self.batches_sent;
@@ -286,12 +304,22 @@ impl Uplink {
         }
     }
 
-    /// Slows down if a quota has caused `refusal`.
-    pub(super) fn heed_quota(&mut self, refusal: &Refusal) {
-        if handling(refusal) == Handling::Quota {
+    /// Slows the appends to a partition's node down if a quota has caused `refusal`.
+    pub(super) fn heed_quota(&mut self, partition: u32, refusal: &Refusal) {
+        if handling(refusal) == Handling::Quota
+            && let Some(link) = self.routes.get(&partition).and_then(|route| route.link)
+        {
             // Without jitter, the nearest of an identity's connections would take all the room.
             let jitter = Moment::from_micros(self.cluster.next_seed() >> 48);
-            self.pace.note_refusal(refusal, self.cluster.now() + jitter);
+            let (node, now) = (
+                pace_key(&self.cluster, &self.links[&link]),
+                self.cluster.now(),
+            );
+            self.paces.retain(|_, pace| now < pace.end);
+            self.paces
+                .entry(node.to_owned())
+                .or_default()
+                .note_refusal(refusal, now + jitter);
         }
     }
 
@@ -404,6 +432,16 @@ impl Uplink {
             None => route.doubt_again(now),
         }
         News::Other
+    }
+}
+
+/// Returns the key of a link's pace. Each leading node grants a rate of its own, but with one
+/// partition the pace moves on to the next leader.
+fn pace_key<'a>(cluster: &Cluster, link: &'a Link) -> &'a str {
+    if cluster.is_partitioned() {
+        &link.stream.address
+    } else {
+        ""
     }
 }
 

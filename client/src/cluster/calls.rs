@@ -38,6 +38,7 @@ impl Cluster {
         let mut attempts = 0;
         let mut last_reason = None;
         loop {
+            // Make one attempt, at the node that is most likely to lead.
             attempts += 1;
             let remaining = deadline.saturating_sub(self.now());
             let limit = remaining.min(self.options.answer_timeout);
@@ -61,6 +62,8 @@ impl Cluster {
                     transport_refusal(format!("{address} did not answer in time"))
                 }
             };
+
+            // Give up if the failure is final, or if no time is left.
             if !self.is_introduced() {
                 refusal.disposition = Disposition::NotApplied;
             }
@@ -89,6 +92,8 @@ impl Cluster {
             {
                 last_reason = Some(refusal);
             }
+
+            // Back off, but no longer than until a leader is reported.
             let mut reports = self.leader_reports();
             let elected = async {
                 while reports.changed().await.is_ok()

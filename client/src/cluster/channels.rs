@@ -81,8 +81,8 @@ impl Cluster {
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE.0)
             .keep_alive_timeout(KEEPALIVE.1)
-            .initial_stream_window_size(4 << 20)
-            .initial_connection_window_size(16 << 20);
+            .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES);
         let dialer = self.options.dialer.clone();
         let dialer = match (self.options.check_address(address), &self.options.tls) {
             // A node can name members that the endpoints did not have.
@@ -109,12 +109,18 @@ impl Cluster {
     }
 
     pub(crate) fn attempt(&self, address: &Arc<str>, timeout: Duration) -> Attempt {
-        self.attempt_over(&self.channels, address, timeout)
+        self.attempt_over(
+            &self.channels,
+            limits::STREAM_WINDOW_BYTES,
+            address,
+            timeout,
+        )
     }
 
     pub(crate) fn attempt_over(
         &self,
         channels: &Channels,
+        stream_window_bytes: u32,
         address: &Arc<str>,
         timeout: Duration,
     ) -> Attempt {
@@ -125,7 +131,11 @@ impl Cluster {
         }
         let channel = channels
             .entry(Arc::clone(address))
-            .or_insert_with(|| self.way(address).connect_lazy())
+            .or_insert_with(|| {
+                let mut way = self.way(address);
+                way.endpoint = way.endpoint.initial_stream_window_size(stream_window_bytes);
+                way.connect_lazy()
+            })
             .clone();
         Attempt {
             channel,

@@ -77,6 +77,8 @@ impl Cluster {
                     .directory()
                     .note_leadership(led.partition, (led.term, led.leader_id));
                 if order.is_gt() {
+                    // The report is not repeated, and outweighs an earlier failure of the node.
+                    self.succeeded(&node.client_address);
                     self.report_leader(led.partition, &node.client_address);
                 }
             }
@@ -95,11 +97,15 @@ async fn keep_watching(weak: Weak<Cluster>, mut backoff: Backoff) {
         let attempt = cluster.attempt(&address, cluster.options.answer_timeout);
         let mut better_informed = cluster.better_informed.subscribe();
         drop(cluster);
+        let began = tokio::time::Instant::now();
         tokio::select! {
             biased;
             // The end of the client wakes this branch too.
             _ = better_informed.changed() => preferred = Some(better_informed.borrow().clone()),
-            _ = watch_node(&weak, &address, attempt, &mut backoff) => {}
+            _ = watch_node(&weak, &address, attempt) => {}
+        }
+        if began.elapsed() >= limits::WATCH_STABLE {
+            backoff.reset();
         }
         tokio::time::sleep(backoff.next(None)).await;
     }
@@ -107,12 +113,7 @@ async fn keep_watching(weak: Weak<Cluster>, mut backoff: Backoff) {
 
 /// Follows one node's reports until its stream ends. The cause does not matter: appends and calls
 /// judge the node by themselves.
-async fn watch_node(
-    cluster: &Weak<Cluster>,
-    address: &str,
-    attempt: Attempt,
-    backoff: &mut Backoff,
-) -> Option<()> {
+async fn watch_node(cluster: &Weak<Cluster>, address: &str, attempt: Attempt) -> Option<()> {
     let request = attempt.request_without_deadline(v1::WatchClusterRequest {});
     let response = attempt.admin().watch_cluster(request).await.ok()?;
     cluster
@@ -123,6 +124,5 @@ async fn watch_node(
     loop {
         let report = reports.message().await.ok()??;
         cluster.upgrade()?.learn_from_watch(&report);
-        backoff.reset();
     }
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use huntlog_proto::v1::{GetStatusRequest, GetStatusResponse, PartitionStatus, Role};
+use huntlog_proto::v1::{
+    GetStatusRequest, GetStatusResponse, LocateHuntRequest, PartitionStatus, Role,
+};
 use tonic::{Response, Status};
 
 use super::{Cluster, MEMBERS_PARTITION, NO_PARTITION, Repeat, parse_address};
@@ -107,7 +109,15 @@ impl Cluster {
                 }
                 let request = attempt.request(GetStatusRequest {});
                 let status = attempt.admin().get_status(request).await?;
-                Ok(status.map(|status| status.partition_count.max(1)))
+                if let Some(count) = partition_count(status.get_ref()) {
+                    return Ok(status.map(|_| count));
+                }
+                // A node without a cluster refuses this call, and says what it waits for.
+                let request = attempt.request(LocateHuntRequest {
+                    hunt: "any".to_owned(),
+                });
+                let located = attempt.hunts().locate_hunt(request).await?;
+                Ok(located.map(|located| located.partition_count.max(1)))
             },
         );
         // The box keeps this rare call out of the futures of all callers.
@@ -128,8 +138,9 @@ impl Cluster {
         status: GetStatusResponse,
     ) -> Result<bool, Box<Refusal>> {
         self.check_id(address, &status.cluster_id)?;
-        self.partitions
-            .get_or_init(|| status.partition_count.max(1));
+        if let Some(count) = partition_count(&status) {
+            self.partitions.get_or_init(|| count);
+        }
         self.learn_leaders(address, &status);
         let mut partitions = status.partitions.into_iter();
         // A node without a cluster knows no members.
@@ -198,6 +209,15 @@ impl Cluster {
         let (limit, _) = limits::STREAM_DOUBT_AGAIN;
         tokio::time::timeout(limit, itself).await.ok()??;
         Some(leader)
+    }
+}
+
+/// Returns the cluster's number of partitions, if the node knows it. A node without a cluster
+/// reports its own setting, which may be wrong. A release without partitions reports 0.
+fn partition_count(status: &GetStatusResponse) -> Option<u32> {
+    match status.partition_count {
+        0 => Some(1),
+        count => (!status.cluster_id.is_empty()).then_some(count),
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Cluster {
     directory: Mutex<Directory>,
     /// One channel for each node, shared by all calls but the append streams.
     pub(crate) channels: Arc<Channels>,
-    /// The number of partitions, from the first status.
+    /// The number of partitions, from the first member that tells it.
     partitions: OnceLock<u32>,
     /// Whether the leaders are watched.
     watching: AtomicBool,

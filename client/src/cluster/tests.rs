@@ -105,6 +105,20 @@ async fn what_a_node_said_is_told_though_the_last_attempt_was_cut_off() {
 }
 
 #[test]
+fn only_a_member_tells_the_number_of_partitions() {
+    let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
+    for (id, partition_count) in [("", 1), ("formed", 4)] {
+        let status = GetStatusResponse {
+            cluster_id: id.to_owned(),
+            partition_count,
+            ..Default::default()
+        };
+        cluster.learn_members("a:1", status).expect("not foreign");
+    }
+    assert_eq!(cluster.partitions.get(), Some(&4));
+}
+
+#[test]
 fn most_voters_have_answered_whoever_else_is_known() {
     let view = |term: u64, voters: &[&str]| PartitionStatus {
         term,

@@ -34,7 +34,7 @@ impl Cursor {
     ///
     /// # Errors
     /// When the page violates the protocol. The cursor then stays where it was.
-    pub(crate) fn take(
+    pub(crate) fn take_page(
         &mut self,
         events: &mut Vec<CommittedEvent>,
         next_offset: u64,
@@ -78,18 +78,18 @@ mod tests {
             .collect()
     }
 
-    fn take(cursor: &mut Cursor, offsets: &[u64], next: u64) -> Result<Vec<u64>, String> {
+    fn take_page(cursor: &mut Cursor, offsets: &[u64], next: u64) -> Result<Vec<u64>, String> {
         let mut events = page(offsets);
-        cursor.take(&mut events, next)?;
+        cursor.take_page(&mut events, next)?;
         Ok(events.iter().map(|event| event.offset).collect())
     }
 
     #[test]
     fn what_was_delivered_is_left_out() {
         let mut cursor = Cursor::new(5, false);
-        assert_eq!(take(&mut cursor, &[5, 6], 7), Ok(vec![5, 6]));
-        assert_eq!(take(&mut cursor, &[6, 7, 8], 9), Ok(vec![7, 8]));
-        assert_eq!(take(&mut cursor, &[], 9), Ok(vec![]));
+        assert_eq!(take_page(&mut cursor, &[5, 6], 7), Ok(vec![5, 6]));
+        assert_eq!(take_page(&mut cursor, &[6, 7, 8], 9), Ok(vec![7, 8]));
+        assert_eq!(take_page(&mut cursor, &[], 9), Ok(vec![]));
         assert_eq!(cursor.next_offset(), 9);
     }
 
@@ -97,19 +97,19 @@ mod tests {
     #[test]
     fn holes_and_disorder_are_faults() {
         let mut cursor = Cursor::new(0, false);
-        assert!(take(&mut cursor, &[0, 2], 3).is_err());
-        assert!(take(&mut cursor, &[0], 3).is_err());
-        assert!(take(&mut cursor, &[1, 0], 2).is_err());
-        assert!(take(&mut cursor, &[0, 1], 1).is_err());
+        assert!(take_page(&mut cursor, &[0, 2], 3).is_err());
+        assert!(take_page(&mut cursor, &[0], 3).is_err());
+        assert!(take_page(&mut cursor, &[1, 0], 2).is_err());
+        assert!(take_page(&mut cursor, &[0, 1], 1).is_err());
         assert_eq!(cursor.next_offset(), 0);
     }
 
     #[test]
     fn a_filter_makes_holes_but_no_disorder() {
         let mut cursor = Cursor::new(0, true);
-        assert_eq!(take(&mut cursor, &[3, 9], 20), Ok(vec![3, 9]));
-        assert_eq!(take(&mut cursor, &[], 30), Ok(vec![]));
-        assert!(take(&mut cursor, &[40, 35], 41).is_err());
+        assert_eq!(take_page(&mut cursor, &[3, 9], 20), Ok(vec![3, 9]));
+        assert_eq!(take_page(&mut cursor, &[], 30), Ok(vec![]));
+        assert!(take_page(&mut cursor, &[40, 35], 41).is_err());
         assert_eq!(cursor.next_offset(), 30);
     }
 }

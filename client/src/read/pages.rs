@@ -42,6 +42,8 @@ async fn in_time<T>(
 pub(crate) struct Pages<M> {
     cluster: Arc<Cluster>,
     pub(super) channels: Arc<Channels>,
+    /// The HTTP/2 window of each stream on `channels`.
+    pub(super) window_bytes: u32,
     partition: u32,
     /// Whether `partition` is final, so that no filter changes it.
     pinned: bool,
@@ -58,6 +60,7 @@ impl<M> Pages<M> {
         Self {
             address: cluster.target(partition),
             channels: Arc::clone(&cluster.channels),
+            window_bytes: limits::STREAM_WINDOW_BYTES,
             partition,
             pinned,
             backoff: cluster.backoff(),
@@ -120,7 +123,7 @@ impl<M> Pages<M> {
             let (cluster, channels, address) = (&self.cluster, &self.channels, &self.address);
             let made = async {
                 cluster.introduce(address, wait).await?;
-                make(cluster.attempt_over(channels, address, wait)).await
+                make(cluster.attempt_over(channels, self.window_bytes, address, wait)).await
             };
             let response = in_time(cluster, address, wait, made).await?;
             let checked = cluster.check_headers(address, response.metadata());

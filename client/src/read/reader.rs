@@ -79,7 +79,7 @@ impl Reader {
             return Ok(None);
         };
         self.cursor.note_filter(self.pages.filtered);
-        let taken = self.cursor.take(&mut page.events, page.next_offset);
+        let taken = self.cursor.take_page(&mut page.events, page.next_offset);
         taken.map_err(|fault| self.pages.broken(fault))?;
         self.request.from_offset = self.cursor.next_offset();
         self.end_offset = Some(page.end_offset);

@@ -99,7 +99,7 @@ impl Subscription {
         if is_planted(Bug::SubscriptionBeginsLate) {
             events.retain(|event| event.revision != 2);
         }
-        match cursor.take(&mut events, page.next_offset) {
+        match cursor.take_page(&mut events, page.next_offset) {
             Ok(()) => Ok(events),
             Err(fault) => Err(self.pages.broken(fault)),
         }

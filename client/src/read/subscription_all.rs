@@ -3,17 +3,17 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use futures::future::{self, BoxFuture, FutureExt};
-use futures::stream::{FuturesUnordered, StreamExt};
 use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1::{CommittedEvent, ErrorReason, Filter};
+use tokio::task::JoinSet;
 use tonic::Code;
 
 use super::pages::Pages;
 use super::{Start, Subscription, VectorCursor};
 use crate::cluster::Cluster;
 use crate::error::CallError;
-use crate::routing::partition_of;
+use crate::limits;
+use crate::routing::narrow_filter;
 use crate::status::own_refusal;
 
 /// The start of a subscription to all partitions.
@@ -31,9 +31,9 @@ pub enum StartAll {
 /// order. Those of different partitions come as they arrive.
 #[derive(Debug)]
 pub struct SubscriptionAll {
-    /// One fetch for each partition. They outlive a call, so that a busy partition does not
-    /// restart the retries and time-outs of the others.
-    fetches: FuturesUnordered<BoxFuture<'static, Fetched>>,
+    /// One fetch for each partition. They are tasks, so that their time-outs measure the nodes,
+    /// and not the time between the subscriber's calls.
+    fetches: JoinSet<Fetched>,
     /// The offset after the last page of each partition.
     offsets: Vec<u64>,
     /// The rest of the last page, and its partition.
@@ -72,14 +72,15 @@ impl SubscriptionAll {
         // The unread pages of many streams fill a connection's HTTP/2 window. On the client's
         // common connections, that would block the calls that a subscriber makes between events.
         let channels = Arc::default();
-        let mut fetches = FuturesUnordered::new();
-        let hunts = filter.iter().flat_map(|filter| &filter.hunts);
-        let homes: Vec<u32> = hunts.map(|hunt| partition_of(hunt, partitions)).collect();
+        // Nor may the unread streams together fill the window, and silence the one that is read.
+        let window_bytes =
+            limits::STREAM_WINDOW_BYTES.min(limits::CONNECTION_WINDOW_BYTES / 2 / partitions);
+        let mut fetches = JoinSet::new();
+        let filter = filter.unwrap_or_default();
         for (partition, offset) in (0..).zip(&offsets) {
-            // A partition refuses a filter that names none of its hunts.
-            if !homes.is_empty() && !homes.contains(&partition) {
+            let Some(filter) = narrow_filter(&filter, partition, partitions) else {
                 continue;
-            }
+            };
             let start = if from == StartAll::End {
                 Start::End
             } else {
@@ -87,19 +88,21 @@ impl SubscriptionAll {
             };
             let mut pages = Pages::new(Arc::clone(cluster), partition, true);
             pages.channels = Arc::clone(&channels);
-            let subscription = Subscription::new(pages, start, filter.clone());
-            fetches.push(fetch_page(partition as usize, subscription).boxed());
+            pages.window_bytes = window_bytes;
+            let subscription = Subscription::new(pages, start, Some(filter));
+            fetches.spawn(fetch_page(partition as usize, subscription));
         }
         // The cursor needs the ends of the logs, which the first pages tell.
         if from == StartAll::End {
             let mut firsts = std::mem::take(&mut fetches);
-            while let Some((partition, subscription, page)) = firsts.next().await {
+            while let Some(fetched) = firsts.join_next().await {
+                let (partition, subscription, page) = fetched.map_err(|_| CallError::Closed)?;
                 let page = page?;
                 let first = page.first().map(|event| event.offset);
                 offsets[partition] = first
                     .or(subscription.next_offset())
                     .expect("a page has come");
-                fetches.push(future::ready((partition, subscription, Ok(page))).boxed());
+                fetches.spawn(std::future::ready((partition, subscription, Ok(page))));
             }
         }
         Ok(Self {
@@ -131,16 +134,16 @@ impl SubscriptionAll {
         if !self.buffer.is_empty() {
             return Ok(std::mem::take(&mut self.buffer).into());
         }
-        let fetched = self.fetches.next().await;
-        let (partition, subscription, page) = fetched.expect("each fetch is followed by another");
+        let fetched = self.fetches.join_next().await;
+        let (partition, subscription, page) =
+            fetched.and_then(Result::ok).ok_or(CallError::Closed)?;
         let next_offset = subscription.next_offset().expect("known since the start");
         self.offsets[partition] = next_offset;
         if is_planted(Bug::CursorTakesOtherProgress) {
             self.offsets.fill(next_offset);
         }
         self.buffered = partition;
-        self.fetches
-            .push(fetch_page(partition, subscription).boxed());
+        self.fetches.spawn(fetch_page(partition, subscription));
         page
     }
 

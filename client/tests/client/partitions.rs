@@ -5,7 +5,7 @@ use std::time::Duration;
 use huntlog_client::proto::{ErrorReason, Filter, ReadRequest};
 use huntlog_client::{
     AppendError, Appended, CallError, Cause, Client, ClientOptions, InvalidBatch, Producer,
-    StartAll, Ticket, event, limits, partition_of, proto,
+    SessionOptions, StartAll, Ticket, event, limits, partition_of, proto,
 };
 use tonic::Code;
 
@@ -187,10 +187,11 @@ async fn refusals_of_misplaced_batches_are_clear_and_the_session_goes_on() {
 }
 
 #[tokio::test]
-async fn a_fenced_producer_opens_no_further_partition() {
+async fn a_fenced_producer_stops_in_every_partition() {
     let (peers, first) = cluster();
     let old = first.session("s").await.expect("opens");
     append(&old, 0).await;
+    append(&old, 2).await;
     let new = client(&peers).session("s").await.expect("opens");
     for partition in [0, 1] {
         append(&new, partition).await;
@@ -202,7 +203,30 @@ async fn a_fenced_producer_opens_no_further_partition() {
             }
         );
     }
-    old.at(2).await.expect_err("fenced");
+    old.at(1).await.expect_err("fenced");
+    let error = submit(&old, 2).await.await.expect_err("fenced elsewhere");
+    assert_eq!(*error.cause(), Cause::Fenced);
+    append(&new, 1).await;
+}
+
+#[tokio::test]
+async fn a_producer_that_opens_all_partitions_cannot_fence_its_successor() {
+    let (peers, first) = cluster();
+    let options = SessionOptions {
+        open_all_partitions: true,
+        ..SessionOptions::default()
+    };
+    let old = first
+        .session_with("s", options.clone())
+        .await
+        .expect("opens");
+    let new = client(&peers)
+        .session_with("s", options)
+        .await
+        .expect("opens");
+    append(&new, 1).await;
+    let error = submit(&old, 1).await.await.expect_err("fenced");
+    assert_eq!(*error.cause(), Cause::Fenced);
     append(&new, 1).await;
 }
 

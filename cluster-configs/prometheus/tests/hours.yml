@@ -164,6 +164,8 @@ tests:
     input_series:
       - {series: 'huntlog_applied_log_index{job="huntlog", instance="n1", partition="0"}', values: 10+0x60}
       - {series: 'huntlog_setting{job="huntlog", instance="n1", key="raft.ignore_digests_through"}', values: 900+0x60}
+      - {series: 'huntlog_setting{job="huntlog", instance="n1", key="raft.ignore_digests_partition"}', values: 0+0x60}
+      - {series: 'huntlog_applied_log_index{job="huntlog", instance="n1", partition="1"}', values: 3+0x60}
     promql_expr_test:
       - expr: group(max_over_time(ALERTS{alertname="HuntlogDigestsIgnored", alertstate="firing"}[4h]))
         eval_time: 4h
@@ -173,6 +175,8 @@ tests:
     input_series:
       - {series: 'huntlog_applied_log_index{job="huntlog", instance="n1", partition="0"}', values: 10+0x60}
       - {series: 'huntlog_setting{job="huntlog", instance="n1", key="raft.ignore_digests_through"}', values: 9+0x60}
+      - {series: 'huntlog_setting{job="huntlog", instance="n1", key="raft.ignore_digests_partition"}', values: 0+0x60}
+      - {series: 'huntlog_applied_log_index{job="huntlog", instance="n1", partition="1"}', values: 3+0x60}
     promql_expr_test:
       - expr: group(max_over_time(ALERTS{alertname="HuntlogDigestsIgnored", alertstate="firing"}[4h]))
         eval_time: 4h

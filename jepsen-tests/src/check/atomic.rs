@@ -25,7 +25,7 @@ pub(super) fn check(index: &Index<'_>, violations: &mut Vec<Violation>) {
 }
 
 /// The appends of one batch.
-struct Batch<'a> {
+struct RecordedBatch<'a> {
     /// The batch size that each of the appends records.
     size: u64,
     /// One append for each value, in the order in which they were sent.
@@ -34,7 +34,7 @@ struct Batch<'a> {
 
 /// Groups the appends of one key by batch. A sequence number that is reused in another epoch
 /// counts as a separate batch. I3 checks that at most one of the two batches is applied.
-fn batches<'a>(key: &'a Key<'a>) -> Vec<Batch<'a>> {
+fn batches<'a>(key: &'a Key<'a>) -> Vec<RecordedBatch<'a>> {
     let mut batches: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for append in &key.appends {
         let op = append.op;
@@ -45,11 +45,11 @@ fn batches<'a>(key: &'a Key<'a>) -> Vec<Batch<'a>> {
     }
     batches
         .into_iter()
-        .map(|((.., size), appends)| Batch { size, appends })
+        .map(|((.., size), appends)| RecordedBatch { size, appends })
         .collect()
 }
 
-impl Batch<'_> {
+impl RecordedBatch<'_> {
     fn name(&self) -> String {
         let op = self.appends[0].op;
         format!("{} {}", op.producer, op.seq)

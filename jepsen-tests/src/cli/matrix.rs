@@ -112,6 +112,7 @@ enum CellResult {
 }
 
 pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Ending, Failure> {
+    // Choose the cells.
     let (default_workloads, default_nemeses, default_counts, default_time) = match arguments.short {
         true => (
             vec![Workload::Log],
@@ -130,6 +131,8 @@ pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Endi
     let nemeses = or(&arguments.nemesis, default_nemeses);
     let counts = or(&arguments.partitions, default_counts);
     let time = Duration::from_secs(arguments.time.unwrap_or(default_time));
+
+    // Run them, and print and save each as soon as it ends.
     let mut cells = Vec::new();
     let mut stdout = io::stdout().lock();
     let header = [

@@ -31,7 +31,7 @@ const NOT_VALID: [(Ending, &str); 3] = [
 impl Tally {
     /// Counts the result of a seed. If the seed is not valid, the result is also
     /// printed.
-    pub(super) fn take(&mut self, run: SeedRun, outcome: Result<Outcome, NoOutcome>) {
+    pub(super) fn count_run(&mut self, run: SeedRun, outcome: Result<Outcome, NoOutcome>) {
         self.seeds += 1;
         let (ending, faults) = match outcome {
             Err(reason) => (Ending::Failed, vec![reason.to_string()]),
@@ -238,8 +238,8 @@ mod tests {
         assert!(lines.contains(&columns("fenced 0")), "{text}");
 
         let mut tally = Tally::default();
-        tally.take(run, Ok(one));
-        tally.take(run, Ok(outcome(&[("fenced", 3), ("duplicates", 9)])));
+        tally.count_run(run, Ok(one));
+        tally.count_run(run, Ok(outcome(&[("fenced", 3), ("duplicates", 9)])));
         let text = said(|to| tally.print(Duration::from_secs(1), to));
         assert!(text.contains("never happened: who\n"), "{text}");
         assert!(
@@ -263,13 +263,13 @@ mod tests {
             outcome
         };
         let mut tally = Tally::default();
-        tally.take(run(1), Ok(outcome(&[])));
+        tally.count_run(run(1), Ok(outcome(&[])));
         assert_eq!(tally.ending(), Ending::Valid);
-        tally.take(run(2), Ok(with("no verdict: 3 ok operations")));
+        tally.count_run(run(2), Ok(with("no verdict: 3 ok operations")));
         assert_eq!(tally.ending(), Ending::NoVerdict);
-        tally.take(run(3), Err(NoOutcome::Hangs(Duration::from_secs(120))));
+        tally.count_run(run(3), Err(NoOutcome::Hangs(Duration::from_secs(120))));
         assert_eq!(tally.ending(), Ending::Failed);
-        tally.take(run(4), Ok(with("I3: it was applied twice")));
+        tally.count_run(run(4), Ok(with("I3: it was applied twice")));
         assert_eq!(tally.ending(), Ending::Invalid);
         let text = said(|to| tally.print(Duration::from_secs(1), to));
         for line in [

@@ -204,13 +204,13 @@ async fn connect(near: TcpStream, to: u64, shared: Arc<Shared>) {
     let (far_read, far_write) = far.into_split();
     // The connection ends when one direction does.
     tokio::select! {
-        () = pass(near_read, far_write, &shared) => {}
-        () = pass(far_read, near_write, &shared) => {}
+        () = pass_bytes(near_read, far_write, &shared) => {}
+        () = pass_bytes(far_read, near_write, &shared) => {}
     }
 }
 
 /// Passes bytes on until either end is gone.
-async fn pass(mut read: OwnedReadHalf, mut write: OwnedWriteHalf, shared: &Shared) {
+async fn pass_bytes(mut read: OwnedReadHalf, mut write: OwnedWriteHalf, shared: &Shared) {
     let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES);
     let receive = async move {
         let mut last = Instant::now();

@@ -21,7 +21,7 @@ use super::faults::Fault;
 use super::interpose;
 use super::meddler::{Meddler, Mischief};
 use super::nemesis::{NEW, Nemesis, earlier_release};
-use super::net::Link;
+use super::net::LinkQuality;
 use super::node::Setup;
 use super::random::Random;
 use super::trace::{Panic, Trace};
@@ -85,9 +85,9 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         partitions,
         balance_after_seconds: *random.pick(&[0, 1, 3, 10]),
     };
-    let usual = Link {
+    let usual = LinkQuality {
         latency: Duration::from_micros(100)..Duration::from_micros(300 + random.below(3_000)),
-        ..Link::default()
+        ..LinkQuality::default()
     };
     // A favoured fault may need the middlebox.
     let meddler = (random.one_in(2) || plan.favoured.is_some())
@@ -243,6 +243,7 @@ fn timers(random: &mut Random) -> RaftConfig {
         election_min_ms,
         election_max_ms,
         ignore_digests_through: 0,
+        ignore_digests_partition: 0,
     }
 }
 

@@ -1,6 +1,7 @@
 //! I7: a node stops when its state differs from a digest in the log, and names the log
 //! index.
 
+use bytes::Bytes;
 use huntlog_jepsen::{Cluster, NodeProcess};
 use huntlog_machine::{Digest, DigestCheck, EntryBuilder, LATEST_LEVEL};
 use huntlog_storage::{LogEntry, LogId, Options, PartitionId, Storage};
@@ -11,6 +12,22 @@ use crate::support::ended;
 /// Appends an entry with a wrong digest to a stopped node's log, as a leader with a different
 /// state would. Returns the entry before it, which the digest is about.
 pub(crate) fn append_wrong_digest(node: &NodeProcess, partition: u32) -> LogId {
+    append_entry(node, partition, |last| {
+        let check = DigestCheck {
+            index: last.index,
+            digest: Digest([7; 16]),
+        };
+        EntryBuilder::new(0, Some(check)).finish()
+    })
+}
+
+/// Appends an entry to a stopped node's log, and returns the entry before it, which `payload`
+/// is given too.
+pub(crate) fn append_entry(
+    node: &NodeProcess,
+    partition: u32,
+    payload: impl Fn(LogId) -> Bytes,
+) -> LogId {
     let data_dir = node.spec().data_dir();
     let options = Options {
         data_version_max: LATEST_LEVEL,
@@ -19,16 +36,12 @@ pub(crate) fn append_wrong_digest(node: &NodeProcess, partition: u32) -> LogId {
     let (storage, _) = Storage::open(&data_dir, options).expect("it is closed");
     let log = storage.partition(PartitionId(partition));
     let last = log.last().expect("it is not empty");
-    let check = DigestCheck {
-        index: last.index,
-        digest: Digest([7; 16]),
-    };
     let entry = LogEntry {
         id: LogId {
             index: last.index + 1,
             ..last
         },
-        payload: EntryBuilder::new(0, Some(check)).finish(),
+        payload: payload(last),
     };
     log.append(vec![entry], Box::new(|_| {}));
     log.wait_durable(last.index + 1).expect("the disk works");

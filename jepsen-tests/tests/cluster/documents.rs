@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 const TLS_PAGE: &str = "cluster-configs/operating/tls.md";
+const PARTITIONS_PAGE: &str = "cluster-configs/operating/partitions.md";
 const ACCESS_PAGE: &str = "cluster-configs/operating/access.md";
 
 /// A test program for the producer in client/README.md. The producer must survive a lost
@@ -186,7 +187,9 @@ async fn check(page: &str) {
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
     let mut all: Vec<Block> = match page {
-        "README.md" | "cluster-configs/operating/install.md" | TLS_PAGE => Vec::new(),
+        "README.md" | "cluster-configs/operating/install.md" | TLS_PAGE | PARTITIONS_PAGE => {
+            Vec::new()
+        }
         ACCESS_PAGE => {
             let mut tls = blocks(TLS_PAGE);
             let healthy = tls.iter().position(|it| it.shown.starts_with("healthy"));
@@ -230,6 +233,7 @@ async fn the_operators_commands_work() {
         "run",
         "monitoring",
         "members",
+        "partitions",
         "repair",
         "exit-statuses",
     ] {

@@ -139,9 +139,7 @@ impl Access {
             return Ok(access);
         }
         let located = faults.iter().take(FAULTS_MAX).map(|(span, fault)| {
-            let before = text.get(..span.start).unwrap_or(text);
-            let line = before.matches('\n').count() + 1;
-            let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
+            let (line, column) = line_and_column(text, span.start);
             let fault = &fault[..fault.floor_char_boundary(FAULT_BYTES_MAX)];
             format!("{}:{line}:{column}: {fault}", path.display())
         });
@@ -313,4 +311,13 @@ fn facts_of(identity: &Identity) -> [String; 8] {
 fn digest_of(lines: impl Iterator<Item = String>) -> u64 {
     let hash = Sha256::digest(Vec::from_iter(lines).join("\n"));
     u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
+}
+
+/// Returns the line and the column of the byte `offset`, both counted from 1. The column
+/// counts characters.
+#[must_use]
+pub fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
+    let before = text.get(..offset).unwrap_or(text);
+    let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
+    (before.matches('\n').count() + 1, column)
 }

@@ -9,6 +9,7 @@ mod tests;
 
 pub use file::{
     Access, AccessError, IDENTITIES_MAX, TOKEN_PREFIX, TokenHash, check_name, hash_token,
+    line_and_column,
 };
 pub use identity::{Forbidden, Identity, LOCAL, Quota, Scope};
 pub use methods::{METHODS, Permission, Role};

@@ -170,7 +170,7 @@ conditions! {
     PartitionQuarantined = "partition_quarantined", Critical as Warning {
         meaning: "A node has stopped a partition, because its state differs from another node's",
         impact: "The partition has one replica less, and stops if a majority of them does. The \
-            node serves its other partitions.",
+            node serves its other partitions, but its retention frees no more disk space.",
         next_step: "Keep the data directories, and report it with a bundle. The node's \
             message says how to tell which side is wrong, and how to repair it.",
         command: "huntctl debug bundle huntlog.tar.gz",

@@ -93,6 +93,18 @@ pub enum ApplyError {
     },
 }
 
+impl ApplyError {
+    /// Whether the content of an entry is at fault, and not the node that applies it. Such a fault
+    /// says nothing about the node's other partitions.
+    #[must_use]
+    pub fn is_of_entry(&self) -> bool {
+        matches!(
+            self,
+            Self::Decode { .. } | Self::AboveLevel { .. } | Self::DigestMismatch { .. }
+        )
+    }
+}
+
 /// Numbers for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counters {

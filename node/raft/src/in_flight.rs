@@ -55,7 +55,7 @@ impl InFlight {
     /// Waits until the budget has `bytes` free, and reserves them. A request larger than the
     /// whole budget waits until no other is in flight. Returns `None` once [`InFlightAnswers`]
     /// is dropped.
-    pub(super) async fn take(&self, bytes: usize) -> Option<()> {
+    pub(super) async fn reserve_bytes(&self, bytes: usize) -> Option<()> {
         let bytes = u32::try_from(bytes)
             .unwrap_or(u32::MAX)
             .min(self.room_bytes);
@@ -107,7 +107,7 @@ mod tests {
     fn requests_wait_until_those_before_them_are_answered() {
         let requests = InFlight::new(100, Intake::default().bytes);
         let answers = requests.clone().answers();
-        let takes = |bytes| requests.take(bytes).now_or_never();
+        let takes = |bytes| requests.reserve_bytes(bytes).now_or_never();
         assert_eq!(takes(60), Some(Some(())));
         assert_eq!(takes(0), Some(Some(())));
         assert_eq!(takes(40), Some(Some(())));
@@ -124,19 +124,19 @@ mod tests {
     fn one_that_is_larger_than_the_room_goes_alone() {
         let requests = InFlight::new(100, Intake::default().bytes);
         let answers = requests.clone().answers();
-        assert_eq!(requests.take(1).now_or_never(), Some(Some(())));
-        assert_eq!(requests.take(1_000).now_or_never(), None);
+        assert_eq!(requests.reserve_bytes(1).now_or_never(), Some(Some(())));
+        assert_eq!(requests.reserve_bytes(1_000).now_or_never(), None);
         answers.answered();
-        assert_eq!(requests.take(1_000).now_or_never(), Some(Some(())));
-        assert_eq!(requests.take(1).now_or_never(), None);
+        assert_eq!(requests.reserve_bytes(1_000).now_or_never(), Some(Some(())));
+        assert_eq!(requests.reserve_bytes(1).now_or_never(), None);
     }
 
     #[test]
     fn nobody_waits_for_answers_that_do_not_come() {
         let requests = InFlight::new(100, Intake::default().bytes);
         let answers = requests.clone().answers();
-        assert_eq!(requests.take(100).now_or_never(), Some(Some(())));
-        let mut waiting = Box::pin(requests.take(1));
+        assert_eq!(requests.reserve_bytes(100).now_or_never(), Some(Some(())));
+        let mut waiting = Box::pin(requests.reserve_bytes(1));
         assert_eq!((&mut waiting).now_or_never(), None);
         drop(answers);
         assert_eq!(waiting.now_or_never(), Some(None));
@@ -146,11 +146,11 @@ mod tests {
     fn streams_share_the_node_s_room_and_give_it_back_when_they_end() {
         let node = Arc::new(Semaphore::new(150));
         let [first, second] = [(); 2].map(|()| InFlight::new(100, node.clone()));
-        assert_eq!(first.take(100).now_or_never(), Some(Some(())));
-        let mut waiting = Box::pin(second.take(100));
+        assert_eq!(first.reserve_bytes(100).now_or_never(), Some(Some(())));
+        let mut waiting = Box::pin(second.reserve_bytes(100));
         assert_eq!((&mut waiting).now_or_never(), None);
         assert_eq!(
-            first.take(0).now_or_never(),
+            first.reserve_bytes(0).now_or_never(),
             Some(Some(())),
             "a heartbeat never waits"
         );

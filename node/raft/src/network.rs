@@ -236,6 +236,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                 return Ok(Box::pin(input.then(move |request| link.send_beat(request)))
                     as BoxStream<'s, _>);
             }
+
+            // Open a stream. Only its first request has the header.
             let mut client = self.client(self.purpose)?;
             let partition = self.partition;
             let sent = Arc::new(AtomicU64::new(0));
@@ -270,6 +272,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                 }
             };
             self.failures = 0;
+
+            // Pass the answers on, up to the first failure or conflict.
             let answers = Answers {
                 link: self,
                 incoming,

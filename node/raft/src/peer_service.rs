@@ -380,7 +380,7 @@ async fn take_room(
         Payload::Blank | Payload::Membership(_) => 0,
     };
     let bytes = request.entries.iter().map(payload_bytes).sum();
-    in_flight.take(bytes).await?;
+    in_flight.reserve_bytes(bytes).await?;
     Some(request)
 }
 

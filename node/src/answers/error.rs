@@ -34,11 +34,13 @@ pub(crate) enum ApiError {
         partitions: u32,
     },
     /// This node has stopped its replica of the partition.
-    #[error("this node has stopped partition {0}, whose state differs from that of other nodes")]
-    Quarantined(PartitionId),
-    /// A filter names only hunts of other partitions. `hunt` is the first of them.
     #[error(
-        "no hunt of the filter is in this partition: `{hunt}` belongs to partition {partition} of {partitions}"
+        "this node has stopped partition {0}, whose state would differ from that of other nodes"
+    )]
+    Quarantined(PartitionId),
+    /// A filter names hunts of other partitions. `hunt` is the first of them.
+    #[error(
+        "the filter names a hunt of another partition: `{hunt}` belongs to partition {partition} of {partitions}"
     )]
     NotHere {
         hunt: String,
@@ -283,14 +285,11 @@ impl Resource {
                 "this connection has {} MiB of appends in flight, its limit",
                 limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX >> 20
             ),
-            Self::PartitionShare => format!(
-                "one partition may have {} MiB of appends in flight on a connection, and {} batches on a stream",
-                limits::CONNECTION_PARTITION_BYTES_MAX >> 20,
-                limits::APPEND_STREAM_PARTITION_BATCHES_MAX
-            ),
+            Self::PartitionShare => "one partition's appends may hold no more of a connection or a stream than they leave free".to_owned(),
             Self::Watchers => format!(
-                "this node has {} watchers of the cluster, its limit",
-                limits::CLUSTER_WATCHERS_MAX
+                "this node takes {} watchers of the cluster, and {} on one connection",
+                limits::CLUSTER_WATCHERS_MAX,
+                limits::CLUSTER_WATCHERS_PER_CONNECTION_MAX
             ),
             Self::ForwardedReads => format!(
                 "this node passes on {} reads of what only others keep, its limit",

@@ -180,6 +180,7 @@ impl Told {
 
     fn of(error: &ApiError) -> Self {
         match error {
+            // The request has not found its partition or its leader.
             ApiError::Starting | ApiError::Waiting(_) => table::STARTING.into(),
             ApiError::Stopping | ApiError::Drained => table::DRAINING.into(),
             ApiError::UnknownPartition {
@@ -197,6 +198,7 @@ impl Told {
             ApiError::Invalid(_) => table::INVALID.into(),
             ApiError::NoLeader => table::NO_LEADER.into(),
             ApiError::NotLeader { leader, address } => Self::leader(*leader, address.as_deref()),
+            // Writes.
             ApiError::Write(error) => Self::write(error),
             ApiError::Refused(refusal) => Self::refusal(refusal),
             ApiError::SessionRefused(refusal) => match refusal {
@@ -219,6 +221,7 @@ impl Told {
             }
             .with("leader_id", leader)
             .with("leader_address", address),
+            // The caller's rights.
             ApiError::Unauthenticated(_) => table::UNAUTHENTICATED.into(),
             ApiError::Forbidden {
                 identity,
@@ -250,6 +253,7 @@ impl Told {
             ApiError::ForwardedElsewhere { .. } | ApiError::NotAMember(_) => {
                 table::FORWARDED_ELSEWHERE.into()
             }
+            // Reads, and the limits of time and room.
             ApiError::KeptElsewhere { .. } => table::KEPT_ELSEWHERE.into(),
             ApiError::HolderLost { .. } => table::HOLDER_LOST.into(),
             ApiError::Deadline => table::DEADLINE.into(),
@@ -281,6 +285,7 @@ impl Told {
                 .with("player", player),
             ApiError::TooMuch { .. } => table::OVERLOADED.into(),
             ApiError::Stalled { next_offset } => table::STALLED.with("next_offset", next_offset),
+            // Administration, and the cluster as a whole.
             ApiError::Admin(error) => Self::admin(error),
             ApiError::Member(error) => Self::member(error),
             ApiError::Init(error) => match error {

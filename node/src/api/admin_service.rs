@@ -14,7 +14,7 @@ use super::cluster_watch::{ClusterReports, ClusterWatch};
 use super::reading::{duration_to_proto, read_mark};
 use crate::answers::{ApiError, Operation};
 use crate::cluster::{MemberChanger, drain_partitions, transfer_leader};
-use crate::gate::{Call, NodeContext, Route, forward_unary};
+use crate::gate::{Call, ConnectionInfo, NodeContext, Route, forward_unary};
 use crate::partition::Partition;
 use crate::telemetry::{HealthState, Trouble};
 use crate::wire::{ReadLevel, fill_page, page, session_to_proto, timestamp_of_ms};
@@ -204,10 +204,14 @@ impl AdminService for AdminApi {
 
     async fn watch_cluster(
         &self,
-        _request: Request<v1::WatchClusterRequest>,
+        request: Request<v1::WatchClusterRequest>,
     ) -> Result<Response<ClusterReports>, Status> {
+        let connection = request.extensions().get::<ConnectionInfo>();
         self.watch
-            .open_stream(self.context.clone())
+            .open_stream(
+                self.context.clone(),
+                connection.and_then(|it| it.share.as_ref()),
+            )
             .map(Response::new)
             .map_err(|error| error.into_status(Operation::Read))
     }

@@ -16,7 +16,7 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::Status;
 
 use crate::answers::{ApiError, Operation, Resource};
-use crate::gate::NodeContext;
+use crate::gate::{ConnectionShare, NodeContext};
 use crate::limits;
 use crate::partitions::Partitions;
 
@@ -37,16 +37,18 @@ impl ClusterWatch {
     pub(super) fn open_stream(
         &self,
         context: Arc<NodeContext>,
+        connection: Option<&ConnectionShare>,
     ) -> Result<ClusterReports, ApiError> {
         context.check_started()?;
         if context.service().is_draining() {
             return Err(context.why_draining());
         }
+        let permit = connection.map(ConnectionShare::count_watcher).transpose()?;
         let reporter = self.share_reporter(&context)?;
         let reports = WatchStream::new(reporter.reports.clone());
         let end = async move {
             context.drained().await;
-            drop(reporter);
+            drop((reporter, permit));
             Err(context.why_draining().into_status(Operation::Read))
         };
         // The transport ends a stream at its first error.

@@ -106,10 +106,9 @@ impl EventService for EventApi {
                 .map(Response::new)
                 .map_err(refused),
             Route::Forward(leader) => {
-                let _room = self
-                    .context
+                let _room = partition
                     .reserve_append(request.encoded_len())
-                    .map_err(refused)?;
+                    .map_err(|error| refused(error.into()))?;
                 forward_unary(
                     self.context.peers(),
                     partition.metrics(),
@@ -157,7 +156,9 @@ impl EventService for EventApi {
                 let needed = request.batch.as_ref().map_or(FIRST_LEVEL, level_needed);
                 let understood = partition.check_leaders_level(leader.id, needed);
                 understood.map_err(|error| refused(error.into()))?;
-                let _room = self.context.reserve_append(trace.bytes).map_err(refused)?;
+                let _room = partition
+                    .reserve_append(trace.bytes)
+                    .map_err(|error| refused(error.into()))?;
                 trace.forward_to(leader.id);
                 let answer = forward_unary(
                     self.context.peers(),

@@ -92,7 +92,7 @@ pub(super) async fn start_read(
     let partition = context.to_read(PartitionId(request.partition))?;
     let filter = filter_from_proto(request.filter)?;
     call.caller.check_filter(asked.filter.as_ref())?;
-    check_any_hunt_here(&filter, &partition)?;
+    check_hunts_here(&filter, &partition)?;
     let slot = OpenStream::new(context, context.reserve_read()?, Resource::Reads);
     let level = consistency_from_proto(request.consistency);
     let end = read_mark(&partition, level, &call).await?;
@@ -172,7 +172,7 @@ pub(super) async fn start_subscribe(
     let start = request.start.ok_or_else(missing_start)?;
     let filter = filter_from_proto(request.filter)?;
     call.caller.check_filter(asked.filter.as_ref())?;
-    check_any_hunt_here(&filter, &partition)?;
+    check_hunts_here(&filter, &partition)?;
     let slot = OpenStream::new(
         context,
         context.reserve_subscriber()?,
@@ -224,12 +224,12 @@ pub(super) async fn start_subscribe(
     Ok(Begun::Here(stream))
 }
 
-/// Refuses a filter that names only hunts of other partitions. No event could ever pass it.
-fn check_any_hunt_here(filter: &Filter, partition: &Partition) -> Result<(), ApiError> {
+/// Refuses a filter that names a hunt of another partition, whose events would be missing.
+fn check_hunts_here(filter: &Filter, partition: &Partition) -> Result<(), ApiError> {
     let partitions = partition.count();
     let is_here = |hunt: &String| partition_of(hunt, partitions) == partition.id();
-    match filter.hunts.first() {
-        Some(hunt) if !filter.hunts.iter().any(is_here) => Err(ApiError::NotHere {
+    match filter.hunts.iter().find(|hunt| !is_here(hunt)) {
+        Some(hunt) => Err(ApiError::NotHere {
             hunt: hunt.clone(),
             partition: partition_of(hunt, partitions),
             partitions,

@@ -965,7 +965,7 @@ async fn watchers_of_the_cluster_lock_nobody_out() {
 async fn watchers_of_the_cluster_are_limited() {
     let cluster = Cluster::start().await;
     let watch = cluster_watch::ClusterWatch::default();
-    let open = || watch.open_stream(cluster.context.clone());
+    let open = || watch.open_stream(cluster.context.clone(), None);
     let mut watchers =
         Vec::from_iter((0..limits::CLUSTER_WATCHERS_MAX).map(|_| open().expect("room")));
     assert_eq!(open().err().map(|error| error.reason()), Some("OVERLOADED"));

@@ -12,6 +12,7 @@ use std::time::Duration;
 use huntlog_raft::{Ballot, NodeId, PartitionId};
 use tokio::time::Instant;
 
+use super::hello::{greet_member, runs_partition};
 use super::state::ClusterState;
 use crate::limits;
 use crate::partition::{Partition, turn_of};
@@ -37,6 +38,10 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
 
         // Count the leaders, and find the partitions that this node could give away.
         let all = cluster.partitions().all();
+        if all.len() < cluster.partitions().count() as usize {
+            // A plan without the quarantined partitions would undo those of the other nodes.
+            continue;
+        }
         let mut movable = Vec::new();
         for (id, partition) in all.iter() {
             let state = partition.group().state();
@@ -71,7 +76,7 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
                     let turn = |node| turn_of(partition.id(), &voters, node);
                     (turn(to), Reverse(turn(own)))
                 })?;
-                Some(hand_over(movable.remove(position), to))
+                Some(hand_over(&cluster, movable.remove(position), to, is_new))
             });
         let transfers: Vec<_> = transfers.take(limits::TRANSFERS_MAX).collect();
         futures::future::join_all(transfers).await;
@@ -89,7 +94,30 @@ fn can_take(partition: &Partition, node: NodeId) -> bool {
         && !lead.drained_nodes().contains(&node)
 }
 
-async fn hand_over(partition: &Partition, to: NodeId) {
+/// Asks `node` whether it can lead. The periodic hellos are too old for that: a node that has
+/// just given its partitions away, to stop or to drain, looks like the one that leads fewest.
+async fn is_willing(
+    cluster: &ClusterState,
+    partition: &Partition,
+    node: NodeId,
+    is_new: bool,
+) -> bool {
+    let Some(member) = partition.group().state().node(node).cloned() else {
+        return false;
+    };
+    let own = cluster.identity().local();
+    let answer = greet_member(&own, cluster.peers(), node, &member).await;
+    answer.is_ok_and(|answer| {
+        (is_new || answer.fit_to_lead)
+            && !answer.draining
+            && runs_partition(&answer, partition.id())
+    })
+}
+
+async fn hand_over(cluster: &ClusterState, partition: &Partition, to: NodeId, is_new: bool) {
+    if !is_willing(cluster, partition, to, is_new).await {
+        return;
+    }
     let id = partition.id().0;
     match partition.lead().transfer(&[to].into()).await {
         Ok(_) => {

@@ -472,6 +472,12 @@ pub fn take_adoption(
     }
     let refused = |fault: IdentityFault| tonic::Status::failed_precondition(fault.to_string());
     let level = request.feature_level.max(FIRST_LEVEL);
+    if level > own.levels.max {
+        return refuse(format!(
+            "this node's release reads feature levels up to {}, the cluster has {level}",
+            own.levels.max
+        ));
+    }
     // Do nothing if both the cluster and its initial feature level are already stored. A node
     // that joined by polling its peers has the cluster's id, but learns the level only from
     // this request.

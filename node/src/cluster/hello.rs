@@ -77,6 +77,11 @@ pub(super) fn levels_told(answer: &peer::HelloResponse) -> LevelRange {
     }
 }
 
+/// Whether the answering node votes in `partition`. One that has quarantined it still answers.
+pub(super) fn runs_partition(answer: &peer::HelloResponse, partition: PartitionId) -> bool {
+    answer.partition_count <= 1 || answer.levels.iter().any(|it| it.partition == partition.0)
+}
+
 /// Asks the member `id` for its identity, and accepts no other node's answer.
 ///
 /// # Errors

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::client_port::{ClientPort, ask_client_port, nobody_at};
 use super::formation::give_cluster;
-use super::hello::{Whom, greet_member, levels_told, say_hello};
+use super::hello::{Whom, greet_member, levels_told, runs_partition, say_hello};
 use super::levels::level_in_force;
 use super::member_error::MemberError;
 use super::quorum::keeps_quorum;
@@ -24,7 +24,7 @@ use crate::limits;
 use crate::partition::{AdminError, Partition};
 use huntlog_raft::{
     GroupState, LocalIdentity, MemberNode, Members, MembersChange, NodeId, PROTOCOL_VERSION,
-    ProposeError, Stopped, member_to_proto,
+    PartitionId, ProposeError, Stopped, member_to_proto,
 };
 
 /// Outcome of a change.
@@ -371,7 +371,8 @@ impl MemberChanger {
             .filter(|(id, _)| **id != own.node_id)
             .map(async |(id, node)| {
                 let silent = match greet_member(&own, self.state.peers(), *id, node).await {
-                    Ok(_) => return Some(*id),
+                    Ok(answer) if runs_partition(&answer, PartitionId(0)) => return Some(*id),
+                    Ok(_) => "it does not run partition 0".to_owned(),
                     Err(silent) => silent,
                 };
                 let address = &node.peer_address;

@@ -127,9 +127,7 @@ impl ClusterState {
                 "partitions {behind:?} have not followed yet, and will by themselves; keep node {node} running until `huntctl member list` shows none behind"
             )
         } else if stage == Stage::Removed && !self.partitions().quarantined().is_empty() {
-            format!(
-                "this node cannot see into the partitions that it has quarantined; node {node} ends by itself once no partition needs it"
-            )
+            "this node cannot see into the partitions that it has quarantined; repair them, or transfer the leadership of partition 0 to a node that runs them all".to_owned()
         } else {
             return Ok(());
         };

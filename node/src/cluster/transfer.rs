@@ -4,7 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use super::hello::greet_member;
+use huntlog_proto::peer;
+
+use super::hello::{greet_member, runs_partition};
 use crate::limits;
 use crate::partition::{AdminError, Partition};
 use crate::partitions::Partitions;
@@ -18,28 +20,39 @@ struct Others {
     silent: BTreeSet<NodeId>,
 }
 
+/// Sends a hello to the other voters of `partition`, and returns the answers that arrive.
+async fn ask_voters(partition: &Partition, peers: &Peers) -> Vec<peer::HelloResponse> {
+    let own = peers.identity();
+    let members = partition.group().state().members();
+    let questions = members
+        .nodes
+        .iter()
+        .filter(|(id, _)| **id != own.node_id && members.voters.contains(id))
+        .map(|(id, node)| greet_member(&own, peers, *id, node));
+    futures::future::join_all(questions)
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
 impl Others {
-    async fn ask(partition: &Partition, peers: &Peers) -> Self {
-        let own = peers.identity();
-        let members = partition.group().state().members();
-        let questions = members
-            .nodes
-            .iter()
-            .filter(|(id, _)| **id != own.node_id && members.voters.contains(id))
-            .map(async |(id, node)| (*id, greet_member(&own, peers, *id, node).await));
-        let mut others = Self::default();
-        for (id, answer) in futures::future::join_all(questions).await {
-            let kind = match answer {
-                Ok(answer) => {
-                    partition.lead().note_drained(id, answer.draining);
-                    match answer.draining {
-                        true => &mut others.drained,
-                        false => &mut others.in_service,
-                    }
-                }
-                Err(_) => &mut others.silent,
-            };
-            kind.insert(id);
+    /// Groups the voters of `partition`, and notes there which are drained.
+    fn group_voters(partition: &Partition, answers: &[peer::HelloResponse]) -> Self {
+        let mut others = Self {
+            silent: partition.group().state().voters(),
+            ..Self::default()
+        };
+        others.silent.remove(&partition.group().node_id());
+        for answer in answers {
+            let id = NodeId(answer.node_id);
+            if runs_partition(answer, partition.id()) && others.silent.remove(&id) {
+                partition.lead().note_drained(id, answer.draining);
+                match answer.draining {
+                    true => others.drained.insert(id),
+                    false => others.in_service.insert(id),
+                };
+            }
         }
         others
     }
@@ -88,7 +101,7 @@ pub async fn transfer_leader(
             return Err(AdminError::NoVoter(to));
         }
     }
-    let others = Others::ask(partition, peers).await;
+    let others = Others::group_voters(partition, &ask_voters(partition, peers).await);
     let successors = match to {
         Some(to) if others.drained.contains(&to) => return Err(AdminError::Drained(to)),
         Some(to) if others.in_service.contains(&to) => BTreeSet::from([to]),
@@ -115,19 +128,22 @@ pub async fn drain_partitions(partitions: &Partitions, peers: &Peers) -> Result<
     let Some(first) = all.iter().find(|partition| !partition.lead().is_drained()) else {
         return Ok(());
     };
-    let others = Others::ask(first, peers).await;
-    let votes = first
-        .group()
-        .state()
-        .voters()
-        .contains(&peers.identity().node_id);
-    if votes && others.in_service.is_empty() {
-        return Err(AdminError::LastInService(others.unfit()));
+    let answers = ask_voters(first, peers).await;
+    let mut successors = Vec::new();
+    for partition in &all {
+        let others = Others::group_voters(partition, &answers);
+        let votes = partition
+            .group()
+            .state()
+            .voters()
+            .contains(&peers.identity().node_id);
+        if votes && others.in_service.is_empty() {
+            return Err(AdminError::LastInService(others.unfit()));
+        }
+        successors.push((partition.lead(), others.in_service));
     }
-    for some in all.chunks(limits::TRANSFERS_MAX) {
-        let drained = some
-            .iter()
-            .map(|partition| partition.lead().drain(&others.in_service));
+    for some in successors.chunks(limits::TRANSFERS_MAX) {
+        let drained = some.iter().map(|(lead, others)| lead.drain(others));
         if let Some(error) = futures::future::join_all(drained)
             .await
             .into_iter()

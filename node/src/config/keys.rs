@@ -209,10 +209,12 @@ keys! {
         /// Apply entries up to this log index even if the leader's digest in them differs
         /// from this node's; 0 compares all digests.
         ignore_digests_through: u64 = Ok(0), number(0, i64::MAX as u64);
+        /// The partition to which raft.ignore_digests_through applies.
+        ignore_digests_partition: u64 = Ok(0), number(0, (huntlog_ids::PARTITIONS_MAX - 1).into());
     }
     /// The triggers of a snapshot. A snapshot is taken when the first of them is reached.
     snapshot: SnapshotConfig {
-        /// A snapshot is taken after this many bytes of log.
+        /// A snapshot is taken after this many bytes of log, of all partitions together.
         every_bytes: u64 = Ok(256 << 20), number(1 << 20, 1 << 40);
         /// A snapshot is also taken after this many seconds, if there are new entries.
         every_seconds: u64 = Ok(600), number(1, 7 * 24 * 3600);

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::PathBuf;
 
+use huntlog_access::line_and_column;
 use toml::de::{DeTable, DeValue};
 
 use super::fault::{Findings, Location, hint};
@@ -179,15 +180,6 @@ fn add_entries<'a>(
             _ => findings.unknown(place, "key", &path, paths()),
         }
     }
-}
-
-/// Returns the line and the column of the byte `offset`, both counted from 1. The column
-/// counts characters.
-fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
-    let before = text.get(..offset).unwrap_or(text);
-    let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-    let line = before.matches('\n').count() + 1;
-    (line, before[line_start..].chars().count() + 1)
 }
 
 #[cfg(test)]

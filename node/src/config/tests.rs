@@ -345,6 +345,8 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
         "/data",
         "quay",
         members,
+        "12",
+        "30",
         "127.0.0.1:1",
         "127.0.0.1:2",
         "127.0.0.1:3",
@@ -365,6 +367,7 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
         "20",
         "40",
         "7",
+        "3",
         "1048576",
         "5",
         "86400",
@@ -394,6 +397,7 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
     assert_eq!(config.audit_path(), Path::new("/audit.log"));
     assert_eq!(config.admin.hosts, ["a.example", "b.example"]);
     assert_eq!(config.raft.election_max_ms, 40);
+    assert_eq!(config.cluster.partitions, 12);
     assert_eq!(config.raft.ignore_digests_through, 7);
     assert_eq!(config.snapshot.every_seconds, 5);
     assert_eq!(config.retention.max_age_seconds, 24 * 60 * 60);

@@ -75,7 +75,7 @@ impl Acceptor {
                     }
                 }
             }
-            let place = self.slots.take().await;
+            let place = self.slots.take_slot().await;
             if let Some((stream, address)) = self.arrived.take() {
                 return Connection::new(stream, Some(address), place, self.clients.clone());
             }
@@ -133,7 +133,12 @@ impl Connection {
 
     /// Wraps a connection that this node has made, so that it can be closed like an accepted one.
     pub(super) async fn dialled(stream: Box<dyn ByteStream>, handshake: Handshake) -> Self {
-        let mut connection = Self::new(stream, None, ConnectionSlots::new(1).take().await, None);
+        let mut connection = Self::new(
+            stream,
+            None,
+            ConnectionSlots::new(1).take_slot().await,
+            None,
+        );
         connection.pass = Pass::new(None, Some(handshake), connection.place.usage.clone());
         connection
     }

@@ -113,16 +113,12 @@ impl AccessLayer {
         };
         caller.check_sender(|node| claimed == Some(node))?;
         // The certificate of a removed node stays valid, so only members can speak for clients.
-        let is_member = |id: &NodeId| {
-            let partitions = self.context.partitions().all();
-            partitions
-                .values()
-                .any(|it| it.group().state().node(*id).is_some())
-        };
-        match pass.node().filter(|id| !is_member(id)) {
-            Some(id) => Err(refused(caller.refuse(ApiError::NotAMember(id)), method)),
-            None => Ok(caller),
+        let partitions = self.context.partitions();
+        if let Some(id) = pass.node().filter(|id| !partitions.has_member(*id)) {
+            return Err(refused(caller.refuse(ApiError::NotAMember(id)), method));
         }
+        pass.note_forwarding();
+        Ok(caller)
     }
 }
 

@@ -236,3 +236,22 @@ async fn on_disk<T: Send + 'static>(
     let done = done.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())));
     done.map_err(|error| format!("{}: {error}", path.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn refusals_below_the_limit_of_a_second_meet_that_of_a_minute() {
+        let (audit, queue) = Audit::new(NodeId(1), Some("log".into()), SecurityMetrics::default());
+        for minutes in 1..=2 {
+            for _ in 0..120 {
+                audit.note_refusal(&AuditLine::default());
+                tokio::time::advance(Duration::from_millis(500)).await;
+            }
+            assert_eq!(queue.len(), minutes * limits::AUDIT_REFUSALS_PER_MINUTE_MAX);
+        }
+    }
+}

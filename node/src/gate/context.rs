@@ -270,13 +270,6 @@ impl NodeContext {
         }
     }
 
-    /// Reserves `bytes` of the append budget for an append that is forwarded to the leader.
-    pub(crate) fn reserve_append(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
-        self.append_budget.reserve(bytes).ok_or(ApiError::TooMuch {
-            resource: Resource::AppendBytes,
-        })
-    }
-
     pub(crate) fn reserve_read(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         self.reads
             .clone()

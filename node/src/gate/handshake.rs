@@ -59,6 +59,15 @@ pub(super) async fn accept_tls(
         .peer_certificates()
         .and_then(Chain::parse);
     connection.set_stream(Box::new(stream), Some(completed(port, chain, certificates)));
+    if let Some(chain) = connection.pass.chain()
+        && let Err(fault) = certificates.end(port).authorities.check_expiry(chain)
+    {
+        let holder = chain.leaf().holder_in_words();
+        return Err((
+            Refused::Expired,
+            format!("the certificate of {holder} {fault}"),
+        ));
+    }
     if port == Port::Peer && connection.pass.node().is_none() {
         let holder = connection
             .pass

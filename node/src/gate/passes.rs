@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
@@ -26,6 +27,8 @@ pub(crate) struct Pass {
     usage: Arc<Usage>,
     /// The identities that requests have had, as they were then.
     used: Mutex<Vec<(Proof, Arc<Identity>)>>,
+    /// Whether the other end has spoken for clients, which only a member may.
+    has_forwarded: AtomicBool,
 }
 
 /// A completed TLS handshake.
@@ -52,6 +55,7 @@ impl Pass {
             handshake,
             usage,
             used: Mutex::default(),
+            has_forwarded: AtomicBool::new(false),
         })
     }
 
@@ -87,6 +91,21 @@ impl Pass {
         self.usage.set_stranger(self.used.lock().is_empty());
     }
 
+    /// Records that the other end has forwarded a client's request.
+    pub(super) fn note_forwarding(&self) {
+        self.has_forwarded.store(true, Ordering::Relaxed);
+    }
+
+    /// Checks that the other end is still a member, if it has forwarded requests.
+    fn check_membership(&self, is_member: impl Fn(NodeId) -> bool) -> Result<(), String> {
+        match self.node() {
+            Some(id) if self.has_forwarded.load(Ordering::Relaxed) && !is_member(id) => {
+                Err(format!("node {id} is no longer a member"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Checks that `policy` would admit the connection and its requests again.
     fn check_grounds<'a>(
         &'a self,
@@ -98,9 +117,12 @@ impl Pass {
         {
             let mut verified = handshake.verified.lock();
             let current = Arc::downgrade(certificates);
-            if !verified.ptr_eq(&current) || chain.not_after() < SystemTime::now() {
+            let authorities = &certificates.end(handshake.port).authorities;
+            if !verified.ptr_eq(&current)
+                || chain.not_after() < SystemTime::now()
+                || authorities.check_expiry(chain).is_err()
+            {
                 let side = self.remote.map_or(Side::Server, |_| Side::Client);
-                let authorities = &certificates.end(handshake.port).authorities;
                 let verdict = verdicts
                     .entry((handshake.port == Port::Peer, side, chain))
                     .or_insert_with(|| authorities.verify_chain(chain, side));
@@ -158,14 +180,19 @@ impl Passes {
 
     /// Closes the connections that `policy` does not admit, and returns their addresses with
     /// the reasons. A graceful GOAWAY would not do: it lets open streams go on.
-    pub(super) fn close_lapsed(&self, policy: &Policy) -> Vec<(Option<SocketAddr>, String)> {
+    pub(super) fn close_lapsed(
+        &self,
+        policy: &Policy,
+        is_member: impl Fn(NodeId) -> bool,
+    ) -> Vec<(Option<SocketAddr>, String)> {
         let open: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
         let mut verdicts = Verdicts::new();
         let lapsed = open
             .iter()
             .filter(|pass| !pass.usage.is_unwanted())
             .filter_map(|pass| {
-                let reason = pass.check_grounds(policy, &mut verdicts).err()?;
+                let grounds = pass.check_grounds(policy, &mut verdicts);
+                let reason = grounds.and(pass.check_membership(&is_member)).err()?;
                 pass.usage.close();
                 Some((pass.remote, reason))
             });

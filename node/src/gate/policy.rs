@@ -107,22 +107,45 @@ pub(super) fn read_certificates(
 /// Reads the access file of a running node. A change counts only if a second read confirms it:
 /// a file that is still being written can be valid, and lack an identity's restrictions.
 pub(super) fn reread_access(config: &Config, known: &Access) -> Result<Arc<Access>, AccessError> {
-    let access = read_access(config)?;
-    if *access != *known {
-        std::thread::sleep(limits::RELOAD_CONFIRMATION);
-        if access != read_access(config)? {
-            let file = config.security.access_file.display();
-            return Err(AccessError(vec![format!(
-                "{file}: it is being written; reload again"
-            )]));
-        }
+    let file = config.security.access_file.display();
+    confirm_change(known, || read_access(config))?
+        .ok_or_else(|| AccessError(vec![format!("{file}: it is being written; reload again")]))
+}
+
+/// Returns the result of `read`; `None` if it is new, and a second read differs again.
+fn confirm_change<T: PartialEq, E>(
+    known: &T,
+    mut read: impl FnMut() -> Result<Arc<T>, E>,
+) -> Result<Option<Arc<T>>, E> {
+    let first = read()?;
+    if *first == *known {
+        return Ok(Some(first));
     }
-    Ok(access)
+    std::thread::sleep(limits::RELOAD_CONFIRMATION);
+    Ok((first == read()?).then_some(first))
 }
 
 fn read_access(config: &Config) -> Result<Arc<Access>, AccessError> {
     match is_set(&config.security.access_file) {
         true => Access::read(&config.security.access_file).map(Arc::new),
         false => Ok(Arc::default()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_counts_once_it_is_read_twice() {
+        for (reads, in_force) in [
+            (&["old"][..], Some("old")),
+            (&["new", "new"], Some("new")),
+            (&["half", "new"], None),
+        ] {
+            let mut reads = reads.iter().copied().map(Arc::new);
+            let confirmed = confirm_change(&"old", || reads.next().ok_or("read too often"));
+            assert_eq!(confirmed, Ok(in_force.map(Arc::new)));
+        }
     }
 }

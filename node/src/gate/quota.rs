@@ -9,10 +9,11 @@
 //! the quota, although no node knows what the others have admitted.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_access::{Access, Identity};
+use huntlog_access::{Access, Identity, Quota};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -49,11 +50,16 @@ impl Default for Account {
     }
 }
 
-fn refusal(identity: &Identity, limit: &'static str, retry_after: Duration) -> ApiError {
+fn refusal(
+    identity: &Identity,
+    quota: Quota,
+    limit: &'static str,
+    retry_after: Duration,
+) -> ApiError {
     ApiError::Quota {
         identity: identity.name.clone(),
         limit,
-        quota: identity.quota,
+        quota,
         retry_after,
     }
 }
@@ -85,7 +91,10 @@ impl Quotas {
         let new = excess.map(|excess| (now + excess + limits::QUOTA_PAUSE_MIN, LIMITS[tightest]));
         account.refusal = account.refusal.or(new);
         if let Some((end, limit)) = account.refusal {
-            return Err(refusal(identity, limit, end - now));
+            let share = |rate: NonZeroU64| NonZeroU64::new(rate.get().div_ceil(leaders.max(1)));
+            let mut granted = identity.quota;
+            [granted.events_per_second, granted.bytes_per_second] = rates.map(|rate| share(rate?));
+            return Err(refusal(identity, granted, limit, end - now));
         }
         for ((paid_at, rate), amount) in account.paid_at.iter_mut().zip(rates).zip([events, bytes])
         {
@@ -111,6 +120,7 @@ impl Quotas {
         match Arc::strong_count(open) as u64 > max.get() {
             true => Err(refusal(
                 identity,
+                identity.quota,
                 LIMITS[2],
                 limits::RETRY_DELAY_SUBSCRIPTIONS,
             )),
@@ -150,10 +160,14 @@ mod tests {
             for _ in 0..=batches {
                 let charged = quotas.charge_batch(&identity, events, bytes, || leaders);
                 if let Err(ApiError::Quota {
-                    limit, retry_after, ..
+                    limit,
+                    quota,
+                    retry_after,
+                    ..
                 }) = charged
                 {
                     assert_eq!(limit, LIMITS[tighter]);
+                    assert_eq!(quota.events_per_second, NonZeroU64::new(100 / leaders));
                     tokio::time::advance(retry_after / 2).await;
                     quotas
                         .charge_batch(&identity, 1, 1, || leaders)

@@ -248,7 +248,7 @@ struct AnswerPath {
 impl AnswerPath {
     /// Counts `bytes` until the client has received them. Returns `None` when there is no
     /// room for them.
-    fn take(&self, bytes: Bytes) -> Option<Bytes> {
+    fn take_bytes(&self, bytes: Bytes) -> Option<Bytes> {
         if bytes.len() < limits::UNTAKEN_BYTES_COUNTED_MIN {
             return Some(bytes);
         }
@@ -279,7 +279,7 @@ impl CountedBody {
         match frame.into_data() {
             Ok(bytes) => {
                 let taken = match &self.way {
-                    Some(way) => way.take(bytes),
+                    Some(way) => way.take_bytes(bytes),
                     None => Some(bytes),
                 };
                 taken.map_or_else(|| self.refusal(), Frame::data)

@@ -10,6 +10,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use huntlog_access::{Identity, hash_token};
 use huntlog_conditions::thresholds::{CERTIFICATE_CRITICAL_SECONDS, CERTIFICATE_WARNING_SECONDS};
+use huntlog_raft::NodeId;
 use huntlog_raft::blocking::spawn_blocking;
 use huntlog_tls::{Refused, in_utc};
 use parking_lot::{Mutex, RwLock};
@@ -364,10 +365,10 @@ impl Security {
 
     /// Closes the connections that would no longer be admitted, and warns of this node's own
     /// expiry. Blocks, since it can verify thousands of certificates.
-    pub(crate) fn review_connections(&self) {
+    pub(crate) fn review_connections(&self, is_member: impl Fn(NodeId) -> bool) {
         let policy = self.policy();
         self.warn_of_expiry(&policy);
-        for (remote, reason) in self.passes.close_lapsed(&policy) {
+        for (remote, reason) in self.passes.close_lapsed(&policy, is_member) {
             self.metrics.connections_revoked.inc();
             self.audit.note_refusal(&AuditLine {
                 event: "closed",
@@ -392,7 +393,7 @@ impl Security {
         };
         let config = Config::load(&sources).expect("it is sound").config;
         let metrics = SecurityMetrics::default();
-        let (audit, _) = Audit::new(huntlog_raft::NodeId(1), None, metrics.clone());
+        let (audit, _) = Audit::new(NodeId(1), None, metrics.clone());
         Self::new(
             config,
             Policy::default(),

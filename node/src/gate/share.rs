@@ -9,23 +9,29 @@ use huntlog_ids::{PARTITIONS_MAX, PartitionId};
 use crate::answers::{ApiError, Resource};
 use crate::limits;
 
-/// The unanswered appends of one connection.
+/// The unanswered appends of one connection, and its watchers of the cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ConnectionShare {
-    in_flight: Arc<InFlightBytes>,
+    in_flight: Arc<InFlight>,
 }
+
+/// A `WatchCluster` stream's place on its connection.
+type WatcherPermit = Arc<()>;
 
 #[derive(Debug)]
-struct InFlightBytes {
-    total: AtomicUsize,
-    by_partition: [AtomicUsize; PARTITIONS_MAX as usize],
+struct InFlight {
+    total_bytes: AtomicUsize,
+    bytes_by_partition: [AtomicUsize; PARTITIONS_MAX as usize],
+    /// Each watcher holds a clone.
+    watchers: WatcherPermit,
 }
 
-impl Default for InFlightBytes {
+impl Default for InFlight {
     fn default() -> Self {
         Self {
-            total: AtomicUsize::new(0),
-            by_partition: std::array::from_fn(|_| AtomicUsize::new(0)),
+            total_bytes: AtomicUsize::new(0),
+            bytes_by_partition: std::array::from_fn(|_| AtomicUsize::new(0)),
+            watchers: Arc::default(),
         }
     }
 }
@@ -39,11 +45,23 @@ pub(crate) struct CountedAppend {
 }
 
 impl ConnectionShare {
+    /// Counts a watcher of the cluster until the permit is dropped.
+    pub(crate) fn count_watcher(&self) -> Result<WatcherPermit, ApiError> {
+        let permit = self.in_flight.watchers.clone();
+        match Arc::strong_count(&permit) - 1 > limits::CLUSTER_WATCHERS_PER_CONNECTION_MAX {
+            true => Err(ApiError::TooMuch {
+                resource: Resource::Watchers,
+            }),
+            false => Ok(permit),
+        }
+    }
+
     /// Counts an append of `bytes`. The append is refused only if the limit is already reached.
     /// One append may thus overshoot the limit, so that even the largest batch is admitted
     /// whenever there is any room.
     ///
-    /// A `partition`, given if there are several, never gets the whole share: it may be stuck.
+    /// A `partition`, given if there are several, may be stuck. So it holds no more than it leaves
+    /// free, or else a single append.
     pub(crate) fn count(
         &self,
         partition: Option<PartitionId>,
@@ -53,8 +71,9 @@ impl ConnectionShare {
         let counted = |in_flight: usize| {
             (in_flight < limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX).then_some(in_flight + bytes)
         };
-        self.in_flight
-            .total
+        let total = self
+            .in_flight
+            .total_bytes
             .try_update(Ordering::Relaxed, Ordering::Relaxed, counted)
             .map_err(|_| ApiError::TooMuch {
                 resource: Resource::ConnectionBytes,
@@ -67,7 +86,8 @@ impl ConnectionShare {
         let held = append
             .partition_bytes()
             .map(|held| held.fetch_add(bytes, Ordering::Relaxed));
-        match held.is_some_and(|held| held + bytes > limits::CONNECTION_PARTITION_BYTES_MAX) {
+        let free = limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX.saturating_sub(total + bytes);
+        match held.is_some_and(|held| held > 0 && held + bytes > free) {
             true => Err(ApiError::TooMuch {
                 resource: Resource::PartitionShare,
             }),
@@ -80,7 +100,7 @@ impl CountedAppend {
     fn partition_bytes(&self) -> Option<&AtomicUsize> {
         self.share
             .in_flight
-            .by_partition
+            .bytes_by_partition
             .get(self.partition?.0 as usize)
     }
 }
@@ -89,7 +109,7 @@ impl Drop for CountedAppend {
     fn drop(&mut self) {
         self.share
             .in_flight
-            .total
+            .total_bytes
             .fetch_sub(self.bytes, Ordering::Relaxed);
         if let Some(held) = self.partition_bytes() {
             held.fetch_sub(self.bytes, Ordering::Relaxed);
@@ -115,7 +135,7 @@ mod tests {
         drop(first);
         share.count(None, 1).expect("room again");
         drop(second);
-        assert_eq!(share.in_flight.total.load(Ordering::Relaxed), 0);
+        assert_eq!(share.in_flight.total_bytes.load(Ordering::Relaxed), 0);
     }
 
     #[test]
@@ -126,6 +146,26 @@ mod tests {
             let held: Vec<_> = std::iter::from_fn(|| count(0)).collect();
             assert!(!held.is_empty() && count(1).is_some(), "{bytes}");
         }
+    }
+
+    #[test]
+    fn each_stuck_partition_takes_half_of_what_is_left() {
+        let share = ConnectionShare::default();
+        let count = |partition| share.count(Some(PartitionId(partition)), MAX / 16).ok();
+        let held = [0, 1, 2].map(|at| Vec::from_iter(std::iter::from_fn(|| count(at))));
+        assert_eq!(held.map(|appends| appends.len()), [8, 4, 2]);
+    }
+
+    #[test]
+    fn a_connection_has_few_watchers() {
+        let (share, max) = (
+            ConnectionShare::default(),
+            limits::CLUSTER_WATCHERS_PER_CONNECTION_MAX,
+        );
+        let mut held = Vec::from_iter((0..=max).filter_map(|_| share.count_watcher().ok()));
+        assert_eq!(held.len(), max);
+        held.pop();
+        assert!(share.count_watcher().is_ok());
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl ConnectionSlots {
 
     /// Waits for a free slot and takes it. While all are taken, idle connections are
     /// closed.
-    pub(crate) async fn take(self: &Arc<Self>) -> ConnectionSlot {
+    pub(crate) async fn take_slot(self: &Arc<Self>) -> ConnectionSlot {
         loop {
             let released = self.released.notified();
             if let Some(place) = self.free() {
@@ -268,10 +268,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_never_asked_for_anything_goes_before_who_did() {
         let slots = ConnectionSlots::new(2);
-        let used = slots.take().await;
+        let used = slots.take_slot().await;
         drop(used.usage.open());
         tokio::time::advance(limits::CONNECTION_IDLE_MIN).await;
-        let unused = slots.take().await;
+        let unused = slots.take_slot().await;
         tokio::time::advance(limits::CONNECTION_IDLE_MIN).await;
         slots.close_longest_idle();
         assert!(is_unwanted(&unused) && !is_unwanted(&used));
@@ -282,14 +282,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_longest_idle_makes_room_and_what_is_in_use_does_not() {
         let slots = ConnectionSlots::new(3);
-        let in_use = slots.take().await;
+        let in_use = slots.take_slot().await;
         let request = in_use.usage.open();
-        let idle = slots.take().await;
-        let fresh = slots.take().await;
+        let idle = slots.take_slot().await;
+        let fresh = slots.take_slot().await;
         tokio::time::advance(limits::CONNECTION_IDLE_MIN).await;
         fresh.usage.touch();
 
-        let mut next = Box::pin(slots.take());
+        let mut next = Box::pin(slots.take_slot());
         assert!(next.as_mut().now_or_never().is_none(), "all are taken");
         assert!(is_unwanted(&idle) && !is_unwanted(&fresh) && !is_unwanted(&in_use));
         drop(idle);
@@ -297,7 +297,7 @@ mod tests {
 
         // Connections with open requests are closed last, and only after a long silence.
         drop(fresh);
-        let other = slots.take().await;
+        let other = slots.take_slot().await;
         let held = [other.usage.open(), next.usage.open()];
         slots.close_longest_idle();
         assert!(![&in_use, &next, &other].into_iter().any(is_unwanted));

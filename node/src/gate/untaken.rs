@@ -175,12 +175,12 @@ mod tests {
         const MAX: usize = limits::UNTAKEN_BYTES_PER_CONNECTION_MAX;
         let slots = ConnectionSlots::new(64);
         let untaken = Untaken::default();
-        let bystander = slots.take().await;
+        let bystander = slots.take_slot().await;
         // All frames share one buffer.
         let answer = Bytes::from(vec![0; MAX]);
         let mut unread = Vec::new();
         while untaken.has_room(&bystander.usage, 1) {
-            let greedy = slots.take().await;
+            let greedy = slots.take_slot().await;
             assert!(untaken.may_append(&greedy.usage));
             let frame = untaken.count(&greedy.usage, answer.clone(), None);
             assert!(!untaken.may_append(&greedy.usage));

@@ -12,8 +12,9 @@ use super::scrub::{scrub, watch_segments};
 use super::supervise::{report_quarantine, supervise_partition};
 use super::tasks::Tasks;
 use super::watchers::{
-    become_ready, keep_earlier_metrics, measure_log, sample, watch_clock, watch_digests,
-    watch_host, watch_jobs, watch_leader, watch_members, watch_raft, watch_tasks, watch_writes,
+    await_partitions, become_ready, keep_earlier_metrics, measure_log, sample, watch_clock,
+    watch_digests, watch_host, watch_jobs, watch_leader, watch_members, watch_raft, watch_tasks,
+    watch_writes,
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, exchange_hellos, finish_forming, follow_members, form,
@@ -108,6 +109,9 @@ impl BringUp {
         for (id, reason) in partitions.quarantined() {
             report_quarantine(&self.context, id, &reason);
         }
+        if partitions.count() > 1 {
+            health.report(Condition::CatchingUp, None, "not all partitions serve yet");
+        }
         self.context.serve();
         Ok(())
     }
@@ -148,6 +152,7 @@ impl BringUp {
             cluster.clone(),
             self.context.health().clone(),
         ));
+        tasks.spawn(await_partitions(self.context.health().clone()));
         let cool_down = Duration::from_secs(self.config.cluster.balance_after_seconds);
         if !cool_down.is_zero() {
             tasks.spawn(balance_leaders(cluster.clone(), cool_down, is_new));
@@ -220,7 +225,12 @@ impl BringUp {
             },
             rules: MachineRules {
                 limits: self.host.machine_limits(),
-                ignore_digests_through: self.config.raft.ignore_digests_through,
+                ignore_digests_through: match self.config.raft.ignore_digests_partition
+                    == u64::from(id.0)
+                {
+                    true => self.config.raft.ignore_digests_through,
+                    false => 0,
+                },
                 levels: self.host.feature_levels(),
             },
             retention: Retention {

@@ -79,17 +79,13 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    /// Whether the state of one partition differs from that of other nodes (I7).
+    /// Whether one partition cannot follow its log to the state of other nodes (I7).
     pub(super) fn is_divergence(&self) -> bool {
-        matches!(
-            self,
-            Self::Differs(_)
-                | Self::Contradicted(_)
-                | Self::Apply {
-                    source: ApplyError::DigestMismatch { .. },
-                    ..
-                }
-        )
+        match self {
+            Self::Differs(_) | Self::Contradicted(_) => true,
+            Self::Apply { source, .. } => source.is_of_entry(),
+            _ => false,
+        }
     }
 }
 

@@ -67,6 +67,8 @@ impl GrpcServers {
             security: security.clone(),
             context: context.clone(),
         };
+
+        // The client port.
         let question = limits::QUESTION_BYTES_MAX;
         let public = public_routes(&context, &changer)
             .add_service(DebugServiceServer::new(debug).max_decoding_message_size(question))
@@ -104,6 +106,7 @@ impl GrpcServers {
             running.clone(),
         ));
 
+        // The peer port, which also serves what peers forward for their clients.
         let peers = forwarded_routes(&context, &changer).add_service(
             PeerServiceServer::new(PeerServer::new(
                 changer.state().clone(),

@@ -111,14 +111,25 @@ impl Node {
 
         // Open the data directory.
         let (fatal_seen, fatal) = watch::channel(None);
-        let storage = open_storage(host.clone(), &config, &metrics, fatal_seen).await?;
-        let identity = Arc::new(load_or_mint(
-            &storage,
-            &config.cluster.name,
-            NodeId(config.node.id),
-            host.feature_levels(),
-            u32::try_from(config.cluster.partitions).expect("it is validated"),
-        )?);
+        let opened = async {
+            let storage = open_storage(host.clone(), &config, &metrics, fatal_seen).await?;
+            let identity = load_or_mint(
+                &storage,
+                &config.cluster.name,
+                NodeId(config.node.id),
+                host.feature_levels(),
+                u32::try_from(config.cluster.partitions).expect("it is validated"),
+            )?;
+            Ok((storage, Arc::new(identity)))
+        };
+        let (storage, identity) = match opened.await {
+            Ok(opened) => opened,
+            Err(error) => {
+                // Dropping the tasks would free the admin port only some time after the return.
+                tasks.shutdown().await;
+                return Err(error);
+            }
+        };
         metrics
             .node
             .feature_level_max

@@ -28,7 +28,7 @@ pub(super) fn spawn_tasks(
     // A node with TLS always has an access file.
     if is_set(&security.config.security.access_file) {
         tasks.spawn(reload_files(security.clone()));
-        tasks.spawn(review_connections(security.clone()));
+        tasks.spawn(review_connections(security.clone(), context.clone()));
         tasks.spawn(compare_access(security.clone(), context.clone()));
     }
 }
@@ -42,12 +42,13 @@ async fn reload_files(security: Arc<Security>) {
     }
 }
 
-/// Closes the connections whose certificate or identity no longer holds.
-async fn review_connections(security: Arc<Security>) {
+/// Closes the connections whose certificate, identity or membership no longer holds.
+async fn review_connections(security: Arc<Security>, context: Arc<NodeContext>) {
     loop {
         sleep(limits::REVIEW_INTERVAL).await;
-        let security = security.clone();
-        let reviewed = spawn_blocking(move || security.review_connections()).await;
+        let (security, members) = (security.clone(), context.partitions().members());
+        let review = move || security.review_connections(|id| members.contains_key(&id));
+        let reviewed = spawn_blocking(review).await;
         if let Err(error) = reviewed {
             tracing::error!(%error, "the open connections were not reviewed");
         }

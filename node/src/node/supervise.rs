@@ -51,6 +51,6 @@ pub(super) fn report_quarantine(context: &NodeContext, id: PartitionId, error: &
     let all: Vec<_> = partitions.quarantined().keys().map(|id| id.0).collect();
     health.warn(
         Condition::PartitionQuarantined,
-        format!("this node has stopped partitions {all:?}: {error}"),
+        format!("this node has stopped partitions {all:?}, and deletes no more segments: {error} (to ignore digests, also set raft.ignore_digests_partition = {id})"),
     );
 }

@@ -69,6 +69,15 @@ pub(super) async fn become_ready(
     }
 }
 
+/// Keeps a starting node unready until all its partitions serve. Only after
+/// [`limits::PARTITIONS_READY_WAIT_MAX`] does it go into service with one that has no leader.
+pub(super) async fn await_partitions(health: Health) {
+    let mut states = health.watch();
+    let all_serve = states.wait_for(|state| state.troubles.keys().all(|it| it.partition.is_none()));
+    drop(tokio::time::timeout(limits::PARTITIONS_READY_WAIT_MAX, all_serve).await);
+    health.resolve(Condition::CatchingUp, None);
+}
+
 /// Reports whether a leader is known, and returns an error once Raft fails.
 pub(super) async fn watch_raft(
     partition: Arc<Partition>,

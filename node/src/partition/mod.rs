@@ -46,8 +46,8 @@ pub(crate) use read::{
 };
 pub(crate) use replica::Replica;
 pub(crate) use write::{
-    AppendBudget, Committed, LogClock, TimeJump, WriteError, WriteResult, time_in_words,
-    wall_clock_ms,
+    AppendBudget, AppendRoom, Committed, LogClock, TimeJump, WriteError, WriteResult,
+    time_in_words, wall_clock_ms,
 };
 
 use crate::limits;
@@ -114,15 +114,9 @@ pub enum PartitionStartError {
 }
 
 impl PartitionStartError {
-    /// Returns whether the replica's state differs from the digest in an entry (I7).
+    /// Returns whether the replica cannot follow its log to the state of other nodes (I7).
     pub fn is_divergence(&self) -> bool {
-        matches!(
-            self,
-            Self::Apply {
-                source: ApplyError::DigestMismatch { .. },
-                ..
-            }
-        )
+        matches!(self, Self::Apply { source, .. } if source.is_of_entry())
     }
 
     /// Returns whether another start would fail in the same way, because the stored data is
@@ -359,6 +353,11 @@ impl Partition {
         command: EncodedCommand,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
         self.submit_traced(command, None)
+    }
+
+    /// Reserves room for an append of `bytes` that is forwarded to the leader.
+    pub(crate) fn reserve_append(&self, bytes: usize) -> Result<AppendRoom, WriteError> {
+        self.proposer.reserve_append(bytes)
     }
 
     /// Proposes `command` as [`Self::submit`] does, and records its stages in `trace`.

@@ -54,10 +54,10 @@ impl Partitions {
         self.count
     }
 
-    /// Starts a partition for each of `parts`. One whose digest differs is quarantined.
+    /// Starts a partition for each of `parts`. One that cannot follow its log is quarantined.
     ///
     /// # Errors
-    /// When a partition does not start for another reason, or when all digests differ.
+    /// When a partition does not start for another reason, or when none can follow its log.
     pub async fn start(
         &self,
         parts: impl IntoIterator<Item = PartitionParts>,
@@ -151,6 +151,13 @@ impl Partitions {
         all.values()
             .flat_map(|partition| partition.group().state().members().nodes)
             .collect()
+    }
+
+    /// Whether `node` is a member of any group.
+    pub fn has_member(&self, node: NodeId) -> bool {
+        let all = self.all();
+        all.values()
+            .any(|partition| partition.group().state().node(node).is_some())
     }
 
     /// Whether every group is known to have committed the removal of `node`. Until then a group

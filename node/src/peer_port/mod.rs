@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use huntlog_proto::peer;
 use huntlog_proto::peer::peer_service_server::PeerService;
@@ -17,8 +18,8 @@ use crate::answers::{ApiError, Operation};
 use crate::cluster::{ClusterState, answer_comparison, take_adoption};
 use crate::gate::{Caller, ConnectionInfo};
 use crate::limits;
-use crate::partition::{Partition, wall_clock_ms};
-use crate::partitions::Running;
+use crate::partition::{Partition, ReadIndexError, wall_clock_ms};
+use crate::partitions::{Partitions, Running};
 use crate::telemetry::{Condition, Health};
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};
 
@@ -28,6 +29,7 @@ pub(crate) struct PeerServer {
     state: Arc<ClusterState>,
     health: Health,
     stop: CancellationToken,
+    started: Instant,
 }
 
 impl PeerServer {
@@ -37,6 +39,7 @@ impl PeerServer {
             state,
             health,
             stop,
+            started: Instant::now(),
         }
     }
 
@@ -51,31 +54,45 @@ impl PeerServer {
         check_sender(caller, header, vote)?;
         let raft = self.state.raft(header.as_ref(), PartitionId(partition))?;
         if let Some(node) = caller.certified
-            && is_certainly_no_member(&*self.state.partition(PartitionId(partition))?, node).await
+            && is_outsider(self.state.partitions(), node).await
         {
-            return Err(caller
-                .refuse(ApiError::NotAMember(node))
-                .into_status(Operation::Write));
+            return Err(refuse_outsider(caller, node));
         }
         Ok(raft)
     }
 }
 
-/// Whether a quorum confirms that `node` is not a member. Without that confirmation an unknown
-/// node has to be heard: it may have been added while this one was away (Raft dissertation,
-/// section 4.1).
-async fn is_certainly_no_member(partition: &Partition, node: NodeId) -> bool {
-    let is_unknown = || {
-        let state = partition.group().state();
-        state.node(node).is_none() && state.leader.is_some_and(|leader| leader != node)
-    };
-    is_unknown()
-        && !partition.lead().is_silent()
-        && partition
-            .linearizable(Instant::now() + limits::HELLO_TIMEOUT)
-            .await
-            .is_ok()
-        && is_unknown()
+/// Whether `node` is unknown, although some partition would have told this node of it. Otherwise
+/// an unknown node has to be heard: it may have been added while this one was away (Raft
+/// dissertation, section 4.1).
+async fn is_outsider(partitions: &Partitions, node: NodeId) -> bool {
+    if partitions.has_member(node) {
+        return false;
+    }
+    let all = partitions.all();
+    let checks = all.values().map(|it| knows_members(it, node));
+    let checks = FuturesUnordered::from_iter(checks);
+    checks.any(std::future::ready).await && !partitions.has_member(node)
+}
+
+/// Whether this node has all of a partition's changes of members, without the word of `sender`.
+/// An election counts as that until the leader has been silent for long, and so does an overload.
+async fn knows_members(partition: &Partition, sender: NodeId) -> bool {
+    let state = partition.group().state();
+    if state.voters().is_empty() || state.leader == Some(sender) || partition.lead().is_silent() {
+        return false;
+    }
+    let deadline = Instant::now() + limits::HELLO_TIMEOUT;
+    !matches!(
+        partition.linearizable(deadline).await,
+        Err(ReadIndexError::Leader(_) | ReadIndexError::Behind { .. })
+    )
+}
+
+fn refuse_outsider(caller: &Caller, node: NodeId) -> Status {
+    caller
+        .refuse(ApiError::NotAMember(node))
+        .into_status(Operation::Write)
 }
 
 /// Checks that the sender in `header`, and the leader or candidate of `vote`, are the node of
@@ -315,6 +332,7 @@ impl PeerService for PeerServer {
             replicas: replica_reports(&partitions),
             roster: self.state.liveness().roster_to_tell(),
             fit_to_lead: health.is_ready() && !health.warnings.contains_key(&Condition::DiskHangs),
+            uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             draining: partitions
                 .values()
                 .any(|partition| partition.lead().is_drained()),
@@ -336,8 +354,13 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::AdoptRequest>,
     ) -> Result<Response<peer::AdoptResponse>, Status> {
-        let members = &request.get_ref().members;
-        Caller::of(&request).check_sender(|node| members.iter().any(|it| it.node_id == node))?;
+        let (caller, members) = (Caller::of(&request), &request.get_ref().members);
+        caller.check_sender(|node| members.iter().any(|it| it.node_id == node))?;
+        if let Some(node) = caller.certified
+            && is_outsider(self.state.partitions(), node).await
+        {
+            return Err(refuse_outsider(&caller, node));
+        }
         take_adoption(
             self.state.identity(),
             self.state.peers(),

@@ -266,6 +266,27 @@ impl Engine {
         Ok(())
     }
 
+    /// Returns the highest log index of `partition` in each closed segment, oldest first. An index
+    /// that was cut off and written again counts only in the later segment: a quiet partition may
+    /// reach it days later.
+    pub(crate) fn last_indexes(&self, partition: PartitionId) -> Vec<Option<u64>> {
+        let open = self.segment.counts.0.get(&partition);
+        let mut later_first = open.map_or(u64::MAX, |counts| counts.first);
+        let newest_first = self.closed.iter().rev().map(|segment| {
+            let counts = segment
+                .footer
+                .0
+                .get(&partition)
+                .filter(|counts| counts.first < later_first)?;
+            let last = counts.last.min(later_first - 1);
+            later_first = counts.first;
+            Some(last)
+        });
+        let mut indexes: Vec<_> = newest_first.collect();
+        indexes.reverse();
+        indexes
+    }
+
     /// Takes the oldest segment out of the log if no partition keeps any of its entries. The
     /// segment's other frames, such as votes, are superseded by the synced checkpoint at the
     /// start of the open segment. The caller removes the file.
@@ -273,11 +294,12 @@ impl Engine {
         let oldest = self.closed.front()?;
         let kept = oldest.footer.0.iter().any(|(partition, counts)| {
             let state = self.states.get(partition);
+            let last = self.last_indexes(*partition)[0];
             state.is_some_and(|state| {
                 state
                     .history
                     .iter()
-                    .any(|range| range.start <= counts.last && counts.first < range.end)
+                    .any(|range| Some(range.start) <= last && counts.first < range.end)
             })
         });
         if kept || self.segment.offset == 0 {

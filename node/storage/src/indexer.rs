@@ -185,7 +185,7 @@ impl IndexQueue {
     }
 
     /// Takes a limited part of the queue, oldest first, so that every step makes room.
-    fn take(&self) -> Option<Work> {
+    fn take_work(&self) -> Option<Work> {
         let mut state = self.state.lock();
         if state.is_idle() {
             state.urgent = false;
@@ -296,7 +296,7 @@ impl Indexer {
         let Some(index) = self.index() else {
             return Ok(None);
         };
-        let Some(work) = self.queue.take() else {
+        let Some(work) = self.queue.take_work() else {
             return Ok(None);
         };
         let started = Instant::now();

@@ -122,7 +122,7 @@ impl WriteQueue {
 
     /// Takes the operations of the next batch: up to the batch limit, and at least one if
     /// any is queued.
-    fn take(&self) -> Taken {
+    fn take_operations(&self) -> Taken {
         let mut state = self.state.lock();
         let operations = match state.bytes <= BATCH_BYTES_MAX {
             true => state.operations.drain(..).collect(),
@@ -274,7 +274,7 @@ impl Writer {
             operations,
             stamp,
             queued,
-        } = self.queue.take();
+        } = self.queue.take_operations();
         if operations.is_empty() {
             return Ok(false);
         }

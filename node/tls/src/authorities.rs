@@ -103,7 +103,22 @@ impl Authorities {
                 )
             }),
         };
-        verified.map_err(|error| self.explain_fault(&error))
+        verified.map_err(|error| self.explain_fault(&error))?;
+        self.check_expiry(chain)
+    }
+
+    /// Checks that the CA of `chain` has not expired since the file was read. rustls does not.
+    ///
+    /// # Errors
+    /// As for [`Self::verify_chain`].
+    pub fn check_expiry(&self, chain: &Chain) -> Result<(), String> {
+        match self.not_after(chain) {
+            Some(end) if end < SystemTime::now() => Err(format!(
+                "is of a CA that expired on {}; make a new one with `huntctl cert init`",
+                in_utc(end)
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the time at which the CA of `chain` expires.

@@ -137,7 +137,7 @@ impl Certificate {
 
 /// One or more certificates: a leaf with its intermediates, or a bundle of CAs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Chain(Vec<Certificate>);
+pub struct Chain(pub(crate) Vec<Certificate>);
 
 impl Chain {
     /// Parses certificates. Returns `None` if there is none, or if one is malformed.

@@ -107,6 +107,8 @@ impl Connector {
             .and_then(Chain::parse);
         let chain =
             chain.ok_or_else(|| refuse("the node's certificate is malformed; replace it"))?;
+        let trusted = self.authorities.check_expiry(&chain);
+        trusted.map_err(|fault| refuse(&format!("the node's certificate {fault}")))?;
         Ok((stream, chain))
     }
 

@@ -198,3 +198,29 @@ fn issued_keys_are_p256() {
         assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
     }
 }
+
+#[tokio::test]
+async fn a_ca_that_expires_after_it_was_read_is_trusted_no_longer() {
+    let files = Files::new();
+    let (mut ca, keys) = (
+        files.authorities("ca.pem").expect("a CA"),
+        files.keys("node", "node"),
+    );
+    let chain = Chain::read(&files.0.path().join("node.pem")).expect("a chain");
+    ca.verify_chain(&chain, Side::Client).expect("trusted");
+    let accepting = acceptor(
+        &keys.expect("keys"),
+        &ca,
+        ClientCertificates::Optional,
+        "h2",
+    );
+
+    ca.bundle.0[0].not_after = SystemTime::now() - Duration::from_secs(1);
+    let fault = ca.verify_chain(&chain, Side::Client).expect_err("expired");
+    assert!(fault.contains("CA that expired on"), "{fault}");
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let serving = async { accepting.accept(far).await?.write_all(b"settings").await };
+    let connector = Connector::new(ca, None);
+    let (_, dialled) = tokio::join!(serving, connector.connect("n3", near));
+    assert!(dialled.is_err_and(|error| error.to_string().contains(&fault)));
+}

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use huntlog_client::proto::consistency::Level;
-use huntlog_client::{CallError, Client, Start, StartAll, VectorCursor, partition_of, proto};
+use huntlog_client::{
+    CallError, Client, Start, StartAll, VectorCursor, narrow_filter, partition_of, proto,
+};
 use serde_json::json;
 
 use super::args::{EventCommand, FilterArguments, Position};
@@ -50,7 +52,6 @@ pub(crate) async fn run(
             };
             let request = proto::ReadRequest {
                 max_events: limit,
-                filter: Some(selection.filter.clone()),
                 consistency: Some(proto::Consistency { level: Some(level) }),
                 ..Default::default()
             };
@@ -129,7 +130,7 @@ async fn tail(
             .map_or(Start::End, Start::Offset);
         let mut subscription = client
             .at(partition)
-            .subscribe(start, Some(selection.filter));
+            .subscribe(start, narrow_filter(&selection.filter, partition, count));
         for _ in 0..limit {
             print(format, &subscription.next().await?, count)?;
         }
@@ -138,7 +139,20 @@ async fn tail(
     let start = match selection.from {
         None => StartAll::End,
         Some(Position::Offset(_)) => StartAll::Beginning,
-        Some(Position::Cursor(cursor)) => StartAll::Cursor(cursor),
+        Some(Position::Cursor(cursor)) => {
+            // A cursor has 0 for each partition that a read has not reached.
+            let mut offsets = cursor.offsets().to_vec();
+            for (partition, offset) in (0..).zip(&mut offsets).filter(|(_, offset)| **offset == 0) {
+                let request = proto::ReadRequest {
+                    max_events: 1,
+                    ..Default::default()
+                };
+                let client = client.at(partition);
+                let first = client.read(request).next().await;
+                *offset = skip_to_earliest(&client, &first, 0, count).unwrap_or(0);
+            }
+            StartAll::Cursor(offsets.into())
+        }
     };
     let mut subscription = client.subscribe_all(start, Some(selection.filter)).await?;
     let following = async {
@@ -168,6 +182,7 @@ async fn read(
     for &partition in &selection.partitions {
         let offset = &mut offsets[partition as usize];
         request.from_offset = *offset;
+        request.filter = narrow_filter(&selection.filter, partition, selection.count);
         let client = client.at(partition);
         let (events, next) = read_partition(&client, format, request.clone(), selection).await?;
         *offset = next;
@@ -197,14 +212,9 @@ async fn read_partition(
     let mut reader = client.read(request.clone());
     let mut next = reader.next().await;
     while from_earliest
-        && let Err(CallError::Refused(refusal)) = &next
-        && let Some(earliest) = refusal.number("earliest")
-        && earliest > request.from_offset
+        && let Some(earliest) =
+            skip_to_earliest(client, &next, request.from_offset, selection.count)
     {
-        output::print_message(&format!(
-            "{}reading from offset {earliest}, the earliest that is kept",
-            partitions::label(client.partition(), selection.count)
-        ));
         request.from_offset = earliest;
         reader = client.read(request.clone());
         next = reader.next().await;
@@ -216,6 +226,27 @@ async fn read_partition(
         next = reader.next().await;
     }
     Ok((events, reader.next_offset()))
+}
+
+/// Returns the earliest offset that is kept, and prints a notice, if `answer` refuses a read
+/// `from` before it.
+fn skip_to_earliest<T>(
+    client: &Client,
+    answer: &Result<T, CallError>,
+    from: u64,
+    partitions: u32,
+) -> Option<u64> {
+    let Err(CallError::Refused(refusal)) = answer else {
+        return None;
+    };
+    let earliest = refusal
+        .number("earliest")
+        .filter(|earliest| *earliest > from)?;
+    output::print_message(&format!(
+        "{}reading from offset {earliest}, the earliest that is kept",
+        partitions::label(client.partition(), partitions)
+    ));
+    Some(earliest)
 }
 
 async fn append(

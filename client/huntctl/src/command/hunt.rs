@@ -62,7 +62,8 @@ fn read_definition(path: &Path) -> Result<proto::HuntDefinition, Failure> {
 }
 
 async fn locate(client: &Client, format: Format, hunt: &str) -> Result<(), Failure> {
-    let (partition, count) = (client.locate(hunt).await?, client.partitions().await?);
+    let located = client.locate_hunt(hunt.to_owned()).await?;
+    let (partition, count) = (located.partition, located.partition_count);
     match format {
         Format::Json => output::json(&json!({
             "hunt": hunt,

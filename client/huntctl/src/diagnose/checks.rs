@@ -22,6 +22,7 @@ pub(super) fn examine_sample(sample: &Sample) -> Vec<Finding> {
 
 fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
     use Condition::*;
+    // The ways to run a check: on each node, or on each partition.
     let nodes = |check: &dyn Fn(&NodeSample) -> Option<String>| {
         let all = sample.nodes.iter();
         all.filter_map(|node| Some(Evidence::of_node(node, check(node)?)))
@@ -33,6 +34,8 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         Vec::from_iter(about_partitions(found).map(Evidence::of_cluster))
     };
     let lately = |counter, most, what| nodes(&|it| node::counted_lately(it, counter, most, what));
+
+    // The check of each condition.
     match condition {
         Failed | Starting | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
         | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind => {

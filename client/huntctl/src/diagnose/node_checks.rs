@@ -108,12 +108,13 @@ pub(super) fn partial_answer(node: &NodeSample) -> Option<String> {
 
 pub(super) fn digests_ignored(node: &NodeSample) -> Option<String> {
     let through = node.config["raft.ignore_digests_through"].as_u64()?;
-    let applied = node
-        .status
-        .partitions
-        .iter()
-        .map(|it| it.applied_log_index)
-        .min()?;
+    let partition = node.config["raft.ignore_digests_partition"]
+        .as_u64()
+        .unwrap_or(0);
+    let mut partitions = node.status.partitions.iter();
+    let applied = partitions
+        .find(|it| u64::from(it.partition) == partition)?
+        .applied_log_index;
     (through > applied).then(|| format!("through log index {through}, and it is at {applied}"))
 }
 

@@ -12,7 +12,8 @@ use sha2::{Digest as _, Sha256};
 const CONFIG_KEYS: &str = "node.id node.data_dir cluster.name cluster.initial_members \
     cluster.partitions cluster.balance_after_seconds \
     listen.client listen.peer listen.admin raft.heartbeat_ms raft.election_min_ms \
-    raft.election_max_ms raft.ignore_digests_through snapshot.every_bytes \
+    raft.election_max_ms raft.ignore_digests_through raft.ignore_digests_partition \
+    snapshot.every_bytes \
     snapshot.every_seconds retention.max_age_seconds retention.max_bytes log.format \
     log.slow_request_ms listen.metrics_open tls.mode tls.cert tls.ca tls.peer_cert tls.peer_ca \
     security.insecure security.access_file security.clients audit.path admin.hosts";

@@ -118,6 +118,7 @@ impl TryFrom<Event> for proto::Event {
     type Error = DocumentError;
 
     fn try_from(document: Event) -> Result<Self, DocumentError> {
+        // Collect every kind that the document sets. Exactly one is allowed.
         let mut kinds = Vec::new();
         if let Some(created) = document.hunt_created {
             let definition = Some(created.definition.try_into()?);

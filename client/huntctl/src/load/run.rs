@@ -22,7 +22,7 @@ const OUTSTANDING: usize = 64;
 
 /// A batch to submit, with its planner's tag.
 #[derive(Debug)]
-pub(super) struct Batch<T> {
+pub(super) struct PlannedBatch<T> {
     /// The batch's fixed sequence.
     pub sequence: u64,
     /// The events to append.
@@ -77,7 +77,7 @@ impl Run {
     pub(super) async fn drive<T>(
         &self,
         producer: &Producer,
-        batches: impl IntoIterator<Item = Batch<T>>,
+        batches: impl IntoIterator<Item = PlannedBatch<T>>,
         mut done: impl FnMut(&T, &Appended) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let mut batches = batches.into_iter().peekable();
@@ -114,7 +114,7 @@ impl Run {
     async fn submit<T>(
         &self,
         producer: &Producer,
-        batch: Batch<T>,
+        batch: PlannedBatch<T>,
     ) -> Result<(Submitted<T>, huntlog_client::Ticket<Appended>), Failure> {
         let submitted = Submitted {
             sequence: batch.sequence,

@@ -153,6 +153,8 @@ pub(super) fn issue_certificate(format: Format, arguments: IssueArguments) -> Re
         days,
         force,
     } = arguments;
+
+    // Read the CA.
     let [ca, ca_key] = files_of(&dir, "ca");
     if let Some(missing) = [&ca, &ca_key]
         .into_iter()
@@ -194,6 +196,7 @@ pub(super) fn issue_certificate(format: Format, arguments: IssueArguments) -> Re
         _ => {}
     }
 
+    // Issue the certificate, and say what to do with it.
     let validity = valid_for(days);
     if validity.end > ca_end {
         let end = in_utc(ca_end);

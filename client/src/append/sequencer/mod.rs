@@ -322,6 +322,16 @@ impl<P, R> Sequencer<P, R> {
         matches!(self.phase, Phase::Open) && self.pending.is_empty()
     }
 
+    fn cursor_index(&self) -> usize {
+        self.pending
+            .partition_point(|batch| batch.sequence < self.cursor)
+    }
+
+    /// Returns the payload with which sending continues.
+    pub(super) fn next_payload(&self) -> Option<&P> {
+        self.pending.get(self.cursor_index())?.payload.as_ref()
+    }
+
     /// Returns the next batch to send, if one may be sent now. The batch counts as sent.
     pub fn next_send(&mut self, now: Moment) -> Option<Outgoing<'_, P>> {
         if !matches!(self.phase, Phase::Open)
@@ -331,9 +341,7 @@ impl<P, R> Sequencer<P, R> {
         {
             return None;
         }
-        let index = self
-            .pending
-            .partition_point(|batch| batch.sequence < self.cursor);
+        let index = self.cursor_index();
         let batch = self.pending.get_mut(index)?;
         self.cursor = batch.sequence + 1;
         batch.attempts += 1;

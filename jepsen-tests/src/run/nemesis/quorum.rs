@@ -11,7 +11,8 @@ use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::middlebox::{Cut, Middlebox};
 
 /// The time limit for an append to a partition that has its quorum. The fault lasts for as long
-/// as an append waits, so healing cannot hide one that is held up.
+/// as an append waits, so healing cannot hide one that is held up. The simulation, whose
+/// time does not depend on the machine's load, has a much tighter limit.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// The pause between two rounds of appends.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -63,7 +64,7 @@ impl Injector {
         }
         if of_stuck.is_ok() {
             let what = format!("partition {stuck} acknowledges although its nodes are cut off");
-            self.find(Finding::Harness(what));
+            self.find(Finding::Answer(what));
         }
     }
 }

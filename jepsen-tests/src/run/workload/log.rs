@@ -24,7 +24,7 @@ use super::key::{Key, PADDING_BYTES};
 use super::keys::{Keys, Lane};
 use super::reading;
 use crate::history::{Append, Client, Op, producer_name};
-use crate::values::{Batch, value_event};
+use crate::values::{PendingBatch, value_event};
 
 /// The least number of keys in use at once.
 const LANES: u32 = 4;
@@ -201,7 +201,7 @@ impl Worker {
         };
         let appends: Vec<Append> = (0..count).map(append).collect();
         let events = events(&appends);
-        let batch = Batch::invoke(&mut self.clients, appends, Op::Append);
+        let batch = PendingBatch::invoke(&mut self.clients, appends, Op::Append);
         let appending = async {
             match self.routes {
                 true => session.producer.append_batch(events).await?.await,
@@ -269,7 +269,7 @@ impl Worker {
             }),
         };
         let node = self.stage.node(&mut self.random);
-        let batch = Batch::invoke(&mut self.clients, appends, Op::Resend);
+        let batch = PendingBatch::invoke(&mut self.clients, appends, Op::Resend);
         let answer = node.events().append(request).await;
         match self.stage.heard_status(answer) {
             // The answer only needs to be recorded in the history.

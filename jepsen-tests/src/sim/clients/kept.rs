@@ -27,7 +27,7 @@ impl Found {
         }
     }
 
-    fn take(&mut self, offset: u64) {
+    fn note_offset(&mut self, offset: u64) {
         if self.misplaced.is_none() && offset == self.end {
             self.end += 1;
         } else {
@@ -86,7 +86,7 @@ async fn found(shared: &Shared, client: &Client, first: u64) -> Result<Found, Ca
     let mut homes = OneHome::new(shared.partition, shared.partitions, first == 0);
     while let Some(page) = reader.next_page().await? {
         for event in page {
-            found.take(event.offset);
+            found.note_offset(event.offset);
             shared.judged(homes.see(&event.event.unwrap_or_default().hunt, event.revision));
             shared.coverage.lock().homes_judged += 1;
         }
@@ -101,7 +101,7 @@ mod tests {
     fn judged(first: u64, offsets: &[u64], end: u64) -> bool {
         let mut found = Found::from(first);
         for offset in offsets {
-            found.take(*offset);
+            found.note_offset(*offset);
         }
         found.judge(end).is_ok()
     }

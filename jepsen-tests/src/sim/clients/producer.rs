@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::{Phase, Program, Shared, is_refused};
 use crate::history::{Append, Op, Open};
 use crate::sim::random::Random;
-use crate::values::{Batch, definition, value_event};
+use crate::values::{PendingBatch, definition, value_event};
 
 /// The two append time-outs that a producer can have. The first makes the producer give up
 /// after a while. The second is the longest that a client allows, so pending appends outlast
@@ -306,7 +306,7 @@ impl Producer {
             .collect();
         Box::pin(async move {
             let (seq, count) = (sent.appends[0].seq, sent.appends.len());
-            let batch = Batch::invoke(&mut recordings, sent.appends, op);
+            let batch = PendingBatch::invoke(&mut recordings, sent.appends, op);
             match ticket.await {
                 Ok(appended) => {
                     shared.note_acknowledged(&this.session, &appended);

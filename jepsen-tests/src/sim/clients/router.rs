@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::{Phase, Program, Shared, is_refused};
 use crate::history::{Append, Op};
 use crate::sim::random::Random;
-use crate::values::{Batch, value_event};
+use crate::values::{PendingBatch, value_event};
 
 const SESSION: &str = "router";
 /// The start of a range of values that no other producer uses.
@@ -91,7 +91,7 @@ async fn append_value(producer: &Producer, home: &Shared, round: u64) -> bool {
     };
     let events = vec![value_event(&append, 0)];
     let mut recording = [home.recorder.client()];
-    let batch = Batch::invoke(&mut recording, vec![append], Op::Append);
+    let batch = PendingBatch::invoke(&mut recording, vec![append], Op::Append);
     let answer = async { producer.append_batch(events).await?.await }.await;
     match &answer {
         Ok(appended) => {

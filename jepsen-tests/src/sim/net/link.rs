@@ -11,13 +11,13 @@ pub(in crate::sim) type Pair = (IpAddr, IpAddr);
 
 /// The properties of one direction between two hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::sim) struct Link {
+pub(in crate::sim) struct LinkQuality {
     pub(in crate::sim) cut: bool,
     pub(in crate::sim) latency: Range<Duration>,
     pub(in crate::sim) loss_per_mille: u64,
 }
 
-impl Default for Link {
+impl Default for LinkQuality {
     fn default() -> Self {
         Self {
             cut: false,
@@ -41,14 +41,14 @@ pub(in crate::sim) struct Impairment(u64);
 
 /// All links.
 pub(super) struct Links {
-    usual: Link,
+    usual: LinkQuality,
     /// The effects on impaired links, by fault.
     impaired: BTreeMap<Pair, BTreeMap<Impairment, Effect>>,
     impairments: u64,
 }
 
 impl Links {
-    pub(super) fn new(usual: Link) -> Self {
+    pub(super) fn new(usual: LinkQuality) -> Self {
         Self {
             usual,
             impaired: BTreeMap::new(),
@@ -81,7 +81,7 @@ impl Links {
 
     /// Returns the state of the link from one host to another. If several faults affect the
     /// same property, the worst value counts.
-    pub(super) fn of(&self, from: IpAddr, to: IpAddr) -> Link {
+    pub(super) fn of(&self, from: IpAddr, to: IpAddr) -> LinkQuality {
         let mut link = self.usual.clone();
         for effect in self.impaired.get(&(from, to)).into_iter().flatten() {
             match effect.1 {
@@ -104,25 +104,25 @@ mod tests {
     #[test]
     fn a_fault_that_ends_leaves_the_others() {
         let (a, b) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
-        let mut links = Links::new(Link::default());
+        let mut links = Links::new(LinkQuality::default());
         let latency = Duration::from_millis(50)..Duration::from_millis(90);
         let cut = links.impair(&[(a, b)], &Effect::Cut);
         let also_cut = links.impair(&[(a, b), (b, a)], &Effect::Cut);
         let slow = links.impair(&[(a, b)], &Effect::Latency(latency.clone()));
         let lossy = links.impair(&[(a, b)], &Effect::LossPerMille(30));
         assert_eq!(links.lift(also_cut), BTreeSet::from([(a, b), (b, a)]));
-        assert_eq!(links.of(b, a), Link::default());
-        let all = Link {
+        assert_eq!(links.of(b, a), LinkQuality::default());
+        let all = LinkQuality {
             cut: true,
             latency,
             loss_per_mille: 30,
         };
         assert_eq!(links.of(a, b), all);
         links.lift(cut);
-        assert_eq!(links.of(a, b), Link { cut: false, ..all });
+        assert_eq!(links.of(a, b), LinkQuality { cut: false, ..all });
         links.lift(slow);
         links.lift(lossy);
-        assert_eq!(links.of(a, b), Link::default());
+        assert_eq!(links.of(a, b), LinkQuality::default());
         assert_eq!(links.lift(lossy), BTreeSet::new());
     }
 }

@@ -25,7 +25,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use link::Links;
-pub(super) use link::{Effect, Impairment, Link, Pair};
+pub(super) use link::{Effect, Impairment, LinkQuality, Pair};
 pub(super) use socket::{Dial, Port, Socket};
 pub(super) use state::PipeId;
 use state::{Event, Listener, State};
@@ -49,7 +49,7 @@ pub(super) struct Counts {
 }
 
 impl Net {
-    pub(super) fn new(random: Random, usual: Link) -> Self {
+    pub(super) fn new(random: Random, usual: LinkQuality) -> Self {
         Self(Arc::new(Mutex::new(State {
             now: Duration::ZERO,
             random,

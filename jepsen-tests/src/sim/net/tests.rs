@@ -8,7 +8,7 @@ const NODE: [u8; 4] = [10, 0, 0, 1];
 
 /// Opens a connection over a new network, and returns the network and both ends.
 fn connected() -> (Net, Socket, Socket) {
-    let net = Net::new(Random::new(1, 1), Link::default());
+    let net = Net::new(Random::new(1, 1), LinkQuality::default());
     let port = net.listen(SocketAddr::from((NODE, 7650)));
     let mut dial = net.dial(CLIENT.into(), port.address());
     assert!((&mut dial).now_or_never().is_none());

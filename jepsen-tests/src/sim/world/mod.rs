@@ -23,7 +23,7 @@ use super::host::Process;
 use super::interpose;
 use super::invariants::{Explained, loud};
 use super::meddler::Meddler;
-use super::net::{Link, Net};
+use super::net::{LinkQuality, Net};
 use super::node::{Ending, Route, Setup, config, node_ip, node_process};
 use super::random::Random;
 use super::trace::{Trace, set_place};
@@ -66,7 +66,7 @@ impl World {
     pub(super) fn new(
         seed: u64,
         setup: Setup,
-        usual: Link,
+        usual: LinkQuality,
         trace: Trace,
         operators: Vec<Arc<Operator>>,
         meddler: Option<Meddler>,

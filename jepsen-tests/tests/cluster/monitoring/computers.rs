@@ -235,7 +235,15 @@ struct MemoryGroup(PathBuf);
 
 impl Drop for MemoryGroup {
     fn drop(&mut self) {
-        fs::remove_dir(&self.0).expect("its process has ended");
+        // The kernel takes the threads of a dead process out of the group a little later.
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+        while let Err(error) = fs::remove_dir(&self.0) {
+            assert!(
+                std::time::Instant::now() < deadline,
+                "the group stays in use: {error}"
+            );
+            std::thread::yield_now();
+        }
     }
 }
 

@@ -2,11 +2,12 @@
 
 use huntlog_client::proto::Role;
 use huntlog_jepsen::Cluster;
+use huntlog_machine::EntryBuilder;
 use tonic::Code;
 
 use super::{ROUNDS, SESSIONS, check_load, start_three, with_4_and_12};
 use crate::answers::expect;
-use crate::digests::append_wrong_digest;
+use crate::digests::{append_entry, append_wrong_digest};
 use crate::failover::Load;
 use crate::support::{each_event, end_offset_of, get};
 
@@ -36,6 +37,10 @@ pub(crate) async fn make_node_3_differ(cluster: &mut Cluster, partition: u32) {
     let ends = [1, 2, 3].map(|id| append_wrong_digest(cluster.node(id), partition));
     assert_eq!(ends, [ends[0]; 3], "the partition was not idle");
     for id in [1, 2] {
+        cluster.node(id).set_env(
+            "HUNTLOG_RAFT__IGNORE_DIGESTS_PARTITION",
+            &partition.to_string(),
+        );
         cluster.node(id).start_with(&TRUSTING).expect("started");
     }
     cluster.node(3).start().expect("started");
@@ -72,12 +77,7 @@ async fn expect_quarantine(cluster: &Cluster) {
     let refused = each_event(cluster, 3, 0, 0..0, drop)
         .await
         .expect_err("it is stopped");
-    expect(
-        &refused,
-        Code::Unavailable,
-        "QUARANTINED",
-        Some("NOT_APPLIED"),
-    );
+    expect(&refused, Code::Unavailable, "QUARANTINED", None);
     let end = end_offset_of(cluster, 1).await;
     each_event(cluster, 3, 1, 0..end, drop)
         .await
@@ -103,4 +103,30 @@ async fn a_node_serves_on_without_a_partition_that_differs(partitions: u32) {
     cluster.node(3).start_with(&TRUSTING).expect("started");
     cluster.wait_ready().await.expect("ready");
     check_load(&cluster, load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_entry_that_cannot_be_read_stops_only_its_partition() {
+    let mut cluster = Cluster::start_partitioned(1, 2).await.expect("a cluster");
+    cluster.node(1).stop().await.expect("stopped");
+    append_entry(cluster.node(1), 1, |_| {
+        let empty = EntryBuilder::new(0, None).finish();
+        [&empty[..], &[0xff; 4]].concat().into()
+    });
+    cluster.node(1).start().expect("started");
+    let stopped = async || {
+        let mut status = cluster.status(1).await?;
+        status
+            .quarantined
+            .pop()
+            .filter(|_| status.partitions[0].ready)
+    };
+    let stopped = cluster
+        .wait_for("a quarantine", stopped)
+        .await
+        .expect("it serves");
+    assert!(
+        stopped.partition == 1 && stopped.reason.contains("cannot be read"),
+        "{stopped:?}"
+    );
 }

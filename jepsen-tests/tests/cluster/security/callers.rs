@@ -40,7 +40,25 @@ impl Callers {
     }
 
     pub(super) async fn start_with(count: u64, identities: Identities<'_>, config: &str) -> Self {
-        let mut cluster = Cluster::prepare(count, config).expect("prepared");
+        Self::start_prepared(
+            Cluster::prepare(count, config).expect("prepared"),
+            identities,
+        )
+        .await
+    }
+
+    /// Starts three nodes. `leader` and `follower` are those of partition 0, and stay so.
+    pub(super) async fn start_partitioned(partitions: u32, identities: Identities<'_>) -> Self {
+        let cluster = Cluster::prepare(3, STEADY).and_then(|it| it.with_partitions(partitions));
+        let mut cluster = cluster.expect("prepared");
+        for node in cluster.nodes_mut() {
+            node.set_env("HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS", "0");
+        }
+        Self::start_prepared(cluster, identities).await
+    }
+
+    async fn start_prepared(mut cluster: Cluster, identities: Identities<'_>) -> Self {
+        let count = cluster.nodes().len() as u64;
         let secrets = cluster.secure(&access_tables(identities));
         for (name, _) in identities {
             secrets.issue(name, &format!("client/{name}"), valid_for(90));

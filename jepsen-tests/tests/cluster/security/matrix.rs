@@ -8,21 +8,24 @@ use std::time::{Duration, SystemTime};
 use huntlog_jepsen::{Secrets, channel, tls_channel};
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use huntlog_proto::peer::{self, install_snapshot_request::Part};
+use huntlog_proto::v1::event_service_client::EventServiceClient;
+use huntlog_proto::v1::{SubscribeRequest, subscribe_request::Start};
 use huntlog_tls::Connector;
 use huntlog_tls::issue::valid_for;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use super::callers::{Callers, Headers, PATIENCE, assert_refusal, call_method};
+use super::connections::wait_for_end;
 use PeerPort::{Members, Nodes, Nothing};
 
 /// The callers to whom the peer port serves a method.
 #[derive(Clone, Copy)]
 enum PeerPort {
     Nothing,
-    /// Members, which forward it for their clients.
+    /// Members alone: a request that they forward for a client, or an adoption.
     Members,
     /// Any node that speaks for itself: a node that lags does not know the newest members.
     Nodes,
@@ -78,7 +81,7 @@ const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.peer.v1.PeerService/CompareDigest", &[], Nodes),
     ("huntlog.peer.v1.PeerService/CompareAccess", &[], Nodes),
     ("huntlog.peer.v1.PeerService/Hello", &[], Nodes),
-    ("huntlog.peer.v1.PeerService/Adopt", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/Adopt", &[], Members),
 ];
 
 const IDENTITIES: &[(&str, &str)] = &[
@@ -407,13 +410,7 @@ async fn a_peer_speaks_only_for_itself() {
     let callers = Callers::start(3, &[]).await;
     let (own, to) = (callers.leader, callers.follower);
     let other = to % 3 + 1;
-    callers
-        .secrets
-        .issue("peer", &format!("node/{own}"), valid_for(90));
-    let connector = callers.secrets.connector(Some("peer"));
-    let channel = tls_channel(&callers.spec(to).peer_address(), connector)
-        .await
-        .expect("connected");
+    let channel = peer_channel(&callers, own, to).await;
 
     // Another node's vote is refused.
     for method in [
@@ -479,26 +476,71 @@ async fn a_peer_speaks_only_for_itself() {
         .iter()
         .filter(|line| line["outcome"] == "UNAUTHENTICATED");
     assert_eq!(refusals.count(), 8, "{lines:#?}");
+}
 
-    // A node that was never a member cannot lead, however true its header is.
-    callers.secrets.issue("spare", "node/9", valid_for(90));
-    let connector = callers.secrets.connector(Some("spare"));
+/// Connects to the peer port of node `to`, with a certificate of node `from`.
+async fn peer_channel(callers: &Callers, from: u64, to: u64) -> Channel {
+    callers
+        .secrets
+        .issue("peer", &format!("node/{from}"), valid_for(90));
+    let connector = callers.secrets.connector(Some("peer"));
     let channel = tls_channel(&callers.spec(to).peer_address(), connector).await;
+    channel.expect("connected")
+}
+
+#[tokio::test]
+async fn a_node_that_was_never_a_member_cannot_lead_even_where_the_leader_is_dead() {
+    let mut callers = Callers::start_partitioned(2, &[]).await;
+    let (leader, to) = (callers.leader, callers.follower);
+    let root = callers.client(to, "root");
+    root.at(1).transfer_leader(to).await.expect("transferred");
+    let receiver = root.status().await.expect("a status");
     let takeover = peer::AppendEntriesRequest {
         header: Some(peer::Header {
+            protocol_version: 1,
+            cluster_id: receiver.cluster_id,
             from_node_id: 9,
-            ..header
+            from_node_uuid: "spare".to_owned(),
+            to_node_id: to,
+            to_node_uuid: receiver.node_uuid,
+            feature_level_max: receiver.feature_level_max,
         }),
-        vote: vote_of(9, term + 100),
+        vote: vote_of(9, 100),
         ..Default::default()
     };
-    let answer = PeerServiceClient::new(channel.expect("connected"))
-        .append_entries(takeover)
-        .await;
-    assert_refusal(
-        &answer.expect_err("refused"),
-        Code::Unavailable,
-        "WRONG_NODE",
-        &[],
-    );
+    let mut peer = PeerServiceClient::new(peer_channel(&callers, 9, to).await);
+    for _ in ["under a leader", "after its death"] {
+        let refusal = peer
+            .append_entries(takeover.clone())
+            .await
+            .expect_err("refused");
+        assert_refusal(&refusal, Code::Unavailable, "WRONG_NODE", &[]);
+        callers.cluster.node(leader).kill().await.expect("killed");
+    }
+}
+
+#[tokio::test]
+async fn the_streams_that_a_node_has_forwarded_end_with_its_removal() {
+    let mut callers = Callers::start(3, &[]).await;
+    let (leader, removed) = (callers.leader, callers.follower);
+    let root = callers.client(leader, "root");
+    let status = root.status().await.expect("a status");
+    let mut request = Request::new(SubscribeRequest {
+        start: Some(Start::FromEnd(())),
+        ..Default::default()
+    });
+    for (name, value) in [
+        ("huntlog-forwarded-by", removed.to_string()),
+        ("huntlog-cluster-id", status.cluster_id),
+        ("huntlog-to-node-uuid", status.node_uuid),
+    ] {
+        request
+            .metadata_mut()
+            .insert(name, value.parse().expect("ASCII"));
+    }
+    let mut events = EventServiceClient::new(peer_channel(&callers, removed, leader).await);
+    let subscription = events.subscribe(request).await.expect("a member");
+    callers.cluster.node(removed).kill().await.expect("killed");
+    root.remove_member(removed, true).await.expect("removed");
+    wait_for_end(subscription.into_inner(), "its node is removed").await;
 }

@@ -1,6 +1,8 @@
 //! Identities that are confined to some hunts and sessions, and nodes that disagree on them.
 
-use huntlog_client::{AppendError, CallError, Cause, Start, event};
+use std::collections::BTreeSet;
+
+use huntlog_client::{AppendError, CallError, Cause, Start, StartAll, event, partition_of};
 use huntlog_jepsen::write_access;
 use huntlog_proto::v1::{self, ErrorReason, append_stream_response::Result as Answer};
 use tonic::Code;
@@ -180,6 +182,44 @@ async fn a_reader_sees_only_its_hunts() {
             ..Default::default()
         });
         assert_forbidden(reader.next().await, "filter.hunts[1]");
+    }
+}
+
+#[tokio::test]
+async fn a_scope_holds_in_every_partition() {
+    let callers = Callers::start_partitioned(3, &[GAME]).await;
+    let hunt_in = |prefix: &str, partition| {
+        let mut hunts = (0..).map(|number| format!("{prefix}-{number}"));
+        hunts
+            .find(|hunt| partition_of(hunt, 3) == partition)
+            .expect("hunts are spread")
+    };
+    let game = callers.client(callers.follower, "game");
+    let producer = game.session("game/1").await.expect("opened");
+    let mut own = BTreeSet::new();
+    for partition in 0..3 {
+        let hunts = ["b", "a"].map(|prefix| hunt_in(prefix, partition));
+        callers
+            .append_events(hunts.iter().flat_map(|hunt| running_hunt(hunt)).collect())
+            .await;
+        for (hunt, is_own) in hunts.iter().zip([false, true]) {
+            let ticket = producer
+                .append_batch(positions(hunt, 1))
+                .await
+                .expect("room");
+            assert_eq!(ticket.await.is_ok(), is_own, "{hunt}");
+            own.extend(is_own.then(|| hunt.clone()));
+        }
+    }
+    let listed = game.hunts(Default::default()).await.expect("listed").hunts;
+    assert_eq!(BTreeSet::from_iter(listed.into_iter().map(|it| it.id)), own);
+    let mut all = game
+        .subscribe_all(StartAll::Beginning, None)
+        .await
+        .expect("subscribed");
+    for _ in 0..3 * 5 {
+        let event = all.next().await.expect("delivered").event.expect("set");
+        assert!(own.contains(&event.hunt), "{event:?}");
     }
 }
 

@@ -26,7 +26,9 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         ),
         DigestsIgnored => (
             "1h",
-            "min by (job, instance) (huntlog_applied_log_index) < on (job, instance) \
+            "min by (job, instance) (huntlog_applied_log_index and on (job, instance, partition) \
+             count_values by (job, instance) ('partition', \
+             huntlog_setting{key='raft.ignore_digests_partition'})) < on (job, instance) \
              huntlog_setting{key='raft.ignore_digests_through'}",
         ),
         TimeJump | DataDirUnusable | SegmentDamaged | DiskHangs => ("30s", &reported),

@@ -11,7 +11,6 @@ use huntlog_proto::v1;
 use huntlog_proto::v1::append_stream_response::Result as WireResult;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_raft::{PartitionId, Purpose};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
@@ -21,6 +20,7 @@ use tonic::{Response, Status, Streaming};
 use crate::answers::{ApiError, Resource};
 use crate::gate::{Caller, DEPOSED, NodeContext, RemoteNode, forward_result, is_from_huntlog};
 use crate::limits;
+use crate::partition::AppendRoom;
 use crate::telemetry::{ForwardResult, PartitionMetrics};
 
 type Opening = Pin<
@@ -48,7 +48,7 @@ struct LeaderStream {
     deposed: BoxFuture<'static, ()>,
     /// The memory reservation and the send time of each batch that the leader has not answered
     /// yet.
-    owed: VecDeque<(OwnedSemaphorePermit, Instant)>,
+    owed: VecDeque<(AppendRoom, Instant)>,
 }
 
 enum StreamState {
@@ -78,7 +78,7 @@ impl LeaderStreams {
         leader: RemoteNode,
         deposed: impl FnOnce() -> BoxFuture<'static, ()>,
         request: v1::AppendRequest,
-        room: OwnedSemaphorePermit,
+        room: AppendRoom,
     ) -> Result<u64, ApiError> {
         let position = self.links.iter().position(|link| {
             link.partition == PartitionId(request.partition)

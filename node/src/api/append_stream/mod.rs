@@ -5,10 +5,10 @@
 //! and only while it has room. If the client stops reading answers, the transport stops
 //! polling, so the stream takes no more requests. That is the backpressure on the client.
 //!
-//! Backpressure stops all partitions alike, so one of several must not cause it alone. Its
-//! batches beyond a share of the room are refused. A refusal waits for the partition's earlier
-//! answers, and takes none of the room. If too many refusals wait, the batches before them are
-//! answered as overdue.
+//! Backpressure stops all partitions alike, so one of several must not cause it alone. It may
+//! hold no more of the room than it leaves free, and further batches are refused. A refusal waits
+//! for the partition's earlier answers, and takes none of the room. If too many refusals wait, the
+//! stream takes no requests, and the batches before them are overdue after a short time.
 
 mod link;
 
@@ -84,6 +84,7 @@ struct InFlight {
     sequence: u64,
     /// The bytes that the batch adds to `in_flight_bytes`; 0 if it is one of the `refusals`.
     bytes: usize,
+    received: Instant,
     due: Instant,
     pending: Pending,
     /// A guard that counts the batch against the connection's in-flight limit; `None` for a
@@ -173,7 +174,7 @@ where
             };
             match requests.poll_next_unpin(cx) {
                 Poll::Pending => return Taking::Done,
-                Poll::Ready(Some(Ok(request))) => self.take(request),
+                Poll::Ready(Some(Ok(request))) => self.take_request(request),
                 Poll::Ready(Some(Err(status))) => {
                     self.requests = None;
                     self.requests_failed = Some(named_fault(status));
@@ -184,7 +185,7 @@ where
         Taking::Interrupted
     }
 
-    fn take(&mut self, request: v1::AppendRequest) {
+    fn take_request(&mut self, request: v1::AppendRequest) {
         let trace = begin_trace(
             &self.context,
             Method::APPEND_STREAM,
@@ -192,13 +193,15 @@ where
             self.forwarded,
         );
         let batch = request.batch;
+        let received = Instant::now();
         let mut taken = InFlight {
             partition: trace.partition,
             session: trace.session.clone(),
             epoch: batch.as_ref().map_or(0, |batch| batch.epoch),
             sequence: trace.sequence,
             bytes: 0,
-            due: Instant::now() + limits::REQUEST_DEADLINE_DEFAULT,
+            received,
+            due: received + limits::REQUEST_DEADLINE_DEFAULT,
             pending: Pending::Failed(Box::default()),
             _counted: None,
         };
@@ -252,7 +255,9 @@ where
         let batch = batch.ok_or_else(missing_batch)?;
         self.caller.check_batch(&batch)?;
         let queued = self.queues[self.queue_of(partition)].len();
-        if self.is_shared() && queued >= limits::APPEND_STREAM_PARTITION_BATCHES_MAX {
+        if self.is_shared()
+            && queued + self.in_flight >= limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX
+        {
             let resource = Resource::PartitionShare;
             return Err(ApiError::TooMuch { resource });
         }
@@ -277,7 +282,7 @@ where
                 let needed = level_needed(&batch);
                 served.check_leaders_level(leader.id, needed)?;
                 let bytes = trace.bytes;
-                let room = self.context.reserve_append(bytes)?;
+                let room = served.reserve_append(bytes)?;
                 let request = v1::AppendRequest {
                     partition: partition.0,
                     batch: Some(batch),
@@ -368,9 +373,15 @@ where
     fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<usize> {
         let queues = || self.queues.iter().enumerate();
         if self.refusals >= limits::APPEND_STREAM_REFUSALS_MAX
-            && let Some((longest, _)) = queues().max_by_key(|(_, queue)| queue.len())
+            && let Some((longest, queue)) = queues().max_by_key(|(_, queue)| queue.len())
+            && let Some(oldest) = queue.front()
         {
-            return Poll::Ready(longest);
+            let due = oldest.received + limits::APPEND_STREAM_STALL_MAX;
+            if due <= Instant::now() {
+                return Poll::Ready(longest);
+            }
+            self.overdue.as_mut().reset(due);
+            return self.overdue.as_mut().poll(cx).map(|()| longest);
         }
         loop {
             ready!(self.overdue.as_mut().poll(cx));

@@ -121,6 +121,7 @@ fn unanswered_batch(sequence: u32) -> (oneshot::Sender<WriteResult>, InFlight) {
         epoch: 3,
         sequence: sequence.into(),
         bytes: 1,
+        received: Instant::now(),
         due: Instant::now() + limits::REQUEST_DEADLINE_DEFAULT * sequence,
         pending: Pending::Local {
             session: "s".to_owned(),
@@ -133,7 +134,7 @@ fn unanswered_batch(sequence: u32) -> (oneshot::Sender<WriteResult>, InFlight) {
 
 /// I15: refusals that pile up behind a stuck batch do not stop the stream.
 #[tokio::test(start_paused = true)]
-async fn a_flood_for_a_stuck_partition_is_answered_in_order_without_waiting() {
+async fn a_flood_for_a_stuck_partition_is_answered_in_order_after_a_short_wait() {
     let last = 2 * limits::APPEND_STREAM_REFUSALS_MAX as u64;
     let requests = futures::stream::iter((2..=last).map(|sequence| Ok(request("s", sequence))));
     let mut stream = AppendStream::new(context_with(2), Caller::local(), requests, false, None);
@@ -146,7 +147,7 @@ async fn a_flood_for_a_stuck_partition_is_answered_in_order_without_waiting() {
         .await;
     assert_eq!(reason(&answers[0]), "DEADLINE");
     assert!(answers.iter().map(|answer| answer.sequence).eq(1..=last));
-    assert_eq!(started.elapsed(), Duration::ZERO);
+    assert_eq!(started.elapsed(), limits::APPEND_STREAM_STALL_MAX);
 }
 
 /// I10: a batch has a deadline although its stream has none.
@@ -202,7 +203,7 @@ impl Sending {
         sequence: u64,
     ) -> Result<u64, ApiError> {
         let metrics = self.context.metrics().partition(PartitionId(0));
-        let room = self.context.reserve_append(1)?;
+        let room = (self.context.append_budget().reserve(1).expect("room"), None);
         self.links.send(
             &self.context,
             &metrics,

@@ -9,7 +9,7 @@ use futures::{FutureExt as _, future};
 use huntlog_raft::{GroupState, NodeId, PartitionId};
 
 use crate::cluster::follow_members::RemovedFromCluster;
-use crate::cluster::hello::greet_member;
+use crate::cluster::hello::{greet_member, runs_partition};
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::LogClock;
@@ -77,14 +77,10 @@ pub async fn exchange_hellos(
         cluster.liveness().keep_only(&reached);
         for partition in all.values() {
             let voters = partition.group().state().voters();
-            // A node that has quarantined the partition answers, but does not vote in it.
-            let running = answers.iter().flatten().filter(|answer| {
-                own.partitions == 1
-                    || answer
-                        .replicas
-                        .iter()
-                        .any(|it| it.partition == partition.id().0)
-            });
+            let running = answers
+                .iter()
+                .flatten()
+                .filter(|answer| runs_partition(answer, partition.id()));
             let up = 1 + running
                 .filter(|answer| voters.contains(&NodeId(answer.node_id)))
                 .count();

@@ -33,9 +33,11 @@ impl Liveness {
         self.note_roster(answer.roster.clone().map(Roster::from_proto));
         let mut answering = self.answering.lock();
         let report = answering.entry(NodeId(answer.node_id)).or_default();
+        let uptime = Duration::from_millis(answer.uptime_ms);
+        let since = report.fit_since.filter(|since| since.elapsed() <= uptime);
         report.fit_since = answer
             .fit_to_lead
-            .then(|| report.fit_since.unwrap_or_else(Instant::now));
+            .then(|| since.unwrap_or_else(Instant::now));
         report.replicas.clone_from(&answer.replicas);
     }
 
@@ -90,5 +92,25 @@ impl Liveness {
     /// Returns the roster for the answer to a hello.
     pub(crate) fn roster_to_tell(&self) -> Option<peer::Roster> {
         self.roster.borrow().as_ref().map(Roster::to_proto)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restart_between_two_hellos_begins_the_cool_down_anew() {
+        let (liveness, second) = (Liveness::default(), Duration::from_secs(1));
+        for (uptime_ms, is_fit) in [(5_000, false), (6_000, true), (300, false), (1_300, true)] {
+            liveness.note_hello(&peer::HelloResponse {
+                node_id: 2,
+                fit_to_lead: true,
+                uptime_ms,
+                ..Default::default()
+            });
+            assert_eq!(liveness.is_fit_for(NodeId(2), second), is_fit);
+            tokio::time::advance(second).await;
+        }
     }
 }

@@ -170,8 +170,8 @@ async fn hunts_are_located_queried_and_listed_over_partitions() {
     }
     assert_eq!(request.page_token, "");
 
-    // A filter needs one hunt of its partition.
-    let astray = subscription(0, vec![hunt_in(1)]);
+    // A filter names only hunts of its partition.
+    let astray = subscription(0, vec![hunt_in(0), hunt_in(1)]);
     let read = v1::ReadRequest {
         filter: astray.filter.clone(),
         ..Default::default()
@@ -179,9 +179,9 @@ async fn hunts_are_located_queried_and_listed_over_partitions() {
     assert_eq!(reason_of(events.read(read).await), "NOT_HERE");
     assert_eq!(reason_of(events.subscribe(astray).await), "NOT_HERE");
     events
-        .subscribe(subscription(0, vec![hunt_in(1), hunt_in(0)]))
+        .subscribe(subscription(0, vec![hunt_in(0)]))
         .await
-        .expect("one is here");
+        .expect("it is here");
 
     let mut admin = AdminServiceClient::new(channel);
     for (partition, reason) in [(1, "INVALID"), (2, "UNKNOWN_PARTITION")] {
@@ -220,7 +220,7 @@ async fn a_stuck_partition_holds_back_no_other_on_a_stream() {
     for sequence in sequences {
         let (partition, answered, reason) = next_answer(&mut answers).await;
         assert_eq!((partition, answered), (0, sequence));
-        let beyond = sequence > limits::APPEND_STREAM_PARTITION_BATCHES_MAX as u64;
+        let beyond = sequence > limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX as u64 / 2;
         assert_eq!(reason.as_deref() == Some("OVERLOADED"), beyond);
     }
     nodes.stop_all().await;

@@ -18,6 +18,10 @@ impl Lead {
     /// When no node takes leadership over. This node then stays in service.
     pub async fn drain(&self, successors: &BTreeSet<NodeId>) -> Result<(), AdminError> {
         self.set_drained(true);
+        if self.is_one_of_several && self.quorum.is_lost() {
+            // One stuck partition must not keep the node in service. It is handed over later.
+            return Ok(());
+        }
         match self.transfer(successors).await {
             // This node does not lead any more.
             Ok(_) | Err(AdminError::NotLeader(_) | AdminError::OtherLeads { .. }) => Ok(()),

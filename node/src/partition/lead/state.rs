@@ -17,8 +17,8 @@ use crate::telemetry::PartitionMetrics;
 pub struct Lead {
     pub(super) partition: PartitionId,
     pub(super) node_id: NodeId,
-    /// Whether successors are chosen by their turns, to spread the leaders of several partitions.
-    pub(super) by_turns: bool,
+    /// Whether the cluster has further partitions.
+    pub(super) is_one_of_several: bool,
     pub(super) group: Group,
     pub(super) replica: Arc<Replica>,
     /// The proposer, which holds appends back while leadership moves.
@@ -33,7 +33,7 @@ pub struct Lead {
 impl Lead {
     /// Creates the state, with no drained nodes known yet.
     pub(in crate::partition) fn new(
-        by_turns: bool,
+        is_one_of_several: bool,
         group: Group,
         replica: Arc<Replica>,
         proposer: Proposer,
@@ -44,7 +44,7 @@ impl Lead {
         Self {
             partition: replica.log().id(),
             node_id: group.node_id(),
-            by_turns,
+            is_one_of_several,
             group,
             replica,
             proposer,

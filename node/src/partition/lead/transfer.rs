@@ -103,7 +103,7 @@ impl Lead {
         };
         let voters = self.group.state().voters();
         let turn = |id| {
-            (self.by_turns && self.keeps_up(id))
+            (self.is_one_of_several && self.keeps_up(id))
                 .then(|| Reverse(turn_of(self.partition, &voters, id)))
         };
         members

@@ -37,8 +37,11 @@ impl AppendBudget {
     }
 }
 
-/// One partition's share of an [`AppendBudget`]. A partition that is busy or stuck leaves the
-/// rest to the others.
+const SHARE_UNITS_MAX: usize =
+    limits::IN_FLIGHT_BYTES_PER_PARTITION_MAX / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN;
+
+/// One partition's share of an [`AppendBudget`]. A partition that is busy or stuck holds no more
+/// than it leaves free, or else a single append.
 pub(super) struct AppendShare {
     node: AppendBudget,
     /// `None` for a node's only partition.
@@ -46,14 +49,12 @@ pub(super) struct AppendShare {
 }
 
 /// The room of one append in the node's budget and in its partition's share.
-pub(super) type AppendRoom = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+pub(crate) type AppendRoom = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 impl AppendShare {
     /// Creates the share of one out of `partitions` partitions.
     pub(super) fn new(node: AppendBudget, partitions: u32) -> Self {
-        let units =
-            limits::IN_FLIGHT_BYTES_PER_PARTITION_MAX / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN;
-        let units = (partitions > 1).then(|| Arc::new(Semaphore::new(units)));
+        let units = (partitions > 1).then(|| Arc::new(Semaphore::new(SHARE_UNITS_MAX)));
         Self { node, units }
     }
 
@@ -64,6 +65,12 @@ impl AppendShare {
         let node = self.node.reserve(bytes).ok_or(WriteError::Overloaded {
             in_flight_bytes: limits::IN_FLIGHT_BYTES_MAX,
         })?;
+        if let Some(share) = &share {
+            let held = SHARE_UNITS_MAX - share.semaphore().available_permits();
+            if held > share.num_permits().max(self.node.units.available_permits()) {
+                return Err(WriteError::PartitionOverloaded);
+            }
+        }
         Ok((node, share))
     }
 }
@@ -87,6 +94,17 @@ mod tests {
         assert_eq!(budget.used_bytes(), limits::IN_FLIGHT_BYTES_MAX);
         drop(small);
         assert_eq!(budget.used_bytes(), 0);
+    }
+
+    #[test]
+    fn each_stuck_partition_takes_half_of_what_is_left() {
+        let (node, bytes) = (
+            AppendBudget::default(),
+            limits::IN_FLIGHT_BYTES_MAX / 16 - 1,
+        );
+        let shares = [(); 3].map(|()| AppendShare::new(node.clone(), 3));
+        let held = shares.map(|it| Vec::from_iter(std::iter::from_fn(|| it.reserve(bytes).ok())));
+        assert_eq!(held.map(|appends| appends.len()), [8, 4, 2]);
     }
 
     #[test]

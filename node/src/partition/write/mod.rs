@@ -5,7 +5,7 @@ mod clock;
 mod proposer;
 mod ticks;
 
-pub(crate) use append_budget::AppendBudget;
+pub(crate) use append_budget::{AppendBudget, AppendRoom};
 pub(super) use clock::Stamp;
 pub(crate) use clock::{LogClock, TimeJump, time_in_words, wall_clock_ms};
 pub(crate) use proposer::HeldAppends;

@@ -60,10 +60,7 @@ pub enum WriteError {
         in_flight_bytes: usize,
     },
     /// The partition's share of the node's budget for appends in flight is used up.
-    #[error(
-        "this partition has {} bytes of appends in flight, its share of the node's limit",
-        limits::IN_FLIGHT_BYTES_PER_PARTITION_MAX
-    )]
+    #[error("this partition's appends in flight have used up its share of the node's limit")]
     PartitionOverloaded,
     /// The node is shutting down.
     #[error("this node is stopping")]
@@ -210,6 +207,16 @@ impl Proposer {
         }
     }
 
+    /// Reserves room for an append of `bytes`, or counts its refusal.
+    pub(crate) fn reserve_append(&self, bytes: usize) -> Result<AppendRoom, WriteError> {
+        self.shared.budget.reserve(bytes).inspect_err(|_| {
+            self.shared
+                .metrics
+                .proposal(ProposalResult::Overloaded)
+                .inc();
+        })
+    }
+
     /// Queues `command`. The receiver gets the answer once the command is applied or has
     /// failed. Commands are proposed in the order of these calls.
     ///
@@ -220,16 +227,7 @@ impl Proposer {
         command: EncodedCommand,
         trace: Option<Box<AppendTrace>>,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
-        let budget = self
-            .shared
-            .budget
-            .reserve(command.bytes().len())
-            .inspect_err(|_| {
-                self.shared
-                    .metrics
-                    .proposal(ProposalResult::Overloaded)
-                    .inc();
-            })?;
+        let budget = self.reserve_append(command.bytes().len())?;
         let (answer, receiver) = oneshot::channel();
         let submitted = Instant::now();
         let mut submission = Submission {

@@ -49,7 +49,7 @@ pub(super) fn walk(
         let (fault, blank) = match reader.next_batch().map_err(&failed)? {
             Next::Batch(batch) => {
                 for (offset, frame) in &batch.frames {
-                    walk.take(*offset, frame, states, follows);
+                    walk.check_frame(*offset, frame, states, follows);
                 }
                 match batch.fault {
                     None => {
@@ -93,7 +93,7 @@ pub(super) fn walk(
 }
 
 impl Walk {
-    fn take(&mut self, offset: u64, frame: &Frame, states: &mut States, follows: bool) {
+    fn check_frame(&mut self, offset: u64, frame: &Frame, states: &mut States, follows: bool) {
         match &frame.kind {
             FrameKind::Entry { id, .. } => {
                 self.frames.entries += 1;

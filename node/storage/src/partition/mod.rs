@@ -281,14 +281,11 @@ impl PartitionLog {
         let closed = engine
             .closed()
             .iter()
-            .map(|segment| ClosedSegment {
+            .zip(engine.last_indexes(self.partition.id))
+            .map(|(segment, last_index)| ClosedSegment {
                 number: segment.number,
                 bytes: segment.end,
-                last_index: segment
-                    .footer
-                    .0
-                    .get(&self.partition.id)
-                    .map(|counts| counts.last),
+                last_index,
             })
             .collect();
         (closed, engine.position().offset)

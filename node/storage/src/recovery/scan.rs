@@ -115,7 +115,7 @@ impl Scan {
                     for (offset, frame) in batch.frames {
                         let position = Position::new(number, offset);
                         if frame.is_operation() {
-                            self.take(context, frame, position, batch_end <= floor, floor)?;
+                            self.replay_frame(context, frame, position, batch_end <= floor, floor)?;
                         }
                     }
                     if let Some((offset, reason)) = batch.fault {
@@ -138,7 +138,7 @@ impl Scan {
         }
     }
 
-    fn take(
+    fn replay_frame(
         &mut self,
         context: &Context<'_>,
         frame: Frame,

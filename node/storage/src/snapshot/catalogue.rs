@@ -93,17 +93,17 @@ pub(crate) fn place_of_path(path: &str) -> Option<(PartitionId, LogId)> {
     place_of(path.rsplit('/').next()?)
 }
 
-/// The snapshots by partition and place in the log.
+/// The snapshots by partition and log id.
 pub(crate) struct Catalogue {
     pub(super) files: Arc<dyn Files>,
-    snapshots: Mutex<BTreeMap<Place, SnapshotInfo>>,
+    snapshots: Mutex<BTreeMap<SortKey, SnapshotInfo>>,
     temporary_files: AtomicU64,
 }
 
 /// The partition, log index, term, leader and file name of a snapshot.
-type Place = (PartitionId, u64, u64, u64, String);
+type SortKey = (PartitionId, u64, u64, u64, String);
 
-fn place(info: &SnapshotInfo) -> Place {
+fn sort_key(info: &SnapshotInfo) -> SortKey {
     (
         info.partition,
         info.log_id.index,
@@ -130,7 +130,7 @@ impl Catalogue {
             match read_header(&*files, &name).map_err(files.failed("read", &name))? {
                 Some(mut info) if file_names(info.partition, info.log_id).contains(&name) => {
                     info.path = files.path(&name);
-                    snapshots.insert(place(&info), info);
+                    snapshots.insert(sort_key(&info), info);
                 }
                 _ => {
                     tracing::error!(file = %files.path(&name).display(), "the snapshot's header is damaged; set aside");
@@ -189,7 +189,7 @@ impl Catalogue {
             }
             return Err(io("sync", DIR)(error));
         }
-        self.snapshots.lock().insert(place(info), info.clone());
+        self.snapshots.lock().insert(sort_key(info), info.clone());
 
         let mut indexes: Vec<u64> = self
             .list(info.partition)
@@ -203,7 +203,7 @@ impl Catalogue {
             .into_iter()
             .filter(|old| surplus.contains(&old.log_id.index))
         {
-            self.snapshots.lock().remove(&place(&old));
+            self.snapshots.lock().remove(&sort_key(&old));
             if let Err(error) = files.remove_gradually(&old.name()) {
                 tracing::warn!(file = %old.path.display(), %error, "a snapshot that is surplus keeps its space until the next start");
             }
@@ -212,11 +212,11 @@ impl Catalogue {
     }
 
     pub(super) fn contains(&self, info: &SnapshotInfo) -> bool {
-        self.snapshots.lock().contains_key(&place(info))
+        self.snapshots.lock().contains_key(&sort_key(info))
     }
 
     pub(super) fn take_out(&self, info: &SnapshotInfo) {
-        self.snapshots.lock().remove(&place(info));
+        self.snapshots.lock().remove(&sort_key(info));
     }
 }
 

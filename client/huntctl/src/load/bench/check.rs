@@ -82,7 +82,8 @@ impl Acknowledged {
             let bar = progress::bar(min_offset - from_offset, "verify");
             while let Some(page) = reader.next_page().await? {
                 bar.inc(page.len() as u64);
-                page.iter().for_each(|event| comparison.take(event));
+                page.iter()
+                    .for_each(|event| comparison.compare_event(event));
             }
             bar.finish_and_clear();
         }
@@ -116,7 +117,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn take(&mut self, event: &proto::CommittedEvent) {
+    fn compare_event(&mut self, event: &proto::CommittedEvent) {
         let Some(&session) = self.acknowledged.sessions.get(&event.session) else {
             return;
         };
@@ -175,7 +176,7 @@ mod tests {
         all.add(acknowledged.iter().copied(), Offsets::new());
         let mut comparison = Comparison::new(&all);
         for (session, sequence, log_index) in log {
-            comparison.take(&proto::CommittedEvent {
+            comparison.compare_event(&proto::CommittedEvent {
                 session: (*session).to_owned(),
                 sequence: *sequence,
                 log_index: *log_index,

@@ -20,7 +20,7 @@ use crate::command::hunt::scoreboard;
 use crate::document;
 use crate::failure::Failure;
 use crate::load::args::PlayArguments;
-use crate::load::run::{Batch, Run, session_name, summary_lines};
+use crate::load::run::{PlannedBatch, Run, session_name, summary_lines};
 use crate::output::{self, Format};
 use generator::{Expected, World};
 
@@ -52,7 +52,7 @@ pub(crate) async fn run(
     let mut surprises = Surprises::default();
     for batch in setup {
         run.drive(control, [batch], |moves, appended| {
-            surprises.take(moves, appended)
+            surprises.compare_outcomes(moves, appended)
         })
         .await?;
         surprises.must_be_none("the hunt could not be set up")?;
@@ -61,21 +61,23 @@ pub(crate) async fn run(
     let last_of_control = setup_batches + shares[0].len() as u64;
     let runs = producers.iter().zip(shares).map(async |(producer, share)| {
         let mut surprises = Surprises::default();
-        let done = |moves: &Vec<Expected>, appended: &Appended| surprises.take(moves, appended);
+        let done = |moves: &Vec<Expected>, appended: &Appended| {
+            surprises.compare_outcomes(moves, appended)
+        };
         run.drive(producer, share, done).await?;
         Ok::<_, Failure>(surprises)
     });
     for of_session in try_join_all(runs).await? {
         surprises.merge(of_session);
     }
-    let finish = Batch {
+    let finish = PlannedBatch {
         sequence: last_of_control + 1,
         events: vec![event::hunt_finished(world.hunt())],
         expected: Vec::new(),
         tag: vec![Expected::Accepted],
     };
     run.drive(control, [finish], |moves, appended| {
-        surprises.take(moves, appended)
+        surprises.compare_outcomes(moves, appended)
     })
     .await?;
     for producer in producers {
@@ -122,7 +124,7 @@ async fn open_sessions(
 
 /// Plans the batches that create the hunt and its teams. Each batch has to succeed before
 /// the next is sent.
-fn setup(world: &World) -> Vec<Batch<Vec<Expected>>> {
+fn setup(world: &World) -> Vec<PlannedBatch<Vec<Expected>>> {
     let hunt = world.hunt();
     let mut batches = vec![(
         vec![
@@ -139,7 +141,7 @@ fn setup(world: &World) -> Vec<Batch<Vec<Expected>>> {
     batches.push((vec![event::hunt_started(hunt)], Vec::new()));
     let numbered = (1..).zip(batches);
     numbered
-        .map(|(sequence, (events, expected))| Batch {
+        .map(|(sequence, (events, expected))| PlannedBatch {
             sequence,
             tag: vec![Expected::Accepted; events.len()],
             events,
@@ -154,7 +156,7 @@ fn split(
     world: &mut World,
     arguments: &PlayArguments,
     setup_batches: u64,
-) -> Vec<Vec<Batch<Vec<Expected>>>> {
+) -> Vec<Vec<PlannedBatch<Vec<Expected>>>> {
     let sessions = usize::from(arguments.run.sessions);
     let size = usize::from(arguments.run.batch);
     let mut moves: Vec<Vec<(proto::Event, Expected)>> = vec![Vec::new(); sessions];
@@ -170,7 +172,7 @@ fn split(
             let mut share = Vec::new();
             while moves.peek().is_some() {
                 let (events, tag) = moves.by_ref().take(size).unzip();
-                share.push(Batch {
+                share.push(PlannedBatch {
                     sequence: first + share.len() as u64,
                     events,
                     expected: Vec::new(),
@@ -192,7 +194,7 @@ struct Surprises {
 }
 
 impl Surprises {
-    fn take(&mut self, moves: &[Expected], appended: &Appended) -> Result<(), Failure> {
+    fn compare_outcomes(&mut self, moves: &[Expected], appended: &Appended) -> Result<(), Failure> {
         let outcomes = appended.outcomes.as_deref().ok_or_else(|| {
             Failure::Refused("the cluster no longer keeps a batch's outcomes".to_owned())
         })?;

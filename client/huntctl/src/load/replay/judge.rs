@@ -111,7 +111,7 @@ impl<'a> Judge<'a> {
 
     /// Checks the outcomes of one batch. A rejected setup event ends the replay; a guess is
     /// only counted as an agreement or a disagreement.
-    pub(super) fn take(
+    pub(super) fn compare_verdicts(
         &mut self,
         part: &Part,
         observed: impl Iterator<Item = Observed>,

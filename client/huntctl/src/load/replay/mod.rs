@@ -27,7 +27,7 @@ use crate::input;
 use crate::load::args::ReplayArguments;
 use crate::load::ledger::{AcknowledgedBatch, fingerprint};
 use crate::load::recording::Recording;
-use crate::load::run::{Batch, Run, summary_lines};
+use crate::load::run::{PlannedBatch, Run, summary_lines};
 use crate::output::{self, Format};
 use judge::{Judge, Observed};
 use plan::{Part, Plan};
@@ -79,7 +79,7 @@ async fn submit_share(
             let why = "the cluster no longer keeps a batch's outcomes; run the same command again to read them from the log";
             Failure::Refused(why.to_owned())
         })?;
-        judge.take(part, outcomes.iter().map(Observed::of))
+        judge.compare_verdicts(part, outcomes.iter().map(Observed::of))
     };
     // The first batch creates the hunt. Send it alone, so that nothing follows if it fails.
     if let Some(first) = batches.next_if(|batch| session == 0 && batch.sequence == 1) {
@@ -201,7 +201,7 @@ fn recover_batch(
     run: &Run,
     plan: &Plan<'_>,
     producer: &Producer,
-    batch: &Batch<Part>,
+    batch: &PlannedBatch<Part>,
     applied: &[proto::CommittedEvent],
     judge: &mut Judge<'_>,
 ) -> Result<(), Failure> {
@@ -244,7 +244,7 @@ fn recover_batch(
             acked_ns: 0,
         },
     )?;
-    judge.take(part, observed.into_iter())
+    judge.compare_verdicts(part, observed.into_iter())
 }
 
 fn report(

@@ -12,7 +12,7 @@ use unicode_normalization::{UnicodeNormalization as _, is_nfc};
 use crate::failure::Failure;
 use crate::load::args::ReplayArguments;
 use crate::load::recording::{Guess, Recording};
-use crate::load::run::{Batch, session_name};
+use crate::load::run::{PlannedBatch, session_name};
 use crate::output::is_deceptive;
 
 /// The maximum number of registrations in one batch.
@@ -134,12 +134,16 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns a session's batches, leaving out the first `skip` batches.
-    pub(super) fn share(&self, session: usize, skip: usize) -> impl Iterator<Item = Batch<Part>> {
+    pub(super) fn share(
+        &self,
+        session: usize,
+        skip: usize,
+    ) -> impl Iterator<Item = PlannedBatch<Part>> {
         let places = skip..self.shares[session].len();
         places.map(move |place| self.batch(session, place))
     }
 
-    fn batch(&self, session: usize, place: usize) -> Batch<Part> {
+    fn batch(&self, session: usize, place: usize) -> PlannedBatch<Part> {
         let part = self.shares[session][place].clone();
         let mut expected = Vec::new();
         let events = match &part {
@@ -153,7 +157,7 @@ impl<'a> Plan<'a> {
                 guesses.map(|guess| self.guess(guess)).collect()
             }
         };
-        Batch {
+        PlannedBatch {
             sequence: place as u64 + 1,
             events,
             expected,

@@ -61,9 +61,10 @@ impl Client {
         }
     }
 
-    /// Returns the cluster's number of partitions. It is kept once a member has told it.
+    /// Returns the cluster's number of partitions. It is cached once a member has reported it.
     ///
     /// # Errors
+    ///
     /// Refused, or no answer in time.
     pub async fn partitions(&self) -> Result<u32, CallError> {
         self.cluster.partitions(self.timeout()).await

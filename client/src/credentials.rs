@@ -1,4 +1,4 @@
-//! A client's proofs of its identity, and its trust in the nodes.
+//! A client's credentials, and the CAs that it trusts to certify nodes.
 
 use std::fmt;
 use std::io;
@@ -14,7 +14,8 @@ use tonic::metadata::AsciiMetadataValue;
 use crate::error::ConfigError;
 
 /// The PEM files for TLS. They are read again for new connections, at most once a second, so a
-/// renewed certificate needs no restart. While they are unusable, the last sound ones are used.
+/// renewed certificate needs no restart. While the files are unusable, their last valid content is
+/// used.
 #[derive(Debug, Clone)]
 pub struct Tls(Arc<Files>);
 
@@ -22,7 +23,7 @@ pub struct Tls(Arc<Files>);
 struct Files {
     ca: PathBuf,
     own: Option<(PathBuf, PathBuf)>,
-    /// The last sound content, and the time of the last attempt to read the files.
+    /// The last valid content, and the time of the last attempt to read the files.
     last_sound: Mutex<(Connector, Instant)>,
 }
 

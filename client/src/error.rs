@@ -14,8 +14,8 @@ use tonic::Code;
 pub enum Reason {
     /// A reason defined in `error.proto`, which documents each one.
     Known(ErrorReason),
-    /// The node and this client do not accept each other's use of TLS. The client gives this
-    /// reason itself, and tries the other nodes.
+    /// The node rejects this client's TLS setup, or the client rejects the node's. The client
+    /// generates this reason itself, and tries the other nodes.
     TlsRefused,
     /// A reason that this release does not know, or none at all (empty).
     Other(String),
@@ -289,7 +289,7 @@ pub enum CallError {
     Closed,
 }
 
-/// The error of settings or endpoints that cannot work.
+/// The error for unusable settings or endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// No endpoint was given.

@@ -37,8 +37,8 @@ pub const HUNT_CLUES: usize = 4_096;
 /// more (8 MiB), so it never refuses a batch because of this client's unanswered bytes.
 pub const IN_FLIGHT_BYTES_PER_CONNECTION: usize = 6 << 20;
 
-/// The number of unanswered batches that the partitions on one stream divide among them. A node
-/// takes no more from a stream, so beyond it one partition would hold up the others.
+/// The maximum number of unanswered batches on a stream that several partitions share. A node reads
+/// no more than this from a stream, so above this limit one partition would block the others.
 pub const IN_FLIGHT_BATCHES_PER_SHARED_STREAM: usize = 4_096;
 
 /// The initial congestion window of a connection, in batches. During slow start the window can
@@ -87,8 +87,9 @@ pub const STREAM_DOUBT: Duration = Duration::from_millis(200);
 /// [`STREAM_DOUBT`].
 pub const STREAM_DOUBT_AGAIN: (Duration, u32) = (Duration::from_millis(40), 8);
 
-/// The shortest interval between a connection's queries for leaders, with several partitions.
-/// There the queries only back up the watch, and each answer describes every partition.
+/// The minimum interval between a connection's leader queries in a cluster with several partitions.
+/// In such a cluster the queries are only a fallback for the leader watch, and each answer
+/// describes every partition.
 pub const FALLBACK_QUERY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time for which an unreachable node is avoided while another can be tried. It doubles
@@ -98,10 +99,10 @@ pub const SUSPECT: (Duration, Duration) = (Duration::from_millis(200), Duration:
 /// The time for which a node of another cluster is avoided.
 pub const FOREIGN: Duration = Duration::from_mins(1);
 
-/// The maximum number of learned nodes that a client remembers beside the given ones.
+/// The maximum number of discovered nodes that a client remembers besides its given endpoints.
 pub const LEARNED_NODES: usize = 32;
 
-/// The time that a watch of the leaders must last for the next one to begin without a backoff.
+/// The minimum time that a leader watch must have lasted to be reopened without a backoff.
 pub const WATCH_STABLE: Duration = Duration::from_secs(5);
 
 /// The HTTP/2 window of a stream, in bytes.

@@ -17,14 +17,16 @@ pub struct ClientOptions {
     pub connections: usize,
     /// The time limit of a call or a batch, all attempts included; at most 30 minutes.
     pub timeout: Duration,
-    /// The time that connecting to one node may take. A TLS handshake gets `answer_timeout` more.
+    /// The time limit for connecting to one node. A TLS handshake may take an additional
+    /// `answer_timeout`.
     pub connect_timeout: Duration,
     /// The time that a node may stay silent before the client tries another. Open reads and
     /// subscriptions wait at least three seconds. Appends fail over sooner, after
     /// [`limits::STREAM_DOUBT`], if the other nodes report a different leader.
     pub answer_timeout: Duration,
-    /// The maximum total size of unacknowledged events, in bytes. At this limit, appending
-    /// waits. Must fit at least two full batches (8 MiB). One of several partitions gets half.
+    /// The maximum total size of unacknowledged events, in bytes. At this limit, appending waits.
+    /// Must fit at least two full batches (8 MiB). With several partitions, no single partition can
+    /// use more than half.
     pub max_buffered_bytes: usize,
     /// Whether to learn the cluster's other nodes and go to the leader. If false, only the
     /// given endpoints are ever used, which is the way to ask one particular node.
@@ -113,9 +115,10 @@ pub struct SessionOptions {
     /// The time limit of a batch, all attempts included; at most 30 minutes. If unset, the
     /// client's limit applies.
     pub timeout: Option<Duration>,
-    /// Whether a routing producer opens its session in all partitions at once, and so needs a
-    /// leader in each to start. Set it if an earlier process of this session may still run, which
-    /// could otherwise open a further partition, and fence its own successor.
+    /// Whether a routing producer opens its session in all partitions at once. It then needs a
+    /// leader in each partition to start. Set this if an earlier process may still be using the
+    /// session. Otherwise that process could open the session in another partition later, and so
+    /// fence its own successor.
     pub open_all_partitions: bool,
 }
 

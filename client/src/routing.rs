@@ -1,5 +1,5 @@
-//! The partitions of hunts. A client computes them as the nodes do, so it has no map that could
-//! become stale.
+//! The mapping of hunts to partitions. A client computes it as the nodes do, so it has no map that
+//! could become stale.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,8 +27,8 @@ pub fn narrow_filter(filter: &Filter, partition: u32, partitions: u32) -> Option
     (filter.hunts.is_empty() || !narrow.hunts.is_empty()).then_some(narrow)
 }
 
-/// Returns the one partition of all `hunts`. If they have several, the refusal names each with
-/// one of its hunts, and ends with `advice`.
+/// Returns the partition that all `hunts` share. If they span several, the refusal names each
+/// partition with one of its hunts, and ends with `advice`.
 pub(crate) fn common_partition<'a>(
     hunts: impl Iterator<Item = &'a String>,
     partitions: u32,

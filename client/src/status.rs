@@ -18,7 +18,7 @@ pub(crate) enum Handling {
     Unavailable,
     /// The cluster is overloaded: retry the same request later.
     Overloaded,
-    /// The client has used up its quota: go on when there is room, and more slowly.
+    /// The client has used up its quota: continue at a lower rate once the quota allows it.
     Quota,
     /// The request's sequence does not follow the last one that the node has applied.
     Gap,
@@ -165,8 +165,8 @@ pub(crate) fn refusal_of_failure(failure: v1::Failure) -> Refusal {
     }
 }
 
-/// Returns the refusal if `error` is a handshake that the node or this client has refused, or a
-/// node's refusal of a plain connection.
+/// Returns a refusal if `error` means that the node or this client rejected the TLS handshake, or
+/// that the node rejected a plaintext connection.
 pub(crate) fn tls_refusal(error: &(dyn std::error::Error + 'static)) -> Option<Refusal> {
     let mut causes = std::iter::successors(Some(error), |error| error.source());
     let goodbye = causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());

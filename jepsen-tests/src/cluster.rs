@@ -117,8 +117,8 @@ impl Cluster {
         })
     }
 
-    /// Configures all nodes, later ones too, for this number of partitions. This has to happen
-    /// once, before the first start.
+    /// Configures all nodes, including those added later, for this number of partitions. This has
+    /// to happen once, before the first start.
     ///
     /// # Errors
     /// When the files cannot be written.
@@ -135,9 +135,9 @@ impl Cluster {
         self.partitions
     }
 
-    /// Makes all nodes, later ones too, require TLS from their next start on. Each has
-    /// `node.pem`, `node.key`, `ca.pem` and `access.toml` in its own directory. The access files
-    /// of the present nodes have `root` and these `identities`.
+    /// Makes all nodes, including those added later, require TLS from their next start on. Each has
+    /// `node.pem`, `node.key`, `ca.pem` and `access.toml` in its own directory. The access files of
+    /// the existing nodes list `root` and these `identities`.
     pub fn secure(&mut self, identities: &str) -> Secrets {
         let secrets = Secrets::generate(&self.dir.join("secrets"));
         for node in &mut self.nodes {
@@ -573,8 +573,8 @@ fn write_files(spec: &NodeSpec, members: &[NodeSpec], extra: &str) -> Result<(),
         .map_err(|source| ProcessError::io("writing a configuration", source).into())
 }
 
-/// Adds the number of partitions to a configuration. One partition is left unsaid, because
-/// earlier releases do not know the key.
+/// Adds the number of partitions to a configuration. The key is omitted for a single partition,
+/// because earlier releases do not know it.
 fn write_partitions(spec: &NodeSpec, partitions: u32) -> Result<(), ClusterError> {
     if partitions == 1 {
         return Ok(());

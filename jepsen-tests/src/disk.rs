@@ -175,7 +175,7 @@ impl LoopDisk {
                 "renewing {}",
                 self.mount_point.display()
             )))?;
-        // A namespace that is ending lets go a moment later.
+        // A namespace that is being destroyed releases the loop device a moment later.
         while !devices_of(&self.dir.path().join(IMAGE)).is_empty() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -326,7 +326,7 @@ mod tests {
             "nothing works on a disk without power"
         );
         drop(all);
-        // A neighbour's mount namespace holds the dead file system.
+        // Another process's mount namespace keeps the shut-down file system mounted.
         let mut neighbour = Command::new("unshare")
             .args(["--mount", "sh", "-c", "echo; cat"])
             .stdin(Stdio::piped())

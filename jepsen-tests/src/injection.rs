@@ -93,8 +93,8 @@ impl Injection {
         })
     }
 
-    /// The number of system calls that strace has changed or delayed so far. Those on the audit
-    /// log do not count, because a node has to survive their failure.
+    /// The number of system calls that strace has changed or delayed so far. Calls on the audit log
+    /// do not count, because a node has to keep running when they fail.
     pub fn count(&self) -> usize {
         // An unreadable report counts as empty.
         let text = fs::read_to_string(self.calls.path()).unwrap_or_default();

@@ -23,8 +23,8 @@ impl LockFile {
                 .write(true)
                 .open(path)?;
             file.lock()?;
-            // Another process may have removed the file as a leftover before it was
-            // locked.
+            // Another process may have removed the file as a leftover before this process locked
+            // it.
             if is_at(&file, path) {
                 return Ok(Self::of(file, path));
             }

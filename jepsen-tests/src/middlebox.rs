@@ -1,4 +1,4 @@
-//! A middlebox: an HTTP/2 proxy that drops the peer messages of single partitions.
+//! A middlebox: an HTTP/2 proxy that drops the peer messages of individual partitions.
 //!
 //! All partitions share the connections between two nodes, so no firewall can cut off just one
 //! of them. The simulation also has the middlebox repeat, delay and lose requests ([`Fate`]).
@@ -31,7 +31,7 @@ pub(crate) struct Cut {
     pub(crate) node: Option<u64>,
 }
 
-/// The fate of a request that is not a stream. The default is to forward it once, at once.
+/// The fate of a request that is not a stream. The default is to forward it once, without delay.
 #[derive(Default)]
 pub(crate) struct Fate {
     pub(crate) lost: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Fate {
     pub(crate) again: Option<Duration>,
 }
 
-/// The middlebox of any number of plain connections; clones are handles to the same one.
+/// A middlebox for any number of plaintext connections. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Middlebox {
     cuts: watch::Sender<Vec<Cut>>,
@@ -117,7 +117,8 @@ impl Middlebox {
         !cut
     }
 
-    /// Returns what the cuts leave of a prefixed message of the peer service's `method`.
+    /// Applies the cuts to a length-prefixed message of the peer service's `method`. Returns the
+    /// part to forward, if any.
     fn sift_message(&self, method: &str, envelope: &mut Envelope, whole: Bytes) -> Option<Bytes> {
         let message = whole.slice(PREFIX_BYTES.min(whole.len())..);
         match method {
@@ -163,8 +164,8 @@ impl Middlebox {
                     to.send_data(left, false)?;
                     continue;
                 }
-                // No real stream has a gap. This one is silent from here on, and breaks when the
-                // cut ends or its sender gives up.
+                // A real stream never skips a message. So forward nothing more, and reset the
+                // stream when the cut ends or the sender gives up.
                 let mut cuts = self.cuts.subscribe();
                 tokio::select! {
                     _ = cuts.wait_for(|cuts| !envelope.is_cut(cuts)) => {}

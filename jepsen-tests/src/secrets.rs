@@ -78,7 +78,7 @@ impl Secrets {
         )
     }
 
-    /// Returns the client library's settings for the certificate `name`, or for none.
+    /// Returns the client library's TLS settings, with the client certificate `name` if given.
     pub fn tls(&self, name: Option<&str>) -> Tls {
         let own = name.map(|name| self.own_files(name));
         Tls::from_files(self.file("ca.pem"), own).expect("sound files")
@@ -91,7 +91,7 @@ impl Secrets {
         files.map(|(flag, file)| format!("--tls-{flag}={}", file.display()))
     }
 
-    /// Returns a connector that presents the certificate `name`, or none.
+    /// Returns a connector that presents the client certificate `name`, if given.
     pub fn connector(&self, name: Option<&str>) -> Connector {
         let own = name.map(|name| self.own_files(name));
         let keys = own.map(|(cert, key)| Keys::read(&cert, &key).expect("sound files"));

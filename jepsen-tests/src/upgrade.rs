@@ -436,8 +436,8 @@ impl Upgrade {
         Ok(())
     }
 
-    /// Finalizes the upgrade. The newest event is accepted afterwards, and refused before
-    /// unless the old release had it.
+    /// Finalizes the upgrade. Checks that [`newest_event`] is accepted afterwards, and that it is
+    /// refused beforehand unless the old release already supported it.
     async fn finalize(&mut self) -> Result<(), UpgradeError> {
         let in_force = |level: u32| format!("feature level {level} is in force");
         let before = self.ask_patiently(&["cluster", "status"]).await?;

@@ -252,7 +252,8 @@ pub const RELOAD_CONFIRMATION: Duration = Duration::from_millis(200);
 pub const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of identities that a warning about different access files names.
 pub const DIFFERING_NAMES_MAX: usize = 16;
-/// Time for which an unused quota accumulates. A burst can exceed it by one batch.
+/// Time for which an unused quota accumulates. A burst can exceed the accumulated amount by one
+/// batch.
 pub const QUOTA_BURST: Duration = Duration::from_secs(2);
 /// Shortest time for which an identity is refused once it has exceeded its quota.
 pub const QUOTA_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -296,7 +297,8 @@ pub const APPEND_STREAM_IN_FLIGHT_BATCHES_MAX: usize = 4096;
 /// Maximum number of refusals that wait for earlier answers, on a stream of several partitions.
 /// At this number the node stops reading from the stream.
 pub const APPEND_STREAM_REFUSALS_MAX: usize = 4096;
-/// Age at which a batch is given up if it holds up that many refusals.
+/// Age at which the oldest batch of a stream's longest queue is abandoned, once the stream has
+/// reached [`APPEND_STREAM_REFUSALS_MAX`].
 pub const APPEND_STREAM_STALL_MAX: Duration = Duration::from_millis(200);
 
 /// Size up to which the proposer puts waiting commands into one entry.
@@ -325,8 +327,8 @@ pub const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 /// Number of entries that a partition can have in flight whatever the others do.
 pub const ENTRIES_IN_FLIGHT_RESERVED: usize = 2;
-/// Number of further entries in flight, which a node's partitions share. More entries in flight
-/// would be smaller ones, and each has a fixed cost.
+/// Number of additional entries in flight, shared by a node's partitions. A higher limit would only
+/// produce smaller entries, and each entry has a fixed cost.
 pub const ENTRIES_IN_FLIGHT_SHARED: usize = ENTRIES_IN_FLIGHT_MAX - ENTRIES_IN_FLIGHT_RESERVED;
 
 /// Maximum size of one outcome in the answer to a batch: two ids, some numbers, framing, and a
@@ -404,7 +406,8 @@ pub const READ_INDEX_WAITERS_MAX: usize = 65_536;
 pub const CLUSTER_WATCHERS_MAX: usize = CLIENT_CONNECTIONS_MAX;
 /// Maximum number of these streams on one connection.
 pub const CLUSTER_WATCHERS_PER_CONNECTION_MAX: usize = 4;
-/// Shortest time between two reports to these streams. Many leaders change when a node dies.
+/// Minimum interval between two `WatchCluster` reports. It coalesces the many leader changes that
+/// follow a node's failure.
 pub const CLUSTER_REPORT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Maximum number of subscribers on a node.
@@ -469,15 +472,15 @@ pub const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 pub const PARTITIONS_FOLLOW_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time after which a node warns of partitions that have not followed such a change.
 pub const PARTITIONS_BEHIND_WARNING: Duration = Duration::from_secs(10);
-/// The time for which a partition without a leader keeps a starting node unready.
+/// Maximum time for which a leaderless partition keeps a starting node from becoming ready.
 pub const PARTITIONS_READY_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Partitions that replay their logs at once while a node starts.
+/// Maximum number of partitions that replay their logs at once while a node starts.
 pub const PARTITIONS_STARTING_MAX: usize = 4;
-/// Leaderships that a node hands over at once, to drain or to even out the leaders.
+/// Maximum number of leaderships that a node transfers at once, to drain or to balance leaders.
 pub const TRANSFERS_MAX: usize = 4;
 /// Interval at which a node checks whether it leads too many partitions.
 pub const BALANCE_INTERVAL: Duration = Duration::from_millis(250);
-/// Entries that a voter may lack and still be chosen as the next leader by its turn.
+/// Maximum lag, in entries, at which a voter keeps its place in the order of successors.
 pub const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 64;
 /// Maximum number of connections on the peer port: a few from each member, and dead ones
 /// that keepalive has not closed yet.

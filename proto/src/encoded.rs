@@ -145,8 +145,8 @@ mod tests {
         (0..3).map(event).chain([Default::default()]).collect()
     }
 
-    /// The response names every field, so that this test no longer compiles when a field
-    /// is added.
+    /// The `ReadResponse` literal names every field, so that this test no longer compiles when
+    /// a field is added.
     #[test]
     fn a_page_is_a_read_response_on_the_wire() {
         let response = v1::ReadResponse {

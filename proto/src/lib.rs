@@ -44,7 +44,8 @@ pub const CLUSTER_ID_HEADER: &str = "huntlog-cluster-id";
 /// that partition's leader in the response headers. The default is partition 0.
 pub const PARTITION_HEADER: &str = "huntlog-partition";
 
-/// The response header of a read or a subscription from which the caller's rights hide events.
+/// The response header that marks a read or a subscription as omitting events that the caller
+/// has no right to see.
 pub const FILTERED_HEADER: &str = "huntlog-filtered";
 
 /// The domain of the `ErrorInfo` in the status of a failed call.

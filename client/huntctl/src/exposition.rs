@@ -181,7 +181,7 @@ impl Scraper {
     /// Fetches an HTTP status and body. Uses HTTP/1.0, so the body ends with the connection.
     async fn get(&self, address: &str, path: &str) -> io::Result<(u16, String)> {
         let stream = TcpStream::connect(address).await?;
-        // A node takes any IP address as `Host`, but only the names in its `admin.hosts`.
+        // A node accepts any IP address as `Host`, but a name only if it is in `admin.hosts`.
         let remote = stream.peer_addr()?;
         let mut request = format!("GET {path} HTTP/1.0\r\nHost: {remote}\r\n");
         let mut stream: Box<dyn ByteStream> = match &self.tls {

@@ -73,7 +73,7 @@ fn log_to_stderr() {
 async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure> {
     let (format, options) = (arguments.output, arguments.client_options());
     let (flags, context) = (&arguments.flags, arguments.context.as_deref());
-    // Only commands that call a node read the context, so a broken one stops no other.
+    // Only commands that call a node read the context, so the others work even if it is broken.
     let destination = || Destination::resolve(flags, context, options.clone());
     let client = || destination()?.client();
     let sampler =

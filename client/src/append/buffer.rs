@@ -5,7 +5,8 @@ use std::sync::Arc;
 use huntlog_ids::PARTITIONS_MAX;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The room in the buffer. One of several partitions gets half at most, since it may be stuck.
+/// The buffer's capacity. With several partitions, each may use at most half, so that a stuck
+/// partition cannot block the others.
 #[derive(Debug)]
 pub(crate) struct Buffer {
     total: Arc<Semaphore>,
@@ -13,7 +14,7 @@ pub(crate) struct Buffer {
     share_bytes: usize,
 }
 
-/// The room of some events in the buffer, and in their partition's share.
+/// The space reserved for some events, both in the buffer and in their partition's share.
 #[derive(Debug)]
 pub(super) struct BufferPermit {
     total: OwnedSemaphorePermit,
@@ -32,10 +33,11 @@ impl Buffer {
         }
     }
 
-    /// Waits for room for `bytes`. The `partition` is given if there are several.
+    /// Waits for room for `bytes`. `partition` is given if the cluster has several partitions.
     pub(super) async fn reserve(&self, partition: Option<u32>, bytes: usize) -> BufferPermit {
         let share = match partition.and_then(|partition| self.shares.get(partition as usize)) {
-            // With its bookkeeping, the largest batch exceeds half of the smallest buffer.
+            // Cap the request at the share's size: with its bookkeeping, the largest batch exceeds
+            // half of the smallest buffer.
             Some(share) => Some(acquire_bytes(share, bytes.min(self.share_bytes)).await),
             None => None,
         };

@@ -28,7 +28,7 @@ pub(crate) enum Command {
         owner: Owner,
         reply: oneshot::Sender<Result<(), CallError>>,
     },
-    /// Work for a session, which begins with its first work.
+    /// Work for a session. The first such command creates the session.
     Work(SessionId, Work),
     /// Flushes the sessions of a claim. The reply has one receiver for each.
     Flush(Claim, oneshot::Sender<Vec<oneshot::Receiver<()>>>),
@@ -237,7 +237,8 @@ impl Connection {
                         Ok(answer) if self.uplink.is_routed_over(answer.partition, link) => {
                             self.on_answer(answer)
                         }
-                        // The partition has given this stream up, and sends its batches again.
+                        // Ignore the answer: the partition has abandoned this stream, and resends
+                        // its batches.
                         Ok(_) => {}
                         Err(why) => {
                             let partitions = self.uplink.lose_link(link, &why);
@@ -367,7 +368,7 @@ impl Connection {
             return self.fence_producer(id.producer);
         }
         if session.is_done() {
-            // An opening that went on would fence the next producer of this name.
+            // If the opening continued, it would fence the next producer of this name.
             if let Some(opening) = &session.opening {
                 opening.abort();
             }

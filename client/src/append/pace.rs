@@ -1,16 +1,16 @@
-//! The pace of a connection's appends to a node at which its identity has run into its quota.
+//! Pacing of a connection's appends to a node at which the client's identity has hit its quota.
 //!
-//! A quota's refusal names the rates and the time at which there is room, so nothing has to be
-//! found out by trial, as it has with an overloaded cluster.
+//! A quota refusal states the allowed rates and when to retry. So the client need not probe for the
+//! right rate, as it must when the cluster is overloaded.
 
 use std::time::Duration;
 
 use super::sequencer::Moment;
 use crate::error::Refusal;
 
-/// Time for which a refusal sets the pace. Afterwards the quota may have been raised.
+/// The time for which pacing lasts after a refusal. It ends because the quota may have been raised.
 const LIFETIME: Duration = Duration::from_secs(30);
-/// Time that a connection can make up for, since timers fire late.
+/// The maximum delay that a connection may catch up on, to compensate for late timers.
 const SLACK: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]

@@ -37,11 +37,11 @@ use crate::status::own_refusal;
 pub struct Producer {
     shared: Arc<Shared>,
     pin: Option<u32>,
-    /// The first opening in the pinned partition.
+    /// The response to the first opening of the session in the pinned partition.
     opened: v1::OpenSessionResponse,
 }
 
-/// The state that a producer shares with those pinned from it.
+/// The state that a producer shares with the pinned producers derived from it.
 #[derive(Debug)]
 struct Shared {
     id: ProducerId,
@@ -105,7 +105,7 @@ impl Producer {
     /// UNKNOWN_PARTITION; FENCED if the session is yet to be opened there, and is fenced
     /// elsewhere; INVALID if this producer is pinned to another partition; no answer in time.
     pub async fn at(&self, partition: u32) -> Result<Self, CallError> {
-        // A node refuses an unknown partition in its own words.
+        // An unknown partition passes this check, so that the node refuses it with its own error.
         if let Some(pin) = self
             .pin
             .filter(|pin| *pin != partition && partition < self.shared.partitions)

@@ -28,8 +28,8 @@ pub(super) struct Link {
     pub(super) in_flight: InFlight,
     /// Whether any answer has arrived on the stream.
     pub(super) useful: bool,
-    /// Whether a route has given up batches on the stream. No route joins such a link, since it
-    /// could take their late answers for those of its retries.
+    /// Whether a route has abandoned batches on the stream. No route joins such a link, because it
+    /// could mistake late answers to those batches for answers to its retries.
     pub(super) retired: bool,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct Route {
     pub(super) ready: VecDeque<SessionId>,
     /// The size of the batch that waits for room at the head of `ready`; 0 if none does.
     pub(super) deferred_bytes: usize,
-    /// The number of the route's last batch among all that its connection has sent.
+    /// The position of the route's last batch in the order in which the connection sent its
+    /// batches.
     pub(super) last_turn: u64,
     pub(super) link: Option<LinkId>,
     pub(super) in_flight: InFlight,
@@ -91,9 +92,9 @@ impl Route {
         } else if self.probe_at.is_some() {
             false
         } else if is_shared {
-            // A partition holds no more than it leaves free, so one that is stuck cannot use up
-            // the room of the others (dynamic thresholds, Choudhury and Hahne, 1998). Alone on
-            // its link, it gets one congestion window.
+            // A partition may use no more of the link's capacity than remains free, so a stuck
+            // partition cannot starve the others (dynamic thresholds, Choudhury and Hahne, 1998). A
+            // partition that is alone on its link gets one congestion window.
             let batches =
                 (2 * link.window.limit()).min(limits::IN_FLIGHT_BATCHES_PER_SHARED_STREAM);
             own.batches + all.batches < batches
@@ -122,7 +123,7 @@ impl Route {
         self.asked_in_vain += 1;
     }
 
-    /// Leaves `link` without the answers to the batches in flight.
+    /// Detaches the route from `link`, abandoning the batches in flight.
     pub(super) fn lose_link(&mut self, link: &Link, now: Moment) {
         if !link.useful {
             self.reconnect_at = now + self.backoff.next(None);

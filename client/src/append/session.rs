@@ -23,7 +23,7 @@ use crate::limits;
 use crate::options::SessionOptions;
 use crate::status::own_refusal;
 
-/// The number of a producer within its client. The producers pinned from it share the number.
+/// The number of a producer within its client. Pinned producers derived from it share the number.
 pub(crate) type ProducerId = u64;
 
 /// A producer's session in one partition. A batch never leaves its session, so every retry goes to
@@ -157,7 +157,8 @@ impl OpenSession {
 
     /// Returns whether the session has to be opened, and is still needed.
     pub(super) fn wants_opening(&self) -> bool {
-        // A first opening fences other producers, so it is not repeated without a need.
+        // A first opening fences other producers, so retry it only if a caller or a batch is
+        // waiting.
         let is_needed =
             self.first_opening.is_some() || !self.replies.is_empty() || !self.is_empty();
         self.sequencer.wants_opening() && self.opening.is_none() && is_needed && !self.is_done()
@@ -187,7 +188,8 @@ impl OpenSession {
             let fenced = async { fenced.wait_for(|fenced| *fenced).await.is_ok() };
             tokio::select! {
                 biased;
-                // In a further partition, a fenced producer would fence its own successor.
+                // Abort a first opening if the producer is fenced in another partition: the opening
+                // would fence the producer's successor.
                 true = fenced, if request.epoch == 0 => {
                     let message = Cause::Fenced.to_string();
                     let refusal = own_refusal(Code::FailedPrecondition, ErrorReason::Fenced, message);
@@ -239,7 +241,7 @@ impl OpenSession {
                 self.seal(now);
                 self.flushes.push(done);
             }
-            // A first opening ends by itself, and answers those who wait for it.
+            // A first opening notices the fence by itself, and answers the waiting callers.
             Work::Fence if self.first_opening.is_none() => {}
             Work::Fence => self.sequencer.die(Cause::Fenced),
             Work::Close => self.closing = true,

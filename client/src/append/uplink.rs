@@ -22,8 +22,8 @@ use crate::status::{Handling, handling};
 /// An event of the streams, as far as it concerns the sessions.
 pub(super) enum News {
     Answers(LinkId, Answers),
-    /// The batches in flight of these partitions get no answers. There is a refusal if the node
-    /// does not admit this client.
+    /// The batches in flight in these partitions will get no answers. Includes the refusal if the
+    /// node does not admit this client.
     Lost(Vec<u32>, Option<Arc<Refusal>>),
     /// Any other event. There may now be room to send more.
     Other,
@@ -34,7 +34,7 @@ pub(super) struct Uplink {
     routes: BTreeMap<u32, Route>,
     links: BTreeMap<LinkId, Link>,
     last_link: LinkId,
-    /// The link that had the last event. The others are heard before it.
+    /// The link that produced the last event. The other links are polled first, for fairness.
     last_heard: LinkId,
     batches_sent: u64,
     windows: Arc<Windows>,
@@ -212,7 +212,7 @@ impl Uplink {
     /// `follow_leader` off never doubts.
     fn doubts_at(&self, route: &Route) -> Option<Moment> {
         let (options, link) = (&self.cluster.options, route.link?);
-        // A paused node never finishes a TLS handshake.
+        // A pending TLS handshake counts as silence too, because a paused node never finishes it.
         let awaits_handshake = options.tls.is_some() && !self.links[&link].stream.connected;
         if !options.follow_leader || route.in_flight.batches == 0 && !awaits_handshake {
             None
@@ -309,7 +309,8 @@ impl Uplink {
         if handling(refusal) == Handling::Quota
             && let Some(link) = self.routes.get(&partition).and_then(|route| route.link)
         {
-            // Without jitter, the nearest of an identity's connections would take all the room.
+            // Without jitter, the identity's connection with the lowest latency would take the
+            // whole quota.
             let jitter = Moment::from_micros(self.cluster.next_seed() >> 48);
             let (node, now) = (
                 pace_key(&self.cluster, &self.links[&link]),
@@ -354,7 +355,8 @@ impl Uplink {
         News::Other
     }
 
-    /// Ends the pause of each partition whose leader is known, and turns its route there.
+    /// Ends the backoff of each partition whose leader is known, and redirects its route to that
+    /// leader.
     fn follow_reports(&mut self) -> News {
         for (partition, route) in &mut self.routes {
             if let Some(leader) = self.cluster.leader(*partition) {
@@ -388,8 +390,8 @@ impl Uplink {
         lost.collect()
     }
 
-    /// Gives up one partition's batches in flight. The node may serve other partitions well, so
-    /// those await their answers, and then go on over a new stream.
+    /// Abandons one partition's batches in flight. The node may still serve other partitions well,
+    /// so they wait for their answers, and then continue on a new stream.
     pub(super) fn lose_route(&mut self, partition: u32, why: &str) -> News {
         let Some(id) = self.routes.get(&partition).and_then(|route| route.link) else {
             return News::Other;
@@ -435,8 +437,9 @@ impl Uplink {
     }
 }
 
-/// Returns the key of a link's pace. Each leading node grants a rate of its own, but with one
-/// partition the pace moves on to the next leader.
+/// Returns the key under which a link's pace is stored. Each leading node grants its own rate, so
+/// the key is the node's address. With one partition the key is constant, so that the pace carries
+/// over to the next leader.
 fn pace_key<'a>(cluster: &Cluster, link: &'a Link) -> &'a str {
     if cluster.is_partitioned() {
         &link.stream.address

@@ -73,9 +73,9 @@ impl Cluster {
         }
     }
 
-    /// Returns whether this refusal is final: all known nodes belong to another cluster, or TLS
-    /// has failed after as many `attempts` as there are nodes, and has never worked. A client
-    /// that once had an answer waits for its certificate to be renewed.
+    /// Returns whether this refusal is final: all known nodes belong to another cluster, or TLS has
+    /// never worked and has failed after as many `attempts` as there are nodes. A client that has
+    /// had an answer before keeps retrying, because its certificate may be renewed.
     pub(crate) fn is_final(&self, refusal: &Refusal, attempts: u32) -> bool {
         if refusal.reason == Reason::TlsRefused {
             return !self.is_introduced() && attempts as usize >= self.addresses().len();

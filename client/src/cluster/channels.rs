@@ -85,7 +85,8 @@ impl Cluster {
             .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES);
         let dialer = self.options.dialer.clone();
         let dialer = match (self.options.check_address(address), &self.options.tls) {
-            // A node can name members that the endpoints did not have.
+            // The address may be that of a discovered member, which was not checked with the
+            // endpoints.
             (Err(error), _) => Some(Dialer::new(move |_| {
                 Box::pin(std::future::ready(Err(io::Error::other(error.clone()))))
             })),

@@ -1,6 +1,6 @@
-//! The leaders of a cluster with several partitions. One `WatchCluster` stream reports them. The
-//! statuses that the client asks for anyway are the fallback when that stream's node hangs or is
-//! cut off.
+//! Tracking of the leaders in a cluster with several partitions. One `WatchCluster` stream reports
+//! them. If that stream's node hangs or is cut off, the client falls back on the status responses
+//! that it requests anyway.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -13,8 +13,8 @@ use crate::backoff::Backoff;
 use crate::limits;
 
 impl Cluster {
-    /// Starts the watch, unless it runs or is of no use. With one partition, the append stream
-    /// itself names the leader.
+    /// Starts the watch, unless it is already running or is not needed. With one partition, the
+    /// append stream itself names the leader.
     pub(crate) fn watch_leaders(self: &Arc<Self>) {
         let is_useful = self.is_partitioned() && self.options.follow_leader;
         if is_useful && !self.watching.swap(true, Ordering::Relaxed) {
@@ -54,8 +54,9 @@ impl Cluster {
             let order = self
                 .directory()
                 .note_leadership(view.partition, (view.term, view.leader_id));
-            // A failure makes the client forget a leader that may go on leading, which no watch
-            // reports. The leader's own answer brings the appends back from a forwarding node.
+            // After a failure the client forgets the leader. If that node still leads, the watch
+            // has no change to report. So accept the leader's own confirmation, which moves the
+            // appends back to it from a forwarding node.
             let confirms = order.is_ge() && view.ready && leader.client_address == address;
             if confirms || order.is_gt() {
                 self.report_leader(view.partition, &leader.client_address);
@@ -77,7 +78,8 @@ impl Cluster {
                     .directory()
                     .note_leadership(led.partition, (led.term, led.leader_id));
                 if order.is_gt() {
-                    // The report is not repeated, and outweighs an earlier failure of the node.
+                    // The watch does not repeat this report, so let it override an earlier failure
+                    // of the node.
                     self.succeeded(&node.client_address);
                     self.report_leader(led.partition, &node.client_address);
                 }
@@ -100,7 +102,7 @@ async fn keep_watching(weak: Weak<Cluster>, mut backoff: Backoff) {
         let began = tokio::time::Instant::now();
         tokio::select! {
             biased;
-            // The end of the client wakes this branch too.
+            // This branch also wakes when the client is dropped.
             _ = better_informed.changed() => preferred = Some(better_informed.borrow().clone()),
             _ = watch_node(&weak, &address, attempt) => {}
         }
@@ -111,8 +113,8 @@ async fn keep_watching(weak: Weak<Cluster>, mut backoff: Backoff) {
     }
 }
 
-/// Follows one node's reports until its stream ends. The cause does not matter: appends and calls
-/// judge the node by themselves.
+/// Follows one node's reports until its stream ends. The reason for the end is ignored: appends and
+/// calls detect a failed node on their own.
 async fn watch_node(cluster: &Weak<Cluster>, address: &str, attempt: Attempt) -> Option<()> {
     let request = attempt.request_without_deadline(v1::WatchClusterRequest {});
     let response = attempt.admin().watch_cluster(request).await.ok()?;

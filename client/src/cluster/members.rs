@@ -42,7 +42,8 @@ impl Cluster {
             MEMBERS_PARTITION
         };
         let address = self.target(partition);
-        // Beside a watch, the nodes are asked in turn, so that each confirms its leaderships.
+        // While a watch runs, ask the nodes in turn, so that each confirms which partitions it
+        // leads.
         self.pass_over(NO_PARTITION, &address);
         match tokio::time::timeout(limit, self.status_of(&address, limit)).await {
             Ok(Ok(answer)) => match self.learn_members(&address, answer) {
@@ -94,7 +95,7 @@ impl Cluster {
         self.introduced.get_or_try_init(ask).await.map(drop)
     }
 
-    /// Returns the number of partitions, which the introduction normally tells.
+    /// Returns the number of partitions, which is normally known from [`Self::introduce`].
     pub(crate) async fn partitions(&self, timeout: Duration) -> Result<u32, CallError> {
         if let Some(count) = self.partitions.get() {
             return Ok(*count);

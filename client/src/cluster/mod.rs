@@ -26,8 +26,8 @@ use directory::Directory;
 /// The partition whose members are the cluster's.
 pub(crate) const MEMBERS_PARTITION: u32 = 0;
 
-/// The stand-in for a partition in requests that go round the nodes. Their failures then turn no
-/// partition away from its leader.
+/// A placeholder partition for requests that rotate through the nodes, so that their failures do
+/// not make a real partition abandon its leader.
 const NO_PARTITION: u32 = u32::MAX;
 
 #[derive(Debug)]
@@ -40,14 +40,15 @@ pub(crate) struct Cluster {
     /// cluster's id.
     introduced: OnceCell<()>,
     directory: Mutex<Directory>,
-    /// One channel for each node, shared by all calls but the append streams.
+    /// One channel for each node, shared by all calls except the append streams.
     pub(crate) channels: Arc<Channels>,
-    /// The number of partitions, from the first member that tells it.
+    /// The number of partitions, from the first member that reports it.
     partitions: OnceLock<u32>,
     /// Whether the leaders are watched.
     watching: AtomicBool,
     leaders_reported: watch::Sender<()>,
-    /// The last node whose status was ahead of the watch, which then moves there.
+    /// The last node whose status named a newer leader than the watch had. The watch switches to
+    /// it.
     better_informed: watch::Sender<Arc<str>>,
     producers: AtomicU64,
     seed: AtomicU64,

@@ -98,7 +98,7 @@ async fn what_a_node_said_is_told_though_the_last_attempt_was_cut_off() {
         let (CallError::Unavailable { last, .. } | CallError::Refused(last)) = error else {
             panic!("{error}");
         };
-        // The last attempt may have been applied, whatever became of the first.
+        // The last attempt may have been applied, regardless of the first one's outcome.
         assert_eq!(last.disposition, Disposition::Unknown);
         assert_eq!(attempts.into_inner(), 2);
     }

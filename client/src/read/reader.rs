@@ -105,7 +105,7 @@ impl Reader {
         self.end_offset
     }
 
-    /// Returns the maximum age of the latest page; `None` unless the read is a stale one.
+    /// Returns how stale the latest page may be; `None` unless the read is a stale one.
     #[must_use]
     pub fn staleness(&self) -> Option<&v1::Staleness> {
         self.staleness.as_ref()

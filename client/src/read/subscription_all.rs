@@ -27,12 +27,12 @@ pub enum StartAll {
     Cursor(VectorCursor),
 }
 
-/// A subscription to all partitions. The events of a partition, and so of a hunt, keep their
-/// order. Those of different partitions come as they arrive.
+/// A subscription to all partitions. The events of a partition, and so of a hunt, keep their order.
+/// Events of different partitions are interleaved in order of arrival.
 #[derive(Debug)]
 pub struct SubscriptionAll {
-    /// One fetch for each partition. They are tasks, so that their time-outs measure the nodes,
-    /// and not the time between the subscriber's calls.
+    /// One fetch for each partition. Each runs as a task, so that its time-out measures the node's
+    /// response time and not the time between the subscriber's calls.
     fetches: JoinSet<Fetched>,
     /// The offset after the last page of each partition.
     offsets: Vec<u64>,
@@ -70,9 +70,11 @@ impl SubscriptionAll {
             return Err(CallError::Refused(refusal.into()));
         }
         // The unread pages of many streams fill a connection's HTTP/2 window. On the client's
-        // common connections, that would block the calls that a subscriber makes between events.
+        // shared connections, that would block the calls that a subscriber makes between events, so
+        // this subscription gets its own connections.
         let channels = Arc::default();
-        // Nor may the unread streams together fill the window, and silence the one that is read.
+        // Limit each stream's window, so that the unread streams together cannot fill the
+        // connection's window and stall the stream that is being read.
         let window_bytes =
             limits::STREAM_WINDOW_BYTES.min(limits::CONNECTION_WINDOW_BYTES / 2 / partitions);
         let mut fetches = JoinSet::new();
@@ -92,7 +94,7 @@ impl SubscriptionAll {
             let subscription = Subscription::new(pages, start, Some(filter));
             fetches.spawn(fetch_page(partition as usize, subscription));
         }
-        // The cursor needs the ends of the logs, which the first pages tell.
+        // The cursor needs the ends of the logs, which the first pages report.
         if from == StartAll::End {
             let mut firsts = std::mem::take(&mut fetches);
             while let Some(fetched) = firsts.join_next().await {

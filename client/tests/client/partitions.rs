@@ -20,7 +20,8 @@ fn cluster() -> (Peers, Client) {
     (peers, client)
 }
 
-/// Creates a client whose batches fail before it gives up on a silent node by time alone.
+/// Creates a client whose batch time-out is shorter than its answer time-out, so that a batch
+/// cannot get past a silent node merely by waiting.
 fn client(peers: &Peers) -> Client {
     let options = ClientOptions {
         timeout: Duration::from_secs(30),
@@ -62,7 +63,7 @@ fn elect(peers: &Peers, partition: u32, node: usize) {
     });
 }
 
-/// Returns the words of a refusal for `reason`, which must be NOT_APPLIED.
+/// Asserts that `error` is a NOT_APPLIED refusal for `reason`, and returns its text.
 fn refused_as(reason: ErrorReason, error: AppendError) -> String {
     match error {
         AppendError::NotApplied {
@@ -107,7 +108,8 @@ async fn every_fault_leaves_each_batch_once_in_its_partition() {
 #[tokio::test]
 async fn stuck_partitions_hold_up_no_other_and_the_watch_frees_them() {
     let (mut peers, client) = cluster();
-    // Partition 1 swallows a whole window, and partition 2 has no leader.
+    // Partition 1 applies a whole window of batches without answering, and partition 2 has no
+    // leader.
     let window = limits::INITIAL_WINDOW_BATCHES;
     peers.state().at(1).faults = vec![Some(Fault::LoseAnswer { breaks: false }); window].into();
     peers.state().at(2).leader = None;

@@ -58,21 +58,21 @@ pub enum Bug {
     DigestCoversTooEarly,
     /// The answer to one group's heartbeat counts for every group of the node.
     BeatAcksEveryGroup,
-    /// A node ends as soon as one group has removed it, though others still need its vote.
+    /// A node exits as soon as one group has removed it, though other groups still need its vote.
     GroupRemovalEndsNode,
     /// A checkpoint leaves out the partitions that were idle in the last segment.
     CheckpointOmitsIdle,
-    /// The votes of all groups are stored as one partition's.
+    /// The votes of all groups are stored under a single partition's key.
     VotesUnderOneKey,
     /// A hunt is created in a partition that does not own its slot.
     SlotNotChecked,
     /// A batch that is refused as NOT_HERE does not use its sequence up.
     NotHereNotRecorded,
-    /// The client sends a batch whose outcome is unknown to another partition.
+    /// When a batch's outcome is unknown, the client resends the batch to another partition.
     UnknownSentElsewhere,
-    /// The client credits an answer by the session's name, whatever its partition.
+    /// The client matches an answer to a session by name alone, ignoring the partition.
     AnswerCreditedByName,
-    /// A vector cursor takes one partition's progress for another's.
+    /// A vector cursor applies one partition's progress to the other partitions too.
     CursorTakesOtherProgress,
 }
 

@@ -105,7 +105,7 @@ pub fn digest_covers_too_early(is_covered: &mut bool, is_readable: bool) {
     }
 }
 
-/// Makes a partition take itself for the only one, which owns every slot.
+/// Makes a partition assume that it is the only one, and so owns every slot.
 #[inline]
 pub fn slot_not_checked(partitions: &mut u32) {
     if is_planted(Bug::SlotNotChecked) {

@@ -104,8 +104,8 @@ impl std::fmt::Display for Row {
     }
 }
 
-/// Returns the number of partitions and the favoured fault of the worlds in which `bug` is
-/// sought. With four partitions on three nodes, two partitions share a leader.
+/// Returns the number of partitions and the favoured fault for the simulations that search for
+/// `bug`. With four partitions on three nodes, two partitions share a leader.
 fn world_of(bug: Bug) -> (Option<u32>, Option<Fault>) {
     match bug {
         Bug::BeatAcksEveryGroup => (Some(4), Some(Fault::OnePartitionLeader)),
@@ -175,7 +175,7 @@ fn prove(bug: Bug, arguments: &Arguments, controls: &Controls, interrupts: &Inte
 /// failure with the bug proves nothing.
 #[derive(Default)]
 struct Controls {
-    /// The verdicts, by the arguments of their runs.
+    /// The verdicts of the control runs, keyed by each run's arguments.
     sound: Mutex<BTreeMap<Vec<String>, bool>>,
 }
 

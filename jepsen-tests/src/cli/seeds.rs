@@ -147,7 +147,7 @@ impl SeedRun {
         command
             .args(self.arguments())
             .args(["--in-process", &Pid::as_raw(Some(getpid())).to_string()])
-            // A terminal's Ctrl-C must reach this process only.
+            // A terminal's Ctrl-C must reach only the parent, not the child.
             .process_group(0);
         if let Some(history) = history {
             command.arg("--history").arg(history);

@@ -26,9 +26,9 @@ pub enum Op {
     Fault(Fault),
 }
 
-/// The name of a session in a history. Sessions of one name in two partitions have their own
-/// epochs and sequences, so they are two producers. A key lives in one partition and has its own
-/// offsets, so the checkers need to know nothing else about partitions.
+/// The name of a session in a history. Sessions with the same name in two partitions have separate
+/// epochs and sequences, so they count as two producers. A key lives in one partition and has its
+/// own offsets, so the checkers need to know nothing else about partitions.
 #[must_use]
 pub fn producer_name(session: &str, partition: u32) -> String {
     match partition {

@@ -19,7 +19,7 @@ pub enum RunError {
     /// The nemesis needs network namespaces, but the nodes run on loopback addresses.
     #[error("the nemesis {0} comes between nodes, which needs each in a network namespace")]
     Loopback(String),
-    /// The nemesis has to tell the partitions' messages apart, and cannot.
+    /// The nemesis drops one partition's messages, which needs several partitions and no TLS.
     #[error("the nemesis one-partition-quorum needs --partitions 2 or more, and no --tls")]
     Middlebox,
     /// The directory for the results is not empty.

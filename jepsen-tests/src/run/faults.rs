@@ -104,7 +104,8 @@ impl Nemesis {
             Self::Mix(Mix::Kill) => vec![KillLeader, KillMinority, KillMajority, KillAll],
             Self::Mix(Mix::Pause) => vec![PauseLeader, PauseMinority],
             Self::Mix(Mix::Partition) => Fault::PARTITIONS.to_vec(),
-            // The middlebox answers pings itself, which would change the other faults.
+            // `OnePartitionQuorum` is omitted because it needs the middlebox, which answers pings
+            // itself and so would change the effect of the other faults.
             Self::Mix(Mix::All) => Fault::survivable()
                 .filter(|fault| *fault != Fault::OnePartitionQuorum)
                 .collect(),
@@ -183,8 +184,8 @@ impl Fault {
                 !of_the_bridge && !matches!(other, Self::RollingRestart | Self::Emptied)
             }
             Self::Delay | Self::ClockJump => other != self,
-            // This fault uses strace. `other` must not end the process, because strace would
-            // exit too. Nor may `other` use strace, because only one strace can be attached.
+            // `DiskSlow` uses strace. `other` must not end the process, because strace would exit
+            // too. Nor may `other` use strace, because only one strace can be attached.
             Self::DiskSlow => {
                 of_the_bridge
                     || matches!(

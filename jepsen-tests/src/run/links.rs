@@ -1,6 +1,7 @@
-//! Relayed connections between the nodes. Every connection from one node to another goes
-//! through the harness, which delays the bytes, because the kernel of a test machine
-//! may be unable to delay packets. Links with a middlebox drop single partitions' messages instead.
+//! Relayed connections between the nodes. Every connection from one node to another goes through
+//! the harness, which delays the bytes, because the kernel of a test machine may be unable to delay
+//! packets. Links with a middlebox drop the messages of individual partitions instead of delaying
+//! bytes.
 
 use std::collections::BTreeMap;
 use std::io;

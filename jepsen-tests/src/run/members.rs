@@ -29,8 +29,8 @@ const PAUSE_MS: std::ops::Range<u64> = 1_000..4_000;
 /// The number of attempts at one step of a replacement. Within each attempt the client
 /// library retries until its time-out.
 const ATTEMPTS: u32 = 6;
-/// The time for which refusals for want of an audit log do not count as attempts. They come at
-/// once for as long as a disk is full, so this outlasts a fault.
+/// The period in which AUDIT_UNAVAILABLE refusals do not count as attempts. A node with a full disk
+/// refuses every attempt immediately, so this period is longer than a fault.
 const AUDIT_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Replaces members until the load stops.

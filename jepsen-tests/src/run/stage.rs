@@ -172,7 +172,7 @@ impl Stage {
     /// error that violates the contract is recorded.
     pub(crate) fn heard_append<T>(&self, answer: Result<T, AppendError>) -> Result<T, AppendError> {
         answer.inspect_err(|error| match error.cause() {
-            // No workload sends a batch astray on purpose.
+            // No workload sends a batch to the wrong partition on purpose.
             Cause::Refused(refusal) if refusal.reason == ErrorReason::NotHere => {
                 self.note(Some(format!(
                     "a batch went to the wrong partition: {refusal}"

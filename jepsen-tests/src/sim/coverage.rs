@@ -80,7 +80,7 @@ pub(super) struct Coverage {
     pub(super) requests_lost: u64,
     /// Worlds with several partitions.
     pub(super) worlds_partitioned: u64,
-    /// Leaderships that nodes handed over to even them out.
+    /// Leadership transfers that nodes made to balance the leaders.
     pub(super) leaders_balanced: u64,
     /// Acknowledged batches whose partition the client library chose.
     pub(super) routed: u64,
@@ -100,7 +100,7 @@ pub(super) struct Coverage {
     pub(super) isolation_judged: u64,
     /// Changes of members that were completed in several partitions.
     pub(super) members_followed: u64,
-    /// Memberships checked at the moment when a removed node ended.
+    /// Memberships checked at the moment when a removed node exited.
     pub(super) removals_judged: u64,
     /// Peer messages and heartbeats dropped because of their partition.
     pub(super) messages_cut: u64,

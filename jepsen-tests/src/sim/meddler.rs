@@ -37,8 +37,8 @@ pub(super) struct Done {
     pub(super) lost: u64,
 }
 
-/// The middlebox of all connections in a world, with its mischief; clones are handles to the same
-/// one.
+/// The middlebox that all connections of a world pass through, with its [`Mischief`] settings.
+/// Clones share the same middlebox.
 #[derive(Clone)]
 pub(super) struct Meddler {
     pub(super) middlebox: Middlebox,

@@ -113,7 +113,7 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
             admin: SocketAddr::new(ip, ADMIN_PORT),
             metrics_open: false,
         },
-        // The simulation stays plain: signatures vary in length, so no seed would repeat.
+        // TLS is off: signatures vary in length, so runs would not be reproducible.
         tls: TlsConfig {
             mode: TlsMode::Off,
             cert: "".into(),

@@ -97,7 +97,8 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         delay_per_mille: random.below(100),
         lose_per_mille: random.below(30),
     };
-    // Isolation is probed before any mischief. In other worlds the cluster forms under mischief.
+    // In worlds that probe isolation, the middlebox starts tampering only after the probe. In the
+    // others it already tampers while the cluster forms.
     let probed = partitions > 1 && random.one_in(2);
     if let Some(meddler) = meddler.as_ref().filter(|_| !probed) {
         meddler.set_mischief(mischief);
@@ -349,7 +350,7 @@ impl Stages {
         if groups.len() == 1 {
             return;
         }
-        // These two rely on their sessions being remembered.
+        // The router and the stray client rely on their sessions never expiring.
         if !self.world.setup.expires_sessions() {
             let router = Router::new(groups.clone(), self.own());
             self.world.add_client(0, Arc::new(router));

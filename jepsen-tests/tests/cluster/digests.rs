@@ -21,8 +21,8 @@ pub(crate) fn append_wrong_digest(node: &NodeProcess, partition: u32) -> LogId {
     })
 }
 
-/// Appends an entry to a stopped node's log, and returns the entry before it, which `payload`
-/// is given too.
+/// Appends an entry to a stopped node's log, and returns the id of the preceding entry. `payload`
+/// receives the same id.
 pub(crate) fn append_entry(
     node: &NodeProcess,
     partition: u32,

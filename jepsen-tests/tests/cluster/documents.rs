@@ -241,7 +241,7 @@ async fn the_operators_commands_work() {
     }
 }
 
-/// The page also checks the samples for three machines, with certificates of `cert init`.
+/// The page also checks the samples for three machines, using certificates made by `cert init`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_commands_for_tls_work() {
     check(TLS_PAGE).await;

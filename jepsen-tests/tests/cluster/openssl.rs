@@ -76,7 +76,8 @@ async fn certificates_and_handshakes_of_openssl_are_understood() {
     let certified = certifying.await.expect("sh starts");
     assert!(certified.status.success(), "{certified:?}");
 
-    // Two nodes are ready only if each accepts the other, and they tell only an identity.
+    // This tests all certificates: the two nodes become ready only if each accepts the other, and
+    // they report their readiness only to an authenticated client.
     cluster.start_all().expect("started");
     cluster.wait_ready().await.expect("ready");
 

@@ -43,7 +43,7 @@ pub fn hash_token(token: &str) -> TokenHash {
 /// Checks that `name` can name an identity, in certificates, headers and file names.
 ///
 /// # Errors
-/// The rule for names.
+/// When the name is invalid. The error states the rule for names.
 pub fn check_name(name: &str) -> Result<(), &'static str> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
     let sound = name.len() <= NAME_BYTES_MAX
@@ -226,7 +226,8 @@ impl Access {
 
 const NOT_A_HASH: &str = "`token_sha256` is a list of hashes of 64 hex digits, never of tokens; copy the line that `huntctl token new` prints";
 
-/// Puts a message of serde into the file's own terms. A misplaced token is not quoted.
+/// Rewords a serde error in the access file's terms. A message that quotes a token is replaced, so
+/// that the token does not leak.
 fn reword(message: &str) -> String {
     match message.contains(TOKEN_PREFIX) {
         true => NOT_A_HASH.to_owned(),

@@ -119,7 +119,7 @@ impl fmt::Display for Scope {
     }
 }
 
-/// A right that an identity lacks. The text follows the identity's name.
+/// A right that an identity lacks. The error text is worded to follow the identity's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Forbidden {
     /// None of its roles grants the method.
@@ -228,7 +228,7 @@ impl Identity {
     }
 }
 
-/// Bounds an id that has not been validated yet.
+/// Truncates an id that has not been validated yet.
 fn cut_id(id: &str) -> &str {
     &id[..id.floor_char_boundary(ID_BYTES_MAX)]
 }

@@ -113,7 +113,7 @@ pub enum Permission {
 }
 
 impl Permission {
-    /// Returns the roles of which each grants this permission.
+    /// Returns the roles that grant this permission. Any one of them suffices.
     #[must_use]
     pub fn roles(self) -> &'static [Role] {
         match self {

@@ -3,7 +3,7 @@
 /// A clock's offset from the median of all clocks. A node's own warning starts at twice this
 /// value.
 pub const CLOCK_SKEW_SECONDS: f64 = 0.5;
-/// Changes of one partition's leader within ten minutes, apart from those that even out the
+/// Changes of one partition's leader within ten minutes, apart from transfers that balance the
 /// leaders. A rolling restart of three nodes causes three at most.
 pub const LEADER_CHANGES: f64 = 3.0;
 /// Time without an answer from a peer: three rounds of hellos.
@@ -38,7 +38,8 @@ pub const SCRUB_SECONDS: f64 = 3.0 * 86_400.0;
 pub const CERTIFICATE_WARNING_SECONDS: f64 = 14.0 * 86_400.0;
 /// Remaining validity of a certificate at which the warning is critical.
 pub const CERTIFICATE_CRITICAL_SECONDS: f64 = 2.0 * 86_400.0;
-/// Refused handshakes, or denied requests, within the doctor's window. Fewer are a person's slips.
+/// Refused handshakes, or denied requests, within the doctor's window. A lower count is put down to
+/// human error.
 pub const REFUSALS: f64 = 20.0;
 /// File systems that do not keep synced data, or whose syncs depend on a network.
 pub const UNSAFE_FILE_SYSTEMS: &[&str] = &[

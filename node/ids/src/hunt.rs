@@ -14,7 +14,8 @@ pub const ID_BYTES_MAX: usize = 128;
 /// The most partitions of a cluster.
 pub const PARTITIONS_MAX: u32 = 64;
 
-/// The number of slots. A hunt's id hashes to a slot, and the partitions own the slots in turn.
+/// The number of slots. A hunt's id hashes to a slot, and slots are assigned to partitions
+/// round-robin.
 pub const SLOTS: u32 = 4_096;
 
 /// Returns the id in Unicode's composed form (NFC), in which new ids are stored: an é is
@@ -29,8 +30,8 @@ pub fn composed(id: &str) -> Cow<'_, str> {
 
 /// Returns the partition of a hunt in a cluster of `partitions`. As on the wire, 0 means 1.
 ///
-/// The composed id is hashed, so a batch stays in its partition when the leader composes its
-/// ids. The rule is applied with the log, and must never change.
+/// The composed id is hashed, so a batch stays in its partition when the leader composes its ids.
+/// Nodes use this rule when they apply the log, so it must never change.
 #[must_use]
 pub fn partition_of(hunt: &str, partitions: u32) -> PartitionId {
     if partitions <= 1 {

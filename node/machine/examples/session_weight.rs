@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use fed::{Fed, batch, names, report};
 use huntlog_machine::{EncodedCommand, Limits, Machine, encode_batch};
 
-/// The number of sessions. Together with the organiser's session, they reach the limit.
+/// The number of sessions. With the organiser's session, the total equals the session limit.
 const SESSIONS: usize = 999_999;
 
 /// The number of batches in an entry, each of a single event.

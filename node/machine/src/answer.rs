@@ -146,7 +146,7 @@ pub fn answer_hash(salt: &[u8], answer: &str) -> [u8; 32] {
     AnswerRule::UpperCase.hash(salt, answer)
 }
 
-/// Begins the hash of an answer with the salt.
+/// Starts an answer's hash by feeding the salt to a new hasher.
 pub(crate) fn hash_salt(salt: &[u8]) -> Sha256 {
     Sha256::new().chain_update(salt)
 }

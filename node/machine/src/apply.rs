@@ -202,7 +202,7 @@ impl<'e> Application<'_, 'e> {
         CommandResult::Level(self.view.level)
     }
 
-    /// Sets the number of partitions, once: another number would move hunts.
+    /// Sets the number of partitions, only once: changing it would move hunts between partitions.
     fn set_partition_count(&mut self, count: u32) -> CommandResult {
         if self.view.partition_count == 1 {
             self.view.partition_count = count;
@@ -218,8 +218,8 @@ impl<'e> Application<'_, 'e> {
             Admission::Refused(refusal) => self.refuse(refusal),
             Admission::Duplicate(result) => self.tell_again(batch, result),
             Admission::DuplicateDropped(log_index) => {
-                // A batch of another partition cannot have been applied here, so it must not
-                // pass for a duplicate when its refusal is no longer stored.
+                // A batch for another partition cannot have been applied here, so its retry must
+                // not be reported as a duplicate once its refusal is no longer stored.
                 if let Some(position) = self.foreign_hunt(command) {
                     return self.refuse(self.not_here(batch, position));
                 }

@@ -94,8 +94,8 @@ pub enum ApplyError {
 }
 
 impl ApplyError {
-    /// Whether the content of an entry is at fault, and not the node that applies it. Such a fault
-    /// says nothing about the node's other partitions.
+    /// Whether the fault lies in the entry's content rather than in the node that applies it. Such
+    /// a fault says nothing about the node's other partitions.
     #[must_use]
     pub fn is_of_entry(&self) -> bool {
         matches!(

@@ -32,7 +32,7 @@ reject_reasons! {
     HuntExists = 2 "HUNT_EXISTS",
     /// The definition has [faults](crate::HuntDefinition::faults).
     DefinitionInvalid = 3 "DEFINITION_INVALID",
-    /// The hunt's state has no such transition.
+    /// The hunt's current state does not allow this transition.
     IllegalTransition = 4 "ILLEGAL_TRANSITION",
     /// The hunt has not started, or is paused.
     HuntNotRunning = 5 "HUNT_NOT_RUNNING",

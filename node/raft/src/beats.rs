@@ -1,7 +1,7 @@
 //! The heartbeats of all groups to one peer, on one stream.
 //!
 //! Only the transport is shared. Each heartbeat is its group's own AppendEntries, and an answer
-//! counts for that request alone, so leases and read indexes stay those of each group.
+//! counts for that request alone, so leases and read indexes remain per group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ pub(crate) struct BeatStream {
 #[derive(Default)]
 struct Waiting {
     last_sequence: u64,
-    /// The newest heartbeat of each partition, with its sequence. A group sends one at a time,
-    /// so it has given up on any older one.
+    /// The newest heartbeat of each partition, with its sequence. A group sends one heartbeat at a
+    /// time, so any older one has been abandoned.
     newest: BTreeMap<u32, (u64, oneshot::Sender<Answer>)>,
     /// The error that has ended the stream.
     ended: Option<Status>,
@@ -66,7 +66,7 @@ impl BeatStream {
             sequence,
             request: Some(request),
         };
-        // If the stream has ended, the answer tells why.
+        // If the stream has ended, `answer` reports why.
         let _ = self.beats.send(beat).await;
         answer
             .await
@@ -112,8 +112,8 @@ impl Waiting {
     }
 }
 
-/// Sends `requests` and credits their answers, until the stream breaks. A dead peer breaks it by
-/// leaving the connection's pings unanswered.
+/// Sends `requests` and delivers each answer to its waiting sender, until the stream breaks. If the
+/// peer dies, the connection's keepalive pings time out, which breaks the stream.
 async fn take_answers(
     mut client: PeerServiceClient<Channel>,
     requests: impl Stream<Item = peer::BeatsRequest> + Send + 'static,
@@ -129,8 +129,9 @@ async fn take_answers(
     Err(Status::unavailable("the stream of heartbeats has ended"))
 }
 
-/// Gathers the heartbeats of one round, or their answers, into one message. It yields to the
-/// other groups' tasks instead of waiting for a timer, since read indexes wait for heartbeats too.
+/// Gathers the heartbeats of one round, or their answers, into one message. To let the other groups
+/// add theirs, it yields to their tasks. Waiting for a timer instead would delay read indexes,
+/// which depend on heartbeats.
 pub fn gather_beats<T>(items: impl Stream<Item = T>) -> impl Stream<Item = Vec<T>> {
     stream::unfold(Box::pin(items.fuse()), |mut items| async move {
         let mut gathered = vec![items.next().await?];

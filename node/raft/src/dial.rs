@@ -22,8 +22,8 @@ impl<T: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin + 'static> ByteStream
 
 /// A transport to other nodes.
 pub trait Dial: Send + Sync + 'static {
-    /// Connects to the `host:port` in `uri`. It is the peer port of the node `peer`, or a
-    /// client port if there is no `peer`.
+    /// Connects to the `host:port` in `uri`. That address is the peer port of the node `peer`, or a
+    /// client port if `peer` is `None`.
     fn dial(
         &self,
         uri: Uri,

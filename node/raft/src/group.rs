@@ -414,14 +414,15 @@ impl Group {
             .map_err(stopped)
     }
 
-    /// Drives the timers of one of several groups; to be called at the interval of heartbeats.
+    /// Drives this group's timers on a node with several groups. Call it every heartbeat interval.
     ///
-    /// A leader sends its heartbeats. openraft's ticks, five to a heartbeat, then serve only the
-    /// election timer, so they are off until half the `lease` has passed without a heartbeat.
+    /// On a leader, this call sends the heartbeats. That leaves only the election timer to
+    /// openraft's ticks (five per heartbeat interval), so they are enabled only on a non-leader
+    /// that has received no heartbeat for half the `lease`.
     pub fn pace_timers(&self, lease: Duration) {
         let leads = self.state().leads();
         if leads {
-            // A core whose queue is full misses the round, and does not hold up other groups.
+            // If the Raft core's queue is full, skip this round rather than delay other groups.
             let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
         }
         let ticks = !leads && !self.peer_raft.took_beat_within(lease / 2);
@@ -591,7 +592,7 @@ impl Group {
         match &metrics.borrow_watched().running_state {
             Err(Fatal::Stopped) => None,
             Err(fatal) => Some(fatal.to_string()),
-            // A core that panicked had no time to say why.
+            // A Raft core that panics records no error.
             Ok(()) => Some(
                 "its core ended without a word, probably by a panic; the log above has it"
                     .to_owned(),

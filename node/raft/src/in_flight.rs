@@ -37,7 +37,8 @@ pub(super) struct InFlight {
     room_bytes: u32,
     room: Arc<Semaphore>,
     node_room: Arc<Semaphore>,
-    /// The stream's and the node's permit for each unanswered request, oldest first.
+    /// The permits of each unanswered request, oldest first: one from the stream's budget and one
+    /// from the node's.
     taken: Arc<Mutex<VecDeque<[OwnedSemaphorePermit; 2]>>>,
 }
 
@@ -92,7 +93,8 @@ impl InFlightAnswers {
 impl Drop for InFlightAnswers {
     fn drop(&mut self) {
         self.0.room.close();
-        // The request side can outlive this one, and other groups need the node's bytes.
+        // Release the permits now: the request side can outlive the response side, and other groups
+        // need the node's budget.
         self.0.taken.lock().clear();
     }
 }

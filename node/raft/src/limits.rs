@@ -27,14 +27,14 @@ pub const REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX: usize = 64 * MIB;
 pub const APPLY_STEP_BYTES: usize = MIB;
 /// The largest message accepted on the peer port.
 pub const PEER_MESSAGE_BYTES_MAX: usize = REPLICATION_BYTES_MAX + ENTRY_BYTES_MAX + MIB;
-/// Flow-control window of one stream of a peer's answers.
+/// Per-stream flow-control window for a peer's responses.
 pub const PEER_STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// Flow-control window of all of a peer's answers on one connection.
+/// Per-connection flow-control window for a peer's responses.
 pub const PEER_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// The smallest flow-control window of a stream on the peer port.
 const PEER_STREAM_WINDOW_BYTES_MIN: u32 = 1024 * 1024;
-/// Returns the flow-control windows on the peer port: of a stream, and of a connection. A
-/// connection has room left even if a stream of each partition is stalled.
+/// Returns the peer port's flow-control windows, per stream and per connection. The connection
+/// window has room left even if every partition has one stalled stream.
 pub fn peer_port_window_bytes(partitions: u32) -> (u32, u32) {
     let streams = partitions + 1;
     let stream = (PEER_CONNECTION_WINDOW_BYTES / streams).max(PEER_STREAM_WINDOW_BYTES_MIN);
@@ -64,9 +64,9 @@ pub const PEER_BACKOFF_DOUBLINGS_MAX: u32 = 4;
 pub const PEER_FULL_DOUBLINGS_MAX: u32 = 9;
 /// The pause before entries are sent again to a peer that has stopped their partition.
 pub const STOPPED_REPLICA_BACKOFF: Duration = Duration::from_millis(500);
-/// Heartbeats, or answers to them, in one message.
+/// The most heartbeats, or answers to them, in one message.
 pub const BEATS_PER_MESSAGE_MAX: usize = huntlog_ids::PARTITIONS_MAX as usize;
-/// Heartbeats of one peer that wait for their answers, each for at most [`PEER_ANSWER_TIMEOUT`].
+/// The most unanswered heartbeats from one peer. Each waits for at most [`PEER_ANSWER_TIMEOUT`].
 pub const BEATS_UNANSWERED_MAX: usize = 16 * BEATS_PER_MESSAGE_MAX;
 /// The highest term or log index that is accepted from a peer. No cluster lives long enough
 /// to reach it, and it leaves room for arithmetic without overflow.
@@ -103,8 +103,8 @@ const _: () = assert!(
     2 * REPLICATION_IN_FLIGHT_BYTES_MAX as usize <= REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX
 );
 const _: () = assert!(PEER_STREAM_WINDOW_BYTES <= PEER_CONNECTION_WINDOW_BYTES);
-// With one partition a full message fits into the window; otherwise every full message would
-// cost an extra round trip.
+// With one partition, a full message fits into the stream window. If it did not fit, every full
+// message would cost an extra round trip.
 const _: () = assert!(REPLICATION_BYTES_MAX < PEER_CONNECTION_WINDOW_BYTES as usize / 2);
 const _: () = assert!(SNAPSHOT_CHUNK_BYTES < PEER_MESSAGE_BYTES_MAX);
 const _: () = assert!(SNAPSHOT_IDLE_TIMEOUT.as_millis() < SNAPSHOT_TRANSFER_TIMEOUT.as_millis());

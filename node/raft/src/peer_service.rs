@@ -37,12 +37,12 @@ pub struct PeerRaft {
     snapshots: huntlog_storage::SnapshotStore,
     partition: PartitionId,
     intake: Intake,
-    /// The permit of this group's one snapshot that is received, or waits for its turn.
+    /// A single permit, which limits this group to one incoming snapshot, in transfer or queued.
     installs: Arc<Semaphore>,
     /// The connection on which the leader was last heard; `None` before the first contact.
     /// Other tasks watch it to learn when it closes.
     leader: watch::Sender<Option<LeaderConnection>>,
-    /// The arrival of the last heartbeat that [`Self::take_beat`] accepted.
+    /// The arrival time of the last heartbeat that [`Self::take_beat`] accepted.
     last_beat: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -120,8 +120,8 @@ impl PeerRaft {
     /// Answers one AppendEntries request.
     ///
     /// # Errors
-    /// INVALID_ARGUMENT for a message that does not parse or cannot be true,
-    /// INTERNAL when Raft has stopped.
+    /// INVALID_ARGUMENT for a message that does not parse or breaks Raft's rules, INTERNAL when
+    /// Raft has stopped.
     pub async fn append_entries(
         &self,
         request: peer::AppendEntriesRequest,
@@ -138,7 +138,7 @@ impl PeerRaft {
         Ok(append_response_to_proto(response, prev, last))
     }
 
-    /// Answers one of the heartbeats that came together under `header`. `connection` is as in
+    /// Answers one heartbeat from a batch of heartbeats that share `header`. `connection` is as in
     /// [`Self::append_stream`].
     ///
     /// # Errors
@@ -276,8 +276,8 @@ impl PeerRaft {
         })?;
         let (meta, vote) = snapshot_from_proto(start.meta, start.vote).map_err(invalid)?;
         self.check_term(&vote)?;
-        // Snapshots of different groups queue, held back by flow control. If they were refused,
-        // this node would sit idle while their senders back off.
+        // Snapshots of different groups wait their turn, and flow control pauses their senders. If
+        // they were refused instead, this node would sit idle while the senders back off.
         let _turn = self.intake.installs.acquire().await;
         let mut reception =
             SnapshotReception::start(&self.snapshots, self.partition, start.size_bytes)?;

@@ -154,8 +154,8 @@ impl Peers {
         Ok(channel)
     }
 
-    /// Whether the node paces the heartbeats of its groups, and sends them together. With one
-    /// partition it does not: a peer may run a release that has no such stream.
+    /// Whether the node paces the heartbeats of its groups, and sends them on one shared stream.
+    /// With one partition it does not, because a peer may run a release without that stream.
     pub(crate) fn coalesces_beats(&self) -> bool {
         self.identity.read().partitions > 1
     }
@@ -188,7 +188,7 @@ impl Peers {
             return;
         };
         let how = match status.code() {
-            // Only one of the peer's partitions refuses.
+            // The refusal comes from one partition, not from the peer as a whole.
             Code::Aborted => return,
             Code::FailedPrecondition => Lost::Refusing,
             _ => Lost::Away,

@@ -278,8 +278,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if let Some(responder) = responder {
                 responder.send(Response(applied));
             }
-            // Entries in memory are always ready, so a backlog would keep the thread from
-            // other partitions.
+            // Entries in memory are always ready, so without a yield a backlog would starve other
+            // partitions on this thread.
             if self.step_bytes >= crate::limits::APPLY_STEP_BYTES {
                 self.step_bytes = 0;
                 tokio::task::yield_now().await;

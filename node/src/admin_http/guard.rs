@@ -17,8 +17,8 @@ use super::listener::BoundedListener;
 use crate::gate::{AuditLine, Pass, Security};
 use crate::host::Port;
 
-/// Whether a request comes from this machine or from an identity. It is in the extensions of
-/// every request that reaches a handler.
+/// Whether a request is trusted: it comes over loopback, or its caller is authenticated. Every
+/// request that reaches a handler has this value in its extensions.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Trusted(pub(super) bool);
 
@@ -26,7 +26,7 @@ pub(super) struct Trusted(pub(super) bool);
 #[derive(Debug, Clone)]
 pub(super) struct Visitor {
     pass: Arc<Pass>,
-    /// The place that allows the connection to stay open between requests.
+    /// The permit that allows the connection to stay open between requests.
     place: Arc<OnceLock<OwnedSemaphorePermit>>,
 }
 
@@ -42,8 +42,8 @@ impl Connected<IncomingStream<'_, BoundedListener>> for Visitor {
 /// The state of the checks.
 ///
 /// Probes, scrapers and people can each keep a quarter of the port's connections open. Further
-/// ones are answered and closed. So the last quarter keeps turning over, and no kind of visitor
-/// locks another out.
+/// connections are closed after one response. So the last quarter is never held for long, and no
+/// kind of visitor locks another out.
 pub(super) struct Guard {
     security: Arc<Security>,
     probes: Arc<Semaphore>,
@@ -62,8 +62,9 @@ impl Guard {
         })
     }
 
-    /// Refuses requests that a web page has made a browser send. A page that points its own
-    /// name at this port (DNS rebinding) is known by `Host`, any other by `Origin`.
+    /// Refuses requests that a web page has made a browser send. The `Host` header reveals a page
+    /// that points its own name at this port (DNS rebinding), and the `Origin` header reveals any
+    /// other page.
     fn check_browser(&self, request: &Request) -> Result<(), (StatusCode, &'static str)> {
         let values = |name| {
             request

@@ -47,7 +47,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns both ends of a connection that has sent its first word, and pauses the time.
+    /// Returns both ends of a connection whose client has sent only `GET `, and pauses the clock.
     async fn begun() -> (TcpStream, Connection) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");

@@ -2,7 +2,7 @@
 //! orchestrators. Nothing on it changes the node.
 //!
 //! - `/metrics`: OpenMetrics text.
-//! - `/livez`: 200 until the node has failed for good, then 503: it has to be restarted.
+//! - `/livez`: 200 until the node fails permanently and needs a restart, then 503.
 //! - `/readyz`: 200 while the node serves, otherwise 503 with every reason.
 
 use std::{

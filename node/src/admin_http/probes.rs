@@ -23,7 +23,7 @@ struct Readiness {
     ready: bool,
     /// Every reason why the node is not ready.
     reasons: Vec<Reason>,
-    /// Warnings, and troubles of single partitions, that do not keep the node from serving.
+    /// Warnings and per-partition problems that do not keep the node from serving.
     warnings: Vec<Reason>,
 }
 
@@ -83,8 +83,8 @@ pub(super) async fn readyz(
     (status(body.ready), Json(body))
 }
 
-/// Returns the node's health. Strangers get the codes only, since the messages name files and
-/// identities.
+/// Returns the node's health. Untrusted callers get only the codes, since the messages name files
+/// and identities.
 fn state_for(sources: &Sources, Trusted(trusted): Trusted) -> HealthState {
     let mut state = sources.health.state();
     if !trusted {

@@ -209,7 +209,7 @@ async fn connections_that_are_kept_alive_lock_nobody_out() {
     }
     let answer = get(node.address, "/livez").await;
     assert_eq!(answer.status, 200);
-    // Probes keep a quarter of the places. The others were closed after their answers.
+    // Probes may keep a quarter of the connections. The rest were closed after one response.
     let (kept, closed) = held.split_at_mut(PLACES / 4);
     for connection in closed {
         assert_eq!(connection.read(&mut [0]).await.expect("closed in order"), 0);

@@ -222,7 +222,7 @@ pub(crate) enum ApiError {
     Dropped,
 }
 
-/// The reason why a caller has no identity, with the next step.
+/// The reason why a caller is not authenticated. Each message says what to do next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unauthenticated {
     #[error(

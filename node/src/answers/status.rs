@@ -180,7 +180,7 @@ impl Told {
 
     fn of(error: &ApiError) -> Self {
         match error {
-            // The request has not found its partition or its leader.
+            // The request could not be routed to its partition or its leader.
             ApiError::Starting | ApiError::Waiting(_) => table::STARTING.into(),
             ApiError::Stopping | ApiError::Drained => table::DRAINING.into(),
             ApiError::UnknownPartition {
@@ -253,7 +253,7 @@ impl Told {
             ApiError::ForwardedElsewhere { .. } | ApiError::NotAMember(_) => {
                 table::FORWARDED_ELSEWHERE.into()
             }
-            // Reads, and the limits of time and room.
+            // Reads, deadlines and resource limits.
             ApiError::KeptElsewhere { .. } => table::KEPT_ELSEWHERE.into(),
             ApiError::HolderLost { .. } => table::HOLDER_LOST.into(),
             ApiError::Deadline => table::DEADLINE.into(),

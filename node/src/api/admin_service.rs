@@ -137,7 +137,8 @@ impl AdminApi {
             }
         } else {
             context.check_started()?;
-            // Leaving service ends the subscriptions, which must not happen if the drain fails.
+            // Drain first: leaving service ends the subscriptions, and a failed drain must not end
+            // them.
             drain_partitions(context.partitions(), context.peers()).await?;
             context.leave_service()?;
         }
@@ -149,7 +150,7 @@ impl AdminApi {
     }
 }
 
-/// Handles a request that changes a node or the cluster, unless it cannot be audited.
+/// Handles a request that changes a node or the cluster. Refuses it if it cannot be audited.
 async fn audited<Q: Debug, A, F>(
     request: Request<Q>,
     handle: impl FnOnce(Q, Call) -> F,
@@ -299,7 +300,7 @@ impl AdminService for AdminApi {
         request: Request<v1::DrainNodeRequest>,
     ) -> Result<Response<v1::DrainNodeResponse>, Status> {
         audited(request, async |request, _| {
-            // A task of its own, so that a caller that goes away leaves no node half drained.
+            // Run in a separate task, so that a cancelled call cannot leave the node half drained.
             tokio::spawn(Self::drain(self.context.clone(), request.undo))
                 .await
                 .unwrap_or(Err(ApiError::Dropped))

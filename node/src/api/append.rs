@@ -59,7 +59,7 @@ pub(super) fn batch_to_propose(
     batch: v1::Batch,
     bytes: usize,
 ) -> Result<NamedCommand, ApiError> {
-    // The quota comes first, so that a caller beyond it costs the leader little.
+    // Charge the quota first, so that a caller over its quota costs the leader little work.
     caller.charge_write(
         context.partitions(),
         batch.events.len().min(limits::BATCH_EVENTS_MAX),

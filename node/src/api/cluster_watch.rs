@@ -108,7 +108,7 @@ fn describe_cluster(partitions: &Partitions) -> v1::WatchClusterResponse {
             .get(&PartitionId(partition))
             .map(|it| it.group().state());
         let (term, leader) = state.map_or((0, None), |state| {
-            // A leader is reported only with the term of a vote for it.
+            // Report the leader only if the vote is for it, so that it matches the term.
             (
                 state.vote.term,
                 state.leader.filter(|id| *id == state.vote.node_id),

@@ -262,7 +262,7 @@ async fn open_session_here(
     request: &v1::OpenSessionRequest,
 ) -> Result<v1::OpenSessionResponse, ApiError> {
     let command = open_session_command(request)?;
-    // An opening is written to the log like an event.
+    // Opening a session writes to the log, so it is charged like one event.
     call.caller
         .charge_write(context.partitions(), 1, request.encoded_len())?;
     let receiver = partition.submit(command)?;

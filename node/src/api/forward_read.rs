@@ -116,8 +116,8 @@ where
     Ok(stream)
 }
 
-/// Relays the part of `pages` that is in `sight`. The holder sends everything: its access file
-/// can differ from this node's, and an earlier release has none.
+/// Relays the events of `pages` that `sight` lets the caller see. The holder sends everything: its
+/// access file can differ from this node's, and an earlier release has none.
 async fn pass_on(
     pages: &mut Streaming<Page>,
     delivery: &Delivery,

@@ -53,17 +53,17 @@ impl HuntApi {
         Ok((view, as_of))
     }
 
-    /// Returns the partition of `hunt`. The partition that the request has `named` only has to
-    /// exist, so that a client which knows nothing of partitions can query every hunt.
+    /// Returns the partition of `hunt`. The partition `named` in the request only has to exist, so
+    /// that a client unaware of partitions can query every hunt.
     fn route_query(&self, hunt: &str, named: u32) -> Result<PartitionId, ApiError> {
         self.context.check_partition(PartitionId(named))?;
         Ok(partition_of(hunt, self.context.partitions().count()))
     }
 
-    /// Locates a hunt. No scope applies, since the answer follows from the id alone.
+    /// Locates a hunt. No scope is checked, since the answer follows from the id alone.
     fn location(&self, hunt: &str) -> Result<v1::LocateHuntResponse, ApiError> {
         hunt_id(hunt)?;
-        // A node that has not joined its cluster may be configured with the wrong count.
+        // A node that has not joined its cluster may be configured with the wrong partition count.
         self.context.check_started()?;
         let partition_count = self.context.partitions().count();
         Ok(v1::LocateHuntResponse {

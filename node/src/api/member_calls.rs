@@ -41,8 +41,8 @@ fn in_words(members: &BTreeMap<NodeId, MemberNode>) -> String {
 }
 
 impl AdminApi {
-    /// Returns partition 0, whose members and feature level are the cluster's. The other
-    /// partitions follow it, so a change that has `named` one of them is refused.
+    /// Returns partition 0, whose members and feature level are the cluster's. The other partitions
+    /// follow it, so the change is refused if `named` is any other partition.
     fn partition_of_members(&self, named: u32) -> Result<Arc<Partition>, ApiError> {
         self.context.check_partition(PartitionId(named))?;
         if named != 0 {

@@ -111,7 +111,8 @@ pub(super) async fn start_read(
             return Ok(Begun::Elsewhere {
                 holder: holder(&partition, &call, level != ReadLevel::Linearizable, error)?,
                 from_offset: request.from_offset,
-                // The holder does not know which events count, so this node ends the read.
+                // The holder would also count events that are hidden from the caller, so this node
+                // enforces `max_events` itself.
                 request: match Sight::of(&call.caller.identity).hides_events() {
                     true => v1::ReadRequest {
                         max_events: 0,

@@ -1,8 +1,9 @@
-//! Evening out the leaders of several partitions, by count.
+//! Leader balancing: each node should lead about the same number of partitions.
 //!
 //! Every node is a member of every group, and so knows all leaders. Each computes the same plan,
-//! and hands over only its own leaderships. A node is given none until it has been ready for a
-//! while, and a new leader keeps its partition as long, so a node that flaps causes no storm.
+//! and hands over only its own leaderships. A node receives no leadership until it has been ready
+//! for a cool-down period, and a new leader keeps its partition for the same period. So a flapping
+//! node causes no storm of transfers.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,9 +18,10 @@ use super::state::ClusterState;
 use crate::limits;
 use crate::partition::{Partition, turn_of};
 
-/// Hands leaderships to nodes that lead at least two partitions fewer. `cool_down` is the wait
-/// for both nodes and partitions. The node that forms a cluster leads all partitions at first,
-/// so if `is_new`, nothing waits until the leaders have been even once, or `cool_down` is over.
+/// Hands leaderships to nodes that lead at least two partitions fewer than this node. A node must
+/// have been fit to lead for `cool_down`, and a partition must have had its leader for as long. The
+/// node that forms a cluster leads all partitions at first, so `is_new` waives both waits until the
+/// leaders are first balanced, or until `cool_down` has passed.
 pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mut is_new: bool) {
     let own = cluster.identity().local().node_id;
     let started = Instant::now();
@@ -39,7 +41,7 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
         // Count the leaders, and find the partitions that this node could give away.
         let all = cluster.partitions().all();
         if all.len() < cluster.partitions().count() as usize {
-            // A plan without the quarantined partitions would undo those of the other nodes.
+            // A plan that omits quarantined partitions would undo the other nodes' moves.
             continue;
         }
         let mut movable = Vec::new();
@@ -63,7 +65,7 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
         let moves = plan_moves(counts);
         is_new &= !moves.is_empty();
 
-        // Give each node the partitions in which its turn is the earliest.
+        // Give each node the partitions for which it is earliest in the election order.
         let transfers = moves
             .into_iter()
             .filter(|(from, _)| *from == own)
@@ -83,7 +85,8 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
     }
 }
 
-/// Whether `node` could be elected at once. A leader that hands over is deposed even if not.
+/// Whether `node` could be elected at once. A transfer deposes the leader even if `node` is not
+/// elected.
 fn can_take(partition: &Partition, node: NodeId) -> bool {
     let (lead, members) = (partition.lead(), partition.group().state().members());
     partition.is_founded()

@@ -40,8 +40,9 @@ pub async fn compare_digests(
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         rounds.tick().await;
-        // One hello has the digests of all partitions, and saves the calls where they agree. Each
-        // leader is told once all the same, so that it forgets an earlier contradiction.
+        // The leader's hello carries the digests of all partitions, so skip the call if the digests
+        // agree. Still call each new leader once, so that it forgets any earlier mismatch with this
+        // node.
         let leader = partition.group().state().leader;
         let theirs = leader.and_then(|leader| cluster.liveness().digest_of(leader, partition.id()));
         let ours = |index| partition.replica().machine().view().digest_at(index);

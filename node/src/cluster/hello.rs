@@ -77,7 +77,8 @@ pub(super) fn levels_told(answer: &peer::HelloResponse) -> LevelRange {
     }
 }
 
-/// Whether the answering node votes in `partition`. One that has quarantined it still answers.
+/// Whether the answering node runs `partition`. A node that has quarantined the partition still
+/// answers hellos.
 pub(super) fn runs_partition(answer: &peer::HelloResponse, partition: PartitionId) -> bool {
     answer.partition_count <= 1 || answer.levels.iter().any(|it| it.partition == partition.0)
 }

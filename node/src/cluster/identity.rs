@@ -72,8 +72,8 @@ impl IdentityFault {
 /// Reads the directory's identity, or mints one for a fresh directory.
 ///
 /// # Errors
-/// When the directory belongs to another node or cluster, or to one of another number of
-/// `partitions`.
+/// When the directory belongs to another node or cluster, or when its cluster has a different
+/// number of `partitions`.
 pub fn load_or_mint(
     storage: &Storage,
     cluster_name: &str,
@@ -206,7 +206,7 @@ impl NodeIdentity {
         }
         let has_several = self.partitions > 1;
         if has_several {
-            // An earlier release would take partition 0 for the whole cluster.
+            // Lock out earlier releases, which would mistake partition 0 for the whole cluster.
             let release = release_of(RELEASE_0_4).expect("this release reads it");
             self.storage
                 .raise_data_version(RELEASE_0_4, release)

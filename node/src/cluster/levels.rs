@@ -241,7 +241,7 @@ async fn wait_to_lead(partition: &Partition) -> Result<(), Stopped> {
 /// Returns once that level is in force, or when Raft stops.
 pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc<Partition>) {
     if partition.count() > 1 {
-        // No member needs to be asked: a release that does not read the level cannot be one.
+        // No need to ask the members: a release without this level cannot join such a cluster.
         return partition.found_partition().await;
     }
     while wait_to_lead(&partition).await.is_ok() {

@@ -103,7 +103,7 @@ pub async fn remember_peers(partition: Arc<Partition>, memory: Arc<PeerMemory>) 
     loop {
         let noted = partition.group().progress().vote;
         memory.note(&partition);
-        // A follower has only the vote to note, once that is on its disk.
+        // A follower notes only the vote, so it polls only until the vote is on disk.
         let state = group.state();
         let progresses = state.leads() || noted != state.vote;
         tokio::select! {

@@ -16,7 +16,7 @@ use super::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
 
-/// Gives `partition` the cluster's members, while this node leads it.
+/// Keeps the members of `partition` in line with the cluster's, while this node leads it.
 pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
     let mut group = partition.group().watch();
     let mut rosters = cluster.liveness().watch_roster();
@@ -37,7 +37,7 @@ pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partit
         if let Err(error) = stepped {
             tracing::debug!(partition = partition.id().0, %error, "the members are not changed yet");
         }
-        // A step waits for the progress of other nodes, which no watch tells.
+        // Poll, since a step depends on other nodes' progress, and no watch channel reports that.
         tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
     }
 }

@@ -1,8 +1,8 @@
-//! The members of the cluster, and the steps by which a group comes to have them.
+//! The members of the cluster, and the steps that bring a group's membership in line with them.
 //!
-//! The cluster's members are those of partition 0. Ids are never used again, so a node passes
-//! through the stages of a member in one direction only. A group is only ever moved forwards,
-//! which makes an outdated roster harmless. Pure.
+//! The cluster's members are those of partition 0. Ids are never reused, so a node passes through
+//! the stages of membership in one direction only. A group only ever moves a node to a later stage,
+//! which makes an outdated roster harmless. This module is pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,8 @@ pub(super) struct Roster {
 }
 
 impl Roster {
-    /// Returns the roster of the `committed` members of partition 0, if they are one.
+    /// Returns the roster of the `committed` members of partition 0; `None` if there is no
+    /// committed membership yet, or it is joint.
     pub(super) fn of(committed: Members) -> Option<Self> {
         let log_index = committed.log_id.filter(|_| !committed.joint)?.index;
         Some(Self {
@@ -120,8 +121,8 @@ impl Roster {
             }
             awaits_voter |= answering.contains(&id);
         }
-        // An id that the group never had is retired too, or a leader with an older roster would
-        // add it.
+        // Retire even an id that the group never had. Otherwise a leader with an older roster would
+        // add that node.
         let can_leave =
             |id: &NodeId| !group.voters.contains(id) || !awaits_voter && can_toggle_vote(*id);
         leaving

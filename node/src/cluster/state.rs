@@ -53,7 +53,7 @@ impl ClusterState {
         &self.memory
     }
 
-    /// Returns what the other nodes have told in their hellos.
+    /// Returns what the other nodes have reported in their hellos.
     pub(crate) fn liveness(&self) -> &Liveness {
         &self.liveness
     }
@@ -132,8 +132,8 @@ impl ClusterState {
         Ok(partition.group().peer_raft().clone())
     }
 
-    /// Returns the header, if the request is from a peer and meant for this node. ABORTED
-    /// refuses it for this partition alone.
+    /// Returns the header, if the request is from a peer and meant for this node. The error is
+    /// ABORTED if the refusal concerns only this partition.
     pub(crate) fn check<'h>(
         &self,
         header: Option<&'h peer::Header>,

@@ -37,7 +37,7 @@ async fn ask_voters(partition: &Partition, peers: &Peers) -> Vec<peer::HelloResp
 }
 
 impl Others {
-    /// Groups the voters of `partition`, and notes there which are drained.
+    /// Groups the other voters by their `answers`, and records in `partition` which are drained.
     fn group_voters(partition: &Partition, answers: &[peer::HelloResponse]) -> Self {
         let mut others = Self {
             silent: partition.group().state().voters(),
@@ -121,8 +121,8 @@ pub async fn transfer_leader(
 /// Drains this node in all its partitions, see [`crate::partition::Lead::drain`].
 ///
 /// # Errors
-/// When this node is a voter and no other voter is in service, or when no node takes a
-/// leadership over. The node then stays in service in all partitions.
+/// When this node is a voter and no other voter is in service, or when no node takes over one of
+/// its leaderships. The node then stays in service in all partitions.
 pub async fn drain_partitions(partitions: &Partitions, peers: &Peers) -> Result<(), AdminError> {
     let all: Vec<_> = partitions.all().values().cloned().collect();
     let Some(first) = all.iter().find(|partition| !partition.lead().is_drained()) else {

@@ -63,7 +63,7 @@ impl ClientProof {
     }
 }
 
-/// Whether the key of an optional file is set.
+/// Whether the path of an optional file is configured.
 pub(crate) fn is_set(path: &Path) -> bool {
     !path.as_os_str().is_empty()
 }

@@ -548,7 +548,7 @@ fn a_port_off_loopback_needs_required_tls_or_consent() {
     }
 }
 
-/// A forgotten key never leaves a node plain.
+/// A forgotten setting never makes a node fall back to plaintext.
 #[test]
 fn the_files_that_tls_lacks_are_named() {
     let all = ["tls.cert", "tls.key", "tls.ca", "security.access_file"];

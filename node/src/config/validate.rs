@@ -100,8 +100,8 @@ pub(super) fn check_membership(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Checks that TLS has the files that it needs, and that no other machine reaches a plain port
-/// by oversight. The files themselves are read later.
+/// Checks that TLS has the files that it needs, and that no plaintext port is exposed to other
+/// machines by accident. The files themselves are read later.
 pub(super) fn check_security(settings: &Settings, findings: &mut Findings) {
     let Settings {
         tls,

@@ -90,7 +90,7 @@ pub(crate) struct Connection {
     /// Bytes that were put back to be read again, stored in reverse order.
     read_ahead: Vec<u8>,
     silence: Option<Silence>,
-    /// The number of bytes that still have to arrive before this timer fires.
+    /// The number of bytes still expected, and the deadline by which they must arrive.
     expected: Option<(usize, Pin<Box<Sleep>>)>,
     pub(crate) pass: Arc<Pass>,
     share: Option<ConnectionShare>,
@@ -143,12 +143,12 @@ impl Connection {
         connection
     }
 
-    /// Takes the stream out for a handshake, and leaves one that has ended.
+    /// Takes the stream out for a handshake, and leaves an empty stream in its place.
     pub(super) fn take_stream(&mut self) -> Box<dyn ByteStream> {
         std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()))
     }
 
-    /// Puts the stream back after a handshake, with what that has proved.
+    /// Puts the stream back after a handshake, and records what the handshake has proved.
     pub(super) fn set_stream(&mut self, stream: Box<dyn ByteStream>, handshake: Option<Handshake>) {
         self.stream = stream;
         self.pass = Pass::new(self.pass.remote, handshake, self.place.usage.clone());

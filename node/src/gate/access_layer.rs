@@ -112,7 +112,7 @@ impl AccessLayer {
             ..self.caller(pass, method, identity.into())
         };
         caller.check_sender(|node| claimed == Some(node))?;
-        // The certificate of a removed node stays valid, so only members can speak for clients.
+        // A removed node's certificate stays valid, so check that the forwarder is a member.
         let partitions = self.context.partitions();
         if let Some(id) = pass.node().filter(|id| !partitions.has_member(*id)) {
             return Err(refused(caller.refuse(ApiError::NotAMember(id)), method));

@@ -59,8 +59,8 @@ pub(crate) struct Audit {
     /// `None` on a host that keeps no audit log.
     path: Option<PathBuf>,
     jobs: mpsc::Sender<AuditJob>,
-    /// The limits of each identity's refusals, so that none can hide another's. Strangers share
-    /// one entry.
+    /// The rate limits on refusal lines. Each identity has its own, so that it cannot crowd out
+    /// another's refusals. Unauthenticated callers share one entry.
     refusals: Mutex<BTreeMap<Source, (LineRate<1>, LineRate<60>)>>,
     metrics: SecurityMetrics,
 }
@@ -115,7 +115,7 @@ impl Audit {
         }
     }
 
-    /// Queues a line that callers can cause at any rate, unless there have been too many.
+    /// Queues a line that callers can trigger at any rate. Drops it if the rate limit is exceeded.
     pub(crate) fn note_refusal(&self, line: &AuditLine) {
         let mut sources = self.refusals.lock();
         if sources.len() > huntlog_access::IDENTITIES_MAX {
@@ -166,14 +166,14 @@ impl Audit {
         answer.map_err(|fault| ApiError::AuditUnavailable(format!("node {}, {fault}", self.node)))
     }
 
-    /// Does the jobs of `queue`, and warns while the file cannot be written.
+    /// Runs the jobs of `queue`, and warns while the file cannot be written.
     pub(crate) async fn write_queue(&self, mut queue: mpsc::Receiver<AuditJob>, health: &Health) {
         let Some(path) = &self.path else { return };
         let (mut failing, mut reported) = (false, 0);
         loop {
             let job = tokio::select! {
                 Some(job) = queue.recv() => Some(job),
-                // Without this attempt, the warning would last until the next call.
+                // Retry a failing file, or the warning would last until the next audited call.
                 () = tokio::time::sleep(limits::REVIEW_INTERVAL), if failing => None,
                 else => return,
             };
@@ -196,7 +196,7 @@ impl Audit {
             if dropped > reported {
                 line["dropped"] = (dropped - reported).into();
             }
-            // Refusals are not synced, or a stranger could keep the disk busy.
+            // Refusals are not synced, or an unauthenticated caller could keep the disk busy.
             let sync = line["event"] != "refused" && line["event"] != "closed";
             let line = format!("{line}\n");
             let mut writing =

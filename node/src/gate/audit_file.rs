@@ -15,7 +15,7 @@ fn rotated(path: &Path, age: usize) -> PathBuf {
     }
 }
 
-/// Appends whole lines, and syncs the file if asked to. It is opened each time, so another
+/// Appends whole lines, and syncs the file if asked to. The file is reopened each time, so another
 /// program can move it away without telling the node.
 pub(super) fn append_lines(path: &Path, lines: &str, sync: bool) -> io::Result<()> {
     if fs::metadata(path).is_ok_and(|file| file.len() >= limits::AUDIT_FILE_BYTES_MAX) {
@@ -38,7 +38,7 @@ pub(super) fn append_lines(path: &Path, lines: &str, sync: bool) -> io::Result<(
         Some(position) => file.read_exact_at(&mut last, position)?,
         None => File::open(path.with_file_name("."))?.sync_all()?,
     }
-    // A power cut can leave half a line, which must not swallow the next.
+    // A power cut can leave a partial line, so start the next one on a new line.
     let separator = if last == *b"\n" { "" } else { "\n" };
     let written = write!(file, "{separator}{lines}")
         .and_then(|()| if sync { file.sync_data() } else { Ok(()) });
@@ -59,7 +59,7 @@ pub(super) fn last_lines(path: &Path, count: usize) -> io::Result<Vec<String>> {
         file.read_exact_at(&mut end, start)?;
         bytes.splice(..0, end);
     }
-    // A full page begins in the middle of a line.
+    // If the page is full, its first line may be truncated, so skip that line.
     let torn = usize::from(bytes.len() == limits::PAGE_BYTES_MAX);
     let text = String::from_utf8_lossy(&bytes);
     let older = text.lines().count().saturating_sub(count).max(torn);

@@ -23,7 +23,8 @@ use crate::wire::check_scopes;
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) security: Arc<Security>,
-    /// The rights. A forwarded request has all, since the node of entry enforces its own file.
+    /// The caller's identity and rights. A forwarded request has all rights, since the forwarding
+    /// node has enforced its own access file.
     pub(crate) identity: Arc<Identity>,
     pub(super) method: Method,
     pub(super) remote: Option<SocketAddr>,
@@ -73,8 +74,8 @@ impl Caller {
         })
     }
 
-    /// Checks that a peer speaks only for the node of its certificate. `is_sender` tells whether
-    /// the request comes from a node, by its own account.
+    /// Checks that a peer claims to be the node that its certificate names. `is_sender` returns
+    /// whether the request names the given node as its sender.
     pub(crate) fn check_sender(&self, is_sender: impl FnOnce(u64) -> bool) -> Result<(), Status> {
         match self.certified.filter(|node| !is_sender(node.0)) {
             Some(node) => {
@@ -109,7 +110,7 @@ impl Caller {
         check_scopes(&self.identity, batch).map_err(|(lack, field)| self.forbid(lack, Some(field)))
     }
 
-    /// Charges a write to the caller's quota. Only the leader of its partition does.
+    /// Charges a write to the caller's quota. Only the partition's leader calls this.
     pub(crate) fn charge_write(
         &self,
         partitions: &Partitions,
@@ -133,7 +134,7 @@ impl Caller {
         counted.map_err(|error| self.refuse(error))
     }
 
-    /// Does an administrative `work` once the call is in the audit log, and then adds its result.
+    /// Runs the administrative `work` once the call is in the audit log, then audits the result.
     pub(crate) async fn audit_call<A>(
         &self,
         arguments: String,

@@ -1,4 +1,4 @@
-//! A node's certificates: read from their files, and tried as a whole before they are used.
+//! A node's certificates: read from their files, and validated together before use.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -116,12 +116,14 @@ impl Certificates {
         }
     }
 
-    /// Returns the public content of all files. A key is determined by its certificate.
+    /// Returns the public content of all files. Private keys are omitted, since a certificate
+    /// determines its key.
     pub(super) fn content(&self) -> [(&Chain, &Chain); 2] {
         [&self.client, &self.peer].map(|end| (&end.keys.chain, &end.authorities.bundle))
     }
 
-    /// Returns the time at which each certificate expires, with its key in `[tls]` and its file.
+    /// Returns the time at which each certificate expires, with the name of its `[tls]` setting and
+    /// its file.
     pub(super) fn expiries(&self) -> impl Iterator<Item = (SystemTime, &'static str, &Path)> {
         let ends = [
             (&self.client, "cert", "ca"),

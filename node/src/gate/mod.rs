@@ -1,5 +1,5 @@
-//! The path between a socket and a handler: it limits connections, decides who enters,
-//! enforces the budgets for requests, and forwards requests to the node that can answer them.
+//! The path between a socket and a handler: it limits connections, controls access, enforces the
+//! budgets for requests, and forwards requests to the node that can answer them.
 
 mod accept;
 mod access_layer;

@@ -25,9 +25,9 @@ pub(crate) struct Pass {
     /// `None` on a plain connection.
     pub(super) handshake: Option<Handshake>,
     usage: Arc<Usage>,
-    /// The identities that requests have had, as they were then.
+    /// The proofs that requests have presented, each with the identity that it then stood for.
     used: Mutex<Vec<(Proof, Arc<Identity>)>>,
-    /// Whether the other end has spoken for clients, which only a member may.
+    /// Whether the peer has forwarded client requests, which only members may do.
     has_forwarded: AtomicBool,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Handshake {
     pub(super) verified: Mutex<Weak<Certificates>>,
 }
 
-/// The verdicts of one review. Thousands of connections can share a certificate.
+/// The cached verdicts of one review, since thousands of connections can share a certificate.
 type Verdicts<'a> = BTreeMap<(bool, Side, &'a Chain), Result<(), String>>;
 
 impl Pass {
@@ -138,7 +138,7 @@ impl Pass {
         let mut used = self.used.lock();
         for (proof, then) in used.iter_mut() {
             match policy.identify(proof) {
-                // Equal pointers make the next comparisons cheap.
+                // Store the new pointer, so that later comparisons are cheap pointer checks.
                 Ok(now) if now == *then || has_same_rights(&now, then) => *then = now,
                 Ok(_) => return Err(format!("the rights of `{}` have changed", then.name)),
                 Err(_) => return Err(format!("the proof of `{}` no longer holds", then.name)),
@@ -149,7 +149,8 @@ impl Pass {
     }
 }
 
-/// Compares the rights that an open stream keeps. Rates and expiry are looked up each time.
+/// Compares the rights that an open stream retains. Ignores rates and expiry, which are always read
+/// from the current policy.
 fn has_same_rights(now: &Identity, then: &Identity) -> bool {
     let quota = Quota {
         subscriptions: then.quota.subscriptions,

@@ -1,4 +1,4 @@
-//! The files that decide who enters: the certificates and the access file.
+//! The files that control access: the certificates and the access file.
 
 use std::sync::{Arc, LazyLock};
 use std::time::SystemTime;
@@ -90,8 +90,8 @@ impl Policy {
     }
 }
 
-/// Reads the certificates of a node with the addresses of `member`, or else with those among
-/// the initial members.
+/// Reads a node's certificates, and checks them against the addresses of `member`, or else against
+/// the node's addresses in the list of initial members.
 pub(super) fn read_certificates(
     config: &Config,
     member: Option<&Member>,
@@ -112,7 +112,8 @@ pub(super) fn reread_access(config: &Config, known: &Access) -> Result<Arc<Acces
         .ok_or_else(|| AccessError(vec![format!("{file}: it is being written; reload again")]))
 }
 
-/// Returns the result of `read`; `None` if it is new, and a second read differs again.
+/// Returns the result of `read`. If it differs from `known`, reads again, and returns `None` unless
+/// both reads agree.
 fn confirm_change<T: PartialEq, E>(
     known: &T,
     mut read: impl FnMut() -> Result<Arc<T>, E>,

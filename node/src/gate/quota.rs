@@ -1,9 +1,10 @@
-//! The use that identities make of their quotas.
+//! Accounting of each identity's use of its quota.
 //!
 //! Rates follow the generic cell rate algorithm (ITU-T I.371), with two changes for pipelined
 //! batches. A batch is admitted whatever its size, and paid for afterwards, so that small ones
-//! cannot starve it. A refusal lasts for a while, so that it also covers the batches right
-//! behind: they would only be refused as gaps, after they had used the quota up.
+//! cannot starve it. A refusal lasts for a while, so that it also covers the batches pipelined
+//! behind the refused one. Otherwise they would use up the quota, only to be refused for the gap in
+//! their sequence.
 //!
 //! The nodes that lead partitions share each rate equally. So the cluster admits no more than
 //! the quota, although no node knows what the others have admitted.
@@ -66,7 +67,7 @@ fn refusal(
 
 impl Quotas {
     /// Charges a batch to `identity`, or refuses it with the time until there is room.
-    /// `count_leaders` tells how many nodes share the rates.
+    /// `count_leaders` returns how many nodes share the rates.
     pub(super) fn charge_batch(
         &self,
         identity: &Identity,

@@ -128,7 +128,7 @@ where
         let mut count = this.count.take().expect("a future ends once");
         // An answer without a body carries its status in these headers.
         count.record_outcome(response.headers());
-        // Idle clients watch the cluster too. Their connections must still make room (D29).
+        // Idle clients watch the cluster too, so a watch must not prevent eviction (D29).
         if count.method.watches_cluster() {
             count.open = None;
         }

@@ -25,7 +25,7 @@ use crate::config::{ClientProof, Config, Member, TlsMode};
 use crate::host::Port;
 use crate::telemetry::{Condition, Health, SecurityMetrics};
 
-/// The state behind every decision on who enters.
+/// The state on which all access decisions are based.
 pub(crate) struct Security {
     pub(crate) config: Config,
     pub(crate) audit: Audit,
@@ -36,7 +36,7 @@ pub(crate) struct Security {
     member: Mutex<Option<Member>>,
     /// The faults of the last reload. The lock serialises reloads.
     faults: Arc<tokio::sync::Mutex<Vec<String>>>,
-    /// The rate limits of lines, by their kind and their subject.
+    /// The rate limits for log messages and audit lines, by kind and subject.
     warned: Mutex<BTreeMap<(&'static str, String), Warned>>,
     metrics: SecurityMetrics,
     health: Health,
@@ -190,7 +190,7 @@ impl Security {
             _ => (&self.metrics.denied, ("reason", "forbidden")),
         };
         counters.get_or_create(&[label]).inc();
-        // A producer at its quota is refused all the time, and would crowd out other lines.
+        // A producer at its quota is refused constantly, which would flood the audit log.
         if let ApiError::Quota {
             limit, identity, ..
         } = error
@@ -270,8 +270,8 @@ impl Security {
             .unwrap_or_else(|panic| vec![panic.to_string()])
     }
 
-    /// Puts the sound files in force, and returns the faults of the others. The certificates
-    /// and the access file are independent, so a bad key does not hold up a withdrawal.
+    /// Puts the valid files in force, and returns the faults of the others. The certificates and
+    /// the access file are independent, so a bad key does not delay revoking someone's access.
     fn replace_policy(&self) -> Vec<String> {
         let (old, member) = (self.policy(), self.member.lock().clone());
         let certificates = read_certificates(&self.config, member.as_ref());
@@ -306,7 +306,7 @@ impl Security {
         faults.into_iter().flatten().collect()
     }
 
-    /// Shows the files in force in the metrics, the health and the audit log.
+    /// Reports the current certificates and access file to the metrics, health and audit log.
     fn announce_policy(&self, event: &'static str) {
         let (policy, metrics) = (self.policy(), &self.metrics);
         let mut arguments = format!("access={}", policy.access.hash());
@@ -363,8 +363,8 @@ impl Security {
         }
     }
 
-    /// Closes the connections that would no longer be admitted, and warns of this node's own
-    /// expiry. Blocks, since it can verify thousands of certificates.
+    /// Closes the connections that would no longer be admitted, and warns if this node's own
+    /// certificates expire soon. Blocks, since it can verify thousands of certificates.
     pub(crate) fn review_connections(&self, is_member: impl Fn(NodeId) -> bool) {
         let policy = self.policy();
         self.warn_of_expiry(&policy);

@@ -60,8 +60,8 @@ impl ConnectionShare {
     /// One append may thus overshoot the limit, so that even the largest batch is admitted
     /// whenever there is any room.
     ///
-    /// A `partition`, given if there are several, may be stuck. So it holds no more than it leaves
-    /// free, or else a single append.
+    /// `partition` is given if there are several. A stuck partition must not use up the share, so
+    /// each may hold no more bytes than remain free. Its first append is exempt from this rule.
     pub(crate) fn count(
         &self,
         partition: Option<PartitionId>,

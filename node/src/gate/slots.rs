@@ -51,8 +51,8 @@ struct Used {
     ever: bool,
     /// The last time a request began, was answered in part, or ended.
     last: Instant,
-    /// The time of the first request, if no request has proved an identity. Such requests do
-    /// not count as use, so that strangers cannot hold all slots.
+    /// The time of the first request, if no request has proved an identity. Such requests do not
+    /// count as use, so that unauthenticated callers cannot hold all slots.
     stranger_since: Option<Instant>,
     /// The permit that the connection's subscriptions share.
     subscribed: Weak<Subscribed>,

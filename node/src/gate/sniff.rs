@@ -1,5 +1,6 @@
-//! The start of a connection. Its first bytes tell TLS from plain protocols, so both share a
-//! port. Clients that speak the wrong one are told so, and disconnected to free their slots.
+//! The start of a connection. Its first bytes distinguish TLS from plaintext, so both can share a
+//! port. Clients that use the wrong protocol get an error, and are disconnected to free their
+//! slots.
 //!
 //! All handshakes of a port run in one task, so a flood of them takes at most one core.
 
@@ -101,8 +102,8 @@ async fn begin(
             let secured = refusal.is_none();
             security.record_handshake(port, remote, refusal);
             if secured {
-                // The server does not wait for the preface: its first bytes tell the client
-                // that its certificate is accepted.
+                // Do not wait for the preface: the client learns from the server's first bytes that
+                // its certificate is accepted.
                 if !is_admin {
                     connection
                         .expect_bytes(BEGINNING_BYTES, Instant::now() + limits::HANDSHAKE_TIMEOUT);
@@ -139,7 +140,8 @@ async fn begin(
 async fn read_beginning(connection: &mut Connection) -> Option<(Beginning, Vec<u8>)> {
     let (mut bytes, mut read) = ([0; BEGINNING_BYTES], 0);
     loop {
-        // rustls has to read the rest of a record itself, or it would wait for more.
+        // Read only enough to recognise TLS at first. rustls must read the rest of the record from
+        // the socket itself, or it would wait for more bytes.
         let end = if read < TLS_HANDSHAKE.len() {
             TLS_HANDSHAKE.len()
         } else {

@@ -95,7 +95,8 @@ impl Untaken {
             for frame in answers.clone() {
                 *unread.entry(Arc::as_ptr(&frame.connection)).or_insert(0) += frame.bytes;
             }
-            // The frames' order breaks ties, because addresses differ between runs of a seed.
+            // The frames' order breaks ties, because pointer values would make the simulation
+            // non-deterministic.
             let most = answers.max_by_key(|frame| unread[&Arc::as_ptr(&frame.connection)]);
             if let Some(Frame { connection, .. }) = most {
                 connection.close();

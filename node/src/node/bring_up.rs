@@ -1,4 +1,4 @@
-//! Bringing a node up: from an open data directory to partitions that serve.
+//! Bringing a node up: from an open data directory to serving partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

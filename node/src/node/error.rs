@@ -79,7 +79,8 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    /// Whether one partition cannot follow its log to the state of other nodes (I7).
+    /// Whether one partition has diverged: applying its log does not lead to the state that other
+    /// nodes have (I7).
     pub(super) fn is_divergence(&self) -> bool {
         match self {
             Self::Differs(_) | Self::Contradicted(_) => true,

@@ -106,7 +106,7 @@ impl GrpcServers {
             running.clone(),
         ));
 
-        // The peer port, which also serves what peers forward for their clients.
+        // The peer port, which also serves the client requests that peers forward.
         let peers = forwarded_routes(&context, &changer).add_service(
             PeerServiceServer::new(PeerServer::new(
                 changer.state().clone(),

@@ -125,7 +125,8 @@ impl Node {
         let (storage, identity) = match opened.await {
             Ok(opened) => opened,
             Err(error) => {
-                // Dropping the tasks would free the admin port only some time after the return.
+                // If the tasks were only dropped, the admin port would stay bound for a while after
+                // this function returns.
                 tasks.shutdown().await;
                 return Err(error);
             }
@@ -177,7 +178,7 @@ impl Node {
         })
     }
 
-    /// Begins to read the certificates and the access file again.
+    /// Reloads the certificates and the access file in the background.
     pub fn reload_files(&mut self) {
         let security = self.security.clone();
         self.tasks

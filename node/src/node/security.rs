@@ -1,4 +1,4 @@
-//! The tasks that keep a node's certificates and rules of access current.
+//! The tasks that keep a node's certificates and access rules up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::gate::{AuditJob, NodeContext, Security};
 use crate::limits;
 use crate::telemetry::Condition;
 
-/// Spawns the writer of the audit log, and the tasks that a node with files to watch needs.
+/// Spawns the audit log's writer. If the node has an access file, also spawns the tasks that reload
+/// and enforce its certificates and access rules.
 pub(super) fn spawn_tasks(
     tasks: &mut Tasks,
     security: &Arc<Security>,
@@ -42,7 +43,7 @@ async fn reload_files(security: Arc<Security>) {
     }
 }
 
-/// Closes the connections whose certificate, identity or membership no longer holds.
+/// Closes the connections whose certificate, identity or membership is no longer valid.
 async fn review_connections(security: Arc<Security>, context: Arc<NodeContext>) {
     loop {
         sleep(limits::REVIEW_INTERVAL).await;
@@ -55,7 +56,8 @@ async fn review_connections(security: Arc<Security>, context: Arc<NodeContext>) 
     }
 }
 
-/// Warns while another member has other rules of access. Also passes this node's addresses on.
+/// Warns while another member's access rules differ from this node's. Also updates `security` with
+/// this node's addresses from the member list.
 async fn compare_access(security: Arc<Security>, context: Arc<NodeContext>) {
     loop {
         sleep(limits::REVIEW_INTERVAL).await;
@@ -97,7 +99,7 @@ async fn difference_to(
     node: &MemberNode,
     own: &Access,
 ) -> Option<String> {
-    // The answer can be large, so it stays off the connection of the heartbeats.
+    // The answer can be large, so it does not use the connection that carries heartbeats.
     let mut client = peers
         .client(id, &node.peer_address, Purpose::Forward)
         .ok()?;

@@ -1,4 +1,4 @@
-//! The verdict on a partition that fails: it is quarantined, or the node ends.
+//! Handling of a failed partition: either it is quarantined, or the node exits.
 
 use std::sync::Arc;
 
@@ -12,11 +12,12 @@ use crate::telemetry::Condition;
 
 /// Runs the `tasks` of `partition` until one fails.
 ///
-/// A state that differs concerns that partition alone. A leader's wrong digest stops all its
-/// replicas, so ending their nodes would end the cluster (I15).
+/// If the partition's state has diverged, only that partition is quarantined. A leader's wrong
+/// digest stops all replicas of the partition, so if their nodes exited, the whole cluster would go
+/// down (I15).
 ///
 /// # Errors
-/// Any other failure, and that of the last partition that runs.
+/// Any failure other than divergence, and any failure of the last running partition.
 pub(super) async fn supervise_partition(
     partition: Arc<Partition>,
     mut tasks: Tasks,
@@ -30,14 +31,14 @@ pub(super) async fn supervise_partition(
         report_quarantine(&context, id, &error.to_string());
         return Ok(());
     }
-    // Spare the other partitions an election. They fall back on one if this fails.
+    // Hand over leadership of the other partitions. If that fails, they hold an election.
     let all = partitions.all();
     let others = all.values().filter(|other| other.id() != id);
     futures::future::join_all(others.map(|other| other.lead().give_up())).await;
     Err(error)
 }
 
-/// Tells the log, the probes and the metrics that partition `id` is quarantined.
+/// Reports the quarantine of partition `id` in the logs, the health probes and the metrics.
 pub(super) fn report_quarantine(context: &NodeContext, id: PartitionId, error: &str) {
     tracing::error!(
         partition = id.0,

@@ -247,8 +247,7 @@ pub(super) fn batch(session: &str, epoch: u64, sequence: u64) -> EncodedCommand 
     })
 }
 
-/// Returns a state machine that has applied as many entries as `like`, but has another
-/// state.
+/// Returns a state machine that has applied as many entries as `like`, but has a different state.
 pub(super) fn diverged(like: &Machine) -> Machine {
     let last = like.view().last_applied().expect("something is applied");
     let mut other = Machine::new(PartitionId(0), Limits::default());

@@ -23,7 +23,7 @@ const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the free disk space is checked.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval at which the segments are counted, which holds the log writer up for a moment.
+/// Interval at which the segments are counted. Counting briefly blocks the log writer.
 const LOG_SIZE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Waits until the node is ready: the leader has confirmed a read index after the start, and
@@ -69,8 +69,9 @@ pub(super) async fn become_ready(
     }
 }
 
-/// Keeps a starting node unready until all its partitions serve. Only after
-/// [`limits::PARTITIONS_READY_WAIT_MAX`] does it go into service with one that has no leader.
+/// Keeps a starting node unready until all its partitions serve. After
+/// [`limits::PARTITIONS_READY_WAIT_MAX`], the node goes into service even if a partition has no
+/// leader.
 pub(super) async fn await_partitions(health: Health) {
     let mut states = health.watch();
     let all_serve = states.wait_for(|state| state.troubles.keys().all(|it| it.partition.is_none()));
@@ -159,7 +160,7 @@ pub(super) async fn watch_tasks(partition: Arc<Partition>) -> Result<(), NodeErr
     })
 }
 
-/// Warns while partitions take long to follow a change of the members.
+/// Warns while partitions are slow to adopt a membership change.
 pub(super) async fn watch_members(cluster: Arc<ClusterState>, health: Health) {
     let mut followed = Instant::now();
     loop {

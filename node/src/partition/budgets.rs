@@ -1,5 +1,5 @@
-//! The budgets that a node's partitions share, so that their number does not multiply the
-//! node's memory and work.
+//! The budgets that a node's partitions share, so that the node's memory use and work do not grow
+//! with the number of partitions.
 
 use std::sync::Arc;
 

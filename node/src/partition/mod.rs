@@ -114,7 +114,8 @@ pub enum PartitionStartError {
 }
 
 impl PartitionStartError {
-    /// Returns whether the replica cannot follow its log to the state of other nodes (I7).
+    /// Returns whether the replica has diverged: applying its log does not lead to the state that
+    /// other nodes have (I7).
     pub fn is_divergence(&self) -> bool {
         matches!(self, Self::Apply { source, .. } if source.is_of_entry())
     }
@@ -134,7 +135,8 @@ impl PartitionStartError {
 pub struct Partition {
     id: PartitionId,
     count: u32,
-    /// Whether [`Self::is_founded`] was true once. It saves each append the machine's lock.
+    /// Whether [`Self::is_founded`] has ever been true. Cached so that appends need not take the
+    /// machine's lock.
     founded: AtomicBool,
     group: Group,
     replica: Arc<Replica>,
@@ -291,8 +293,8 @@ impl Partition {
         self.count
     }
 
-    /// Whether the machine knows the number of partitions. Until then it would take any hunt,
-    /// so nothing of a client's is proposed (I13).
+    /// Whether the machine knows the number of partitions. Until it does, it would accept hunts of
+    /// any partition, so no client command is proposed (I13).
     pub fn is_founded(&self) -> bool {
         if self.founded.load(Ordering::Relaxed) {
             return true;
@@ -302,8 +304,9 @@ impl Partition {
         founded
     }
 
-    /// Founds one of several partitions whenever this node leads it: raises its feature level,
-    /// then tells its machine their number. Returns once that is applied, or when Raft stops.
+    /// Founds this partition, in a cluster with several. Whenever this node leads, it raises the
+    /// feature level, then proposes the number of partitions. Returns once that is applied, or when
+    /// Raft stops.
     pub async fn found_partition(&self) {
         let mut group = self.group.watch();
         while group
@@ -378,8 +381,8 @@ impl Partition {
     /// Checks that the log may hold commands of the feature level `need`.
     ///
     /// # Errors
-    /// [`WriteError::FeatureLevel`], when a lower one is in force. [`WriteError::NoLeader`], while
-    /// that is not certain, or the partition is not founded.
+    /// [`WriteError::FeatureLevel`], when a lower level is in force. [`WriteError::NoLeader`],
+    /// while the level in force is uncertain or the partition is not founded.
     pub fn check_level(&self, need: u32) -> Result<(), WriteError> {
         if !self.is_founded() {
             return Err(WriteError::NoLeader);

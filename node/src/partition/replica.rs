@@ -36,7 +36,7 @@ pub struct Replica {
     /// The error of the last attempt to write a snapshot; cleared by a success.
     snapshot_failure: watch::Sender<Option<String>>,
     pub(super) budgets: Budgets,
-    /// The log index and the offset at which the history began when that was last read.
+    /// The cached start of the history, as last read from disk: its log index and its offset.
     pub(super) earliest_read: Mutex<Option<(u64, u64)>>,
     /// The next offset of each subscriber.
     subscribers: Mutex<Vec<Weak<AtomicU64>>>,
@@ -74,8 +74,8 @@ impl Replica {
         }
     }
 
-    /// Gives back this replica's part of all that the node's partitions share. Called once it
-    /// applies no more entries.
+    /// Releases this replica's share of the resources that the node's partitions have in common.
+    /// Called once the replica applies no more entries.
     pub(super) fn release_budgets(&self) {
         self.tail.reset(self.tail.mark());
         self.budgets.snapshots.forget_partition(self.log.id());

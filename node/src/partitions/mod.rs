@@ -54,10 +54,11 @@ impl Partitions {
         self.count
     }
 
-    /// Starts a partition for each of `parts`. One that cannot follow its log is quarantined.
+    /// Starts a partition for each of `parts`. A partition that diverges while applying its log is
+    /// quarantined.
     ///
     /// # Errors
-    /// When a partition does not start for another reason, or when none can follow its log.
+    /// When a partition does not start for another reason, or when all partitions diverge.
     pub async fn start(
         &self,
         parts: impl IntoIterator<Item = PartitionParts>,
@@ -160,8 +161,8 @@ impl Partitions {
             .any(|partition| partition.group().state().node(node).is_some())
     }
 
-    /// Whether every group is known to have committed the removal of `node`. Until then a group
-    /// may need its vote.
+    /// Whether every group is known to have committed the removal of `node`. Until then a group may
+    /// need that node's vote.
     pub fn have_removed(&self, node: NodeId) -> bool {
         let all = self.all();
         let members = all

@@ -22,7 +22,8 @@ struct Sender {
 }
 
 impl PeerServer {
-    /// Answers each heartbeat as soon as its group has, so that no group waits for another.
+    /// Sends the answer to each heartbeat as soon as its Raft group has responded, so that no group
+    /// waits for another.
     pub(super) fn answer_beats(
         &self,
         request: Request<Streaming<peer::BeatsRequest>>,
@@ -62,8 +63,8 @@ impl PeerServer {
 }
 
 impl Sender {
-    /// Answers one heartbeat. An error is the sender's or this node's, and ends the stream. The
-    /// trouble of one partition only leaves the answer without a response.
+    /// Answers one heartbeat. An error concerns the sender or this whole node, and ends the stream.
+    /// If only one partition has a problem, the answer just omits its `response`.
     async fn answer_beat(self: Arc<Self>, beat: peer::Beat) -> Result<peer::BeatAnswer, Status> {
         let request = beat.request.filter(|request| request.entries.is_empty());
         let (Some(header), Some(request)) = (&self.header, request) else {

@@ -62,9 +62,9 @@ impl PeerServer {
     }
 }
 
-/// Whether `node` is unknown, although some partition would have told this node of it. Otherwise
-/// an unknown node has to be heard: it may have been added while this one was away (Raft
-/// dissertation, section 4.1).
+/// Whether `node` is not a known member, even though some partition's membership is up to date on
+/// this node. If none is up to date, messages from an unknown node must be accepted: it may have
+/// been added while this node was away (Raft dissertation, section 4.1).
 async fn is_outsider(partitions: &Partitions, node: NodeId) -> bool {
     if partitions.has_member(node) {
         return false;
@@ -75,8 +75,9 @@ async fn is_outsider(partitions: &Partitions, node: NodeId) -> bool {
     checks.any(std::future::ready).await && !partitions.has_member(node)
 }
 
-/// Whether this node has all of a partition's changes of members, without the word of `sender`.
-/// An election counts as that until the leader has been silent for long, and so does an overload.
+/// Whether this node has all of a partition's membership changes, judged without relying on
+/// `sender`. During an election or an overload the answer is yes, until the leader has been silent
+/// for too long.
 async fn knows_members(partition: &Partition, sender: NodeId) -> bool {
     let state = partition.group().state();
     if state.voters().is_empty() || state.leader == Some(sender) || partition.lead().is_silent() {
@@ -95,8 +96,8 @@ fn refuse_outsider(caller: &Caller, node: NodeId) -> Status {
         .into_status(Operation::Write)
 }
 
-/// Checks that the sender in `header`, and the leader or candidate of `vote`, are the node of
-/// the caller's certificate.
+/// Checks that the sender in `header`, and the leader or candidate of `vote`, are the node that the
+/// caller's certificate names.
 fn check_sender(
     caller: &Caller,
     header: &Option<peer::Header>,
@@ -107,7 +108,7 @@ fn check_sender(
     caller.check_sender(|node| sender.into_iter().chain(leader).all(|named| named == node))
 }
 
-/// Returns the applied state of each of several partitions.
+/// Returns each partition's applied index and digest; nothing if there is only one partition.
 fn replica_reports(partitions: &Running) -> Vec<peer::ReplicaReport> {
     let reports = partitions
         .values()

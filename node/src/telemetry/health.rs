@@ -63,9 +63,9 @@ impl HealthState {
             .collect()
     }
 
-    /// Returns a test of whether a report concerns the whole node, by the report's partition.
-    /// The troubles of a leaderless partition do not while another partition has a leader.
-    /// Otherwise one stuck partition would take all nodes out of service.
+    /// Returns a predicate that takes a report's partition and decides whether the report affects
+    /// the whole node. A leaderless partition's troubles do not affect it as long as another
+    /// partition has a leader. Otherwise one stuck partition would take all nodes out of service.
     pub fn concerns_node(&self) -> impl Fn(Option<PartitionId>) -> bool {
         let leaderless = self.leaderless();
         let none_is_led = leaderless.len() >= self.partitions;
@@ -102,8 +102,8 @@ impl Health {
         self.change(|state| std::mem::replace(&mut state.partitions, running) != running);
     }
 
-    /// Withdraws all troubles of a partition that has stopped. The number of running
-    /// partitions stays until [`Self::set_partitions`].
+    /// Withdraws all troubles of a partition that has stopped. The number of running partitions is
+    /// unchanged until [`Self::set_partitions`] is called.
     pub fn forget_partition(&self, id: PartitionId) {
         self.change(|state| {
             let before = state.troubles.len();

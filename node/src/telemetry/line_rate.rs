@@ -1,9 +1,10 @@
-//! The rate limit of lines that callers can cause at will.
+//! Rate limiting for log messages that clients can trigger.
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The start of the current window of so many `SECONDS`, and the number of lines in it.
+/// A rate limiter with windows of `SECONDS` seconds. It holds the start of the current window, and
+/// the number of lines in that window.
 #[derive(Debug, Default)]
 pub struct LineRate<const SECONDS: u64>(Mutex<Option<(Instant, usize)>>);
 

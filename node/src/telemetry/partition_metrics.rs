@@ -108,7 +108,7 @@ type Label = (&'static str, &'static str);
 type Counters = Family<(PartitionLabel, [Label; 1]), Counter>;
 
 metric_set! {
-    /// Metrics that have a label besides `partition`, or another lifetime than the replica's.
+    /// Metrics that have a label besides `partition`, or whose lifetime differs from the replica's.
     Labelled {
         proposals: Counters = "proposals",
             "Batches proposed here or refused for lack of room, by what became of them";
@@ -233,7 +233,8 @@ impl PartitionFamilies {
         self.proposers.remove(&of);
         self.replicas.remove(&of);
         self.labelled.failure_tolerance.remove(&of);
-        // A family cannot be searched by one label. The other partitions set theirs every second.
+        // Clear the whole family, since its series cannot be selected by one label. The other
+        // partitions set their series again every second.
         self.labelled.matched_log_index.clear();
         self.labelled.quarantined.get_or_create(&of).set(1);
     }

@@ -83,8 +83,8 @@ impl Faults {
         }
     }
 
-    /// Checks that a new id has no invisible characters and no space at either end, so that
-    /// people can tell it from other ids.
+    /// Checks that a new id has no invisible characters and no space at either end, so that people
+    /// can distinguish it from other ids.
     pub(super) fn new_id(&mut self, id: &str, path: impl fmt::Display) {
         if id.starts_with(' ') || id.ends_with(' ') {
             self.add(&path, "a space at either end is not seen, leave it out");

@@ -52,7 +52,7 @@ pub fn page_size_within(page_size: u32, max: usize) -> Result<usize, InvalidRequ
     }
 }
 
-/// Merges lists that are sorted by `id`. Each is read one item ahead at most.
+/// Merges lists that are sorted by `id`. Reads at most one item ahead in each list.
 pub fn merge_by_id<T>(
     lists: impl Iterator<Item = impl Iterator<Item = T>>,
     id: impl Fn(&T) -> &str,

@@ -11,7 +11,7 @@ use prost::Message as _;
 use super::committed::encode_committed;
 use crate::limits;
 
-/// Checks that `identity` may append all of `batch`. The error has the first field at fault.
+/// Checks that `identity` may append all of `batch`. The error names the first offending field.
 pub(crate) fn check_scopes(
     identity: &Identity,
     batch: &v1::Batch,
@@ -21,7 +21,8 @@ pub(crate) fn check_scopes(
     if identity.lifecycle && identity.hunts.is_everything() {
         return Ok(());
     }
-    // Validation refuses a batch with longer lists, so the work here is bounded too.
+    // Check the lists only up to their length limits, to bound the work. Validation refuses a batch
+    // with longer lists anyway.
     let expected = batch
         .expected_revisions
         .iter()
@@ -65,8 +66,9 @@ fn is_of_organisers(kind: &Kind) -> bool {
     }
 }
 
-/// Whether the public view has an event of `kind` with these `effects`. It has what moves a
-/// hunt or a player on, and nothing that helps a rival: no wrong attempt, hint or position.
+/// Whether the public view includes an event of `kind` with these `effects`. The view shows the
+/// progress of hunts and players, but nothing that helps a rival: no wrong attempt, hint or
+/// position.
 fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
     match kind {
         Kind::ClueAttempted(_) => effects
@@ -93,7 +95,7 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sight<'a> {
     identity: &'a Identity,
-    /// Whether only the public view is seen.
+    /// Whether the identity sees only the public view.
     public: bool,
 }
 
@@ -108,13 +110,13 @@ impl<'a> Sight<'a> {
         self.public || !self.identity.hunts.is_everything()
     }
 
-    /// Whether every event is seen as it is.
+    /// Whether the identity sees every event, unredacted.
     pub(crate) fn is_whole(self) -> bool {
         self.identity.answers && !self.hides_events()
     }
 
-    /// Adds an event of this node's log to `events`, as far as it is seen. Returns the number
-    /// of events added. Fails as [`encode_committed`] does.
+    /// Adds an event of this node's log to `events`, omitting what the identity may not see.
+    /// Returns the number of events added. Fails as [`encode_committed`] does.
     pub(crate) fn add_committed(
         self,
         partition: PartitionId,
@@ -146,7 +148,8 @@ impl<'a> Sight<'a> {
         }
     }
 
-    /// Adds `committed` to `events`, as far as it is seen. Returns the number of events added.
+    /// Adds `committed` to `events`, omitting what the identity may not see. Returns the number of
+    /// events added.
     pub(crate) fn add_decoded(self, mut committed: v1::CommittedEvent, events: &mut Events) -> u64 {
         let Some(v1::Event {
             hunt,
@@ -180,8 +183,8 @@ impl<'a> Sight<'a> {
         1
     }
 
-    /// Removes the hashes of the right answers, unless answers are seen. Answers are mostly
-    /// words, so a dictionary would reverse the hashes.
+    /// Removes the hashes of the right answers, unless the identity may see answers. Answers are
+    /// mostly words, so a dictionary attack would reverse the hashes.
     pub(crate) fn redact_definition(self, definition: &mut Option<v1::HuntDefinition>) {
         if let Some(definition) = definition.as_mut().filter(|_| !self.identity.answers) {
             definition.answers_cut = true;

@@ -267,8 +267,8 @@ impl Engine {
     }
 
     /// Returns the highest log index of `partition` in each closed segment, oldest first. An index
-    /// that was cut off and written again counts only in the later segment: a quiet partition may
-    /// reach it days later.
+    /// that was truncated and rewritten counts only in the later segment, since a quiet partition
+    /// may rewrite it days later.
     pub(crate) fn last_indexes(&self, partition: PartitionId) -> Vec<Option<u64>> {
         let open = self.segment.counts.0.get(&partition);
         let mut later_first = open.map_or(u64::MAX, |counts| counts.first);

@@ -200,7 +200,7 @@ pub enum OpenError {
         #[source]
         source: io::Error,
     },
-    /// The clock shows a time before 1970, at which the index cannot be opened.
+    /// The index cannot be opened, because the clock shows a time before 1970.
     #[error(
         "this machine's clock shows a time before 1970; set it right, then start the node again; nothing was changed"
     )]

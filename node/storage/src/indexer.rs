@@ -52,7 +52,8 @@ struct QueueState {
 /// The index changes that follow from one batch of the log.
 pub(crate) struct UnindexedBatch {
     pub updates: IndexUpdates,
-    /// Stamp (sequence number) through which every operation is in this batch or an earlier one.
+    /// A stamp (sequence number): all operations up to and including it are in this batch or an
+    /// earlier one.
     pub stamp: u64,
     pub bytes: usize,
 }
@@ -165,8 +166,8 @@ impl IndexQueue {
         false
     }
 
-    /// Waits for work, then a moment for more of it; `false` when the queue is closed and
-    /// empty.
+    /// Waits for work, then briefly for more work to gather. Returns `false` when the queue is
+    /// closed and empty.
     pub(crate) fn wait(&self) -> bool {
         let mut state = self.state.lock();
         while state.is_idle() {

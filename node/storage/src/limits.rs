@@ -12,11 +12,10 @@ pub const BATCH_BYTES_MAX: usize = 4 << 20;
 pub const QUEUE_BYTES_MAX: usize = 128 << 20;
 /// Limit on the entries that wait for the index; above it, the writer pauses.
 pub(crate) const UNINDEXED_ENTRIES_MAX: usize = 64 << 10;
-/// Limit on the bytes of entries and records that wait for the index; above it, whoever
-/// adds more has to wait.
+/// Limit on the bytes of entries and records that wait for the index; above it, adding more blocks.
 pub const UNINDEXED_BYTES_MAX: usize = 256 << 20;
-/// Number of keys changed in one atomic step of the index. Readers wait during each step,
-/// so it must be short.
+/// Number of keys changed in one atomic step of the index. Readers wait during each step, so
+/// steps must be short.
 pub(crate) const INDEX_BATCH_KEYS_MAX: usize = 512;
 /// Maximum number of entry changes that the indexer takes from its queue in one step. The same
 /// limit applies to records.

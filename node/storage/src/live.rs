@@ -76,8 +76,8 @@ impl Partitions {
     }
 
     /// Evicts the oldest entries from the tail until it is within its budget, but keeps
-    /// entries that are not indexed yet. Every operation through the stamp `indexed` is
-    /// indexed.
+    /// entries that are not indexed yet. `indexed` is the stamp up to which (inclusive) all
+    /// operations are indexed.
     pub(crate) fn evict(&self, indexed: u64) {
         loop {
             let Some(arrival) = self.tail.lock().next_to_leave(indexed) else {

@@ -101,8 +101,7 @@ impl Storage {
     }
 }
 
-/// Takes the directory's lock, which the operating system releases however the process
-/// ends.
+/// Takes the directory's lock, which the operating system releases on any kind of process exit.
 fn lock(dir: &Path) -> Result<fs::File, OpenError> {
     let path = dir.join(LOCK);
     let io = |error| OpenError::io("lock", path.display(), error);
@@ -376,7 +375,7 @@ fn open_and_replay(
             Err(ReplayError::Log(error)) => return Err(error),
             Err(ReplayError::Index(fault)) => fault,
         };
-        // A full disk leaves the index whole, and a rebuild would take even more space.
+        // A full disk leaves the index intact, and a rebuild would take even more space.
         if fault.is_disk_full() {
             let full = std::io::Error::new(std::io::ErrorKind::StorageFull, fault.reason());
             let index = files.path(index::DIR);

@@ -99,7 +99,7 @@ pub struct BatchStats {
     pub write: Duration,
     /// Time of the fdatasync.
     pub sync: Duration,
-    /// Operations left in the queue when the batch was taken from it.
+    /// Number of operations that stayed in the queue after the batch was taken.
     pub queued: usize,
 }
 

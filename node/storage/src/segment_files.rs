@@ -154,7 +154,8 @@ impl SegmentFiles {
             read_up_to(&*file, span.start, length).map_err(|error| self.io(segment, error))?,
         );
         let seed = self.seed(segment);
-        // A slice keeps the whole buffer in memory, which may be mostly other partitions' entries.
+        // A slice keeps the whole buffer alive, so copy the frames if the buffer is mostly
+        // other data, such as other partitions' entries.
         let own_bytes = group
             .iter()
             .map(|(_, place)| FRAME_HEADER_BYTES + place.length as usize);

@@ -58,8 +58,8 @@ impl TailBudget {
     }
 
     /// Pops the oldest arrival for eviction. Returns `None` if the tails are within the budget,
-    /// or if the oldest entry is not indexed yet. Every operation through the stamp `indexed`
-    /// is indexed.
+    /// or if the oldest entry is not indexed yet. `indexed` is the stamp up to which
+    /// (inclusive) all operations are indexed.
     pub(crate) fn next_to_leave(&mut self, indexed: u64) -> Option<Arrival> {
         if self.bytes <= self.limit || self.arrivals.front()?.stamp > indexed {
             return None;

@@ -67,7 +67,7 @@ struct QueueState {
 /// The operations of one batch, in the order in which they were queued.
 struct Taken {
     operations: Vec<Operation>,
-    /// The stamp through which every operation is in this batch or in an earlier one.
+    /// All operations up to and including this stamp are in this batch or an earlier one.
     stamp: u64,
     /// The number of operations left in the queue.
     queued: usize,
@@ -199,19 +199,22 @@ impl QueueState {
     /// Votes and other small writes thus go first, though never before their own partition's
     /// earlier writes.
     fn take_fair_shares(&mut self) -> Vec<Operation> {
-        // An operation's turn is the number of bytes that its partition has queued through it.
+        // Operations are ordered by their turn: the bytes queued in their partition, up to and
+        // including the operation itself.
         let mut queued_bytes = BTreeMap::<PartitionId, usize>::new();
         let mut turns = Vec::with_capacity(self.operations.len());
         for (position, operation) in self.operations.iter().enumerate() {
             let bytes = queued_bytes.entry(operation.partition).or_default();
             *bytes += operation.bytes;
-            // An operation that needs a whole batch would otherwise starve.
+            // The oldest operation goes first once it has been overtaken. Otherwise, an
+            // operation that needs a whole batch would starve.
             let goes_first = position == 0 && self.oldest_overtaken;
             turns.push((if goes_first { 0 } else { *bytes }, position));
         }
         turns.sort_unstable();
 
-        // Stopping at the first that does not fit leaves no gap in any partition's order.
+        // Stop at the first operation that does not fit, so that none overtakes an earlier
+        // operation of its own partition.
         let mut bytes = 0;
         let mut chosen = vec![false; turns.len()];
         for (count, (_, position)) in turns.into_iter().enumerate() {
@@ -302,7 +305,7 @@ impl Writer {
             }
         };
 
-        // The sync is reported first, so that an append which has waited for it finds it counted.
+        // Report the sync first, so that the metrics include it by the time an append completes.
         measured(&BatchStats { queued, ..stats });
 
         // The log in memory is updated before any callback runs.

@@ -10,7 +10,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::authorities::Authorities;
 use crate::files::{Keys, provider};
 
-/// Whether a client has to present a certificate. One that it presents is always verified.
+/// Whether a client has to present a certificate. A presented certificate is always verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientCertificates {
     /// The handshake fails without one.
@@ -42,7 +42,7 @@ pub fn acceptor(
     Arc::new(config).into()
 }
 
-/// The reason why a listening end has no TLS connection with a client.
+/// The reason why a TLS handshake with a client failed, as the server sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refused {
     /// The client presented no certificate.

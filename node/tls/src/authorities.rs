@@ -39,7 +39,8 @@ impl Authorities {
     pub fn read(path: &Path) -> Result<Self, FileError> {
         let refuse = |fault: String| FileError::new(path, fault);
         let all = Chain::read(path)?;
-        // The holder of a leaf that is trusted as a CA could issue any certificate.
+        // Refuse leaf certificates: if one were trusted as a CA, its holder could issue any
+        // certificate.
         let mut leaves = all.certificates().iter();
         if let Some(leaf) = leaves.find(|it| !it.is_ca) {
             return Err(refuse(format!(
@@ -80,7 +81,7 @@ impl Authorities {
     /// Verifies that `chain` is valid now, for use at `side`. Host names are not checked.
     ///
     /// # Errors
-    /// The fault of the chain, and the next step, in words that follow "the certificate".
+    /// The fault of the chain and its remedy, phrased to follow the words "the certificate".
     pub fn verify_chain(&self, chain: &Chain, side: Side) -> Result<(), String> {
         let encoded = chain.encoded();
         let (leaf, intermediates) = (&encoded[0], &encoded[1..]);
@@ -107,7 +108,8 @@ impl Authorities {
         self.check_expiry(chain)
     }
 
-    /// Checks that the CA of `chain` has not expired since the file was read. rustls does not.
+    /// Checks that the CA of `chain` has not expired since the file was read. rustls omits this
+    /// check.
     ///
     /// # Errors
     /// As for [`Self::verify_chain`].
@@ -133,7 +135,7 @@ impl Authorities {
         issuers.map(|ca| ca.not_after).max()
     }
 
-    /// Explains why a certificate does not verify, in words that follow "the certificate".
+    /// Explains why a certificate does not verify, phrased to follow the words "the certificate".
     pub(crate) fn explain_fault(&self, error: &rustls::Error) -> String {
         let rustls::Error::InvalidCertificate(error) = error else {
             return format!("cannot be verified ({error})");

@@ -16,7 +16,7 @@ use x509_cert::ext::pkix::{BasicConstraints, SubjectAltName};
 /// The scheme of the URI that names a certificate's holder.
 pub(crate) const SCHEME: &str = "huntlog:";
 
-/// The holder of a certificate. Its text is `node/3` or `client/game-1`.
+/// The holder of a certificate. It is written like `node/3` or `client/game-1`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
     /// The node with this id.
@@ -34,7 +34,7 @@ impl FromStr for Holder {
             Some(("client", name)) if !name.is_empty() => Some(Self::Client(name.to_owned())),
             _ => None,
         };
-        // A node has one spelling, so that a CA's policy cannot be evaded by `node/+03`.
+        // Accept only the canonical spelling, so that `node/+03` cannot evade a CA's policy.
         let holder = holder.filter(|holder| holder.to_string() == text);
         holder.ok_or("write node/ID or client/NAME")
     }
@@ -95,7 +95,8 @@ impl Certificate {
             [uri] => uri.parse().ok(),
             _ => None,
         };
-        // Version 1 has no extension that could mark a CA.
+        // X.509 version 1 has no extension that marks a CA, so a self-issued certificate counts
+        // as one.
         let is_old_root = parsed.version == Version::V1 && parsed.subject == parsed.issuer;
         hosts.extend(ips.iter().map(IpAddr::to_string));
         Ok(Self {
@@ -160,7 +161,7 @@ impl Chain {
         &self.0
     }
 
-    /// Returns the time at which the first of the certificates expires.
+    /// Returns the earliest expiry time among the certificates.
     #[must_use]
     pub fn not_after(&self) -> SystemTime {
         let ends = self.0.iter().map(|certificate| certificate.not_after);

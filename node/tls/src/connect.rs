@@ -14,11 +14,11 @@ use crate::authorities::Authorities;
 use crate::certificate::{Chain, in_utc, server_name};
 use crate::files::{Keys, provider};
 
-/// The longest wait for a server's first bytes. A node sends them at once, but a proxy can
-/// wait for the client's.
+/// The longest wait for a server's first bytes. A node sends them at once, but a proxy may wait
+/// for the client to send first.
 const VERDICT_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// A handshake that fails until a file or a setting is changed.
+/// A handshake failure that persists until a file or a setting is changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TlsRefused {
     /// The server does not speak TLS.
@@ -37,7 +37,7 @@ impl TlsRefused {
     }
 }
 
-/// A maker of TLS connections that carry HTTP/2.
+/// The client side of TLS connections that carry HTTP/2.
 #[derive(Debug, Clone)]
 pub struct Connector {
     config: Arc<ClientConfig>,

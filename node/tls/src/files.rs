@@ -42,8 +42,9 @@ impl FileError {
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
-        // rustls chooses P-384 whenever both ends have it, at more than the cost of all the
-        // rest of a handshake. Every client has P-256 (RFC 8446, section 9.1).
+        // P-384 is omitted: rustls chooses it whenever both ends support it, and it costs more
+        // than all the rest of a handshake. Every client supports P-256 (RFC 8446, section
+        // 9.1).
         kx_groups: vec![kx_group::X25519, kx_group::SECP256R1],
         ..rustls::crypto::ring::default_provider()
     })

@@ -70,7 +70,8 @@ impl Issued {
     }
 }
 
-/// Returns a validity that ends in `days`. It begins an hour ago, for clocks that are behind.
+/// Returns a validity period that ends in `days`. It is backdated by an hour, to allow for
+/// clocks that are behind.
 #[must_use]
 pub fn valid_for(days: u16) -> Range<SystemTime> {
     let now = SystemTime::now();
@@ -125,7 +126,8 @@ impl Authority {
         )))
     }
 
-    /// Issues a certificate to `holder`. Only a node's can serve, at `hosts`.
+    /// Issues a certificate to `holder`. Only a node's certificate is valid for a server, under
+    /// the names in `hosts`.
     ///
     /// # Errors
     /// When a name cannot be put into a certificate.

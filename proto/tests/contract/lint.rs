@@ -7,7 +7,7 @@ use prost_types::FileDescriptorSet;
 
 use crate::elements::{Element, Kind, compiled, elements};
 
-/// The allowed breaches, each with its reason.
+/// The allowed rule violations, each with its reason.
 const EXCEPTIONS: [(&str, &str); 13] = [
     // `Append` and `AppendStream` take the same request. A follower forwards it to the
     // leader unchanged.

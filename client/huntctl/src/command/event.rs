@@ -116,7 +116,8 @@ impl Selection {
     }
 }
 
-/// Prints events as they are committed. Over several partitions, it ends with their cursor.
+/// Prints events as they are committed. When following several partitions, prints the cursor to
+/// resume from at the end.
 async fn tail(
     client: &Client,
     format: Format,
@@ -140,7 +141,7 @@ async fn tail(
         None => StartAll::End,
         Some(Position::Offset(_)) => StartAll::Beginning,
         Some(Position::Cursor(cursor)) => {
-            // A cursor has 0 for each partition that a read has not reached.
+            // A cursor has offset 0 for each partition that the earlier read did not reach.
             let mut offsets = cursor.offsets().to_vec();
             for (partition, offset) in (0..).zip(&mut offsets).filter(|(_, offset)| **offset == 0) {
                 let request = proto::ReadRequest {
@@ -162,7 +163,7 @@ async fn tail(
         Ok(())
     };
     let ended = crate::interruptible(following).await;
-    // After a failed write, the cursor is past an event that nobody has seen.
+    // If writing the output failed, the cursor is already past an event that was not printed.
     if !matches!(ended, Err(Failure::Io { .. })) {
         output::print_message(&format!("continue with --from {}", subscription.cursor()));
     }
@@ -206,7 +207,7 @@ async fn read_partition(
     mut request: proto::ReadRequest,
     selection: &Selection,
 ) -> Result<(u64, u64), Failure> {
-    // A cursor has 0 for each partition that the read before has not reached.
+    // A cursor has offset 0 for each partition that the earlier read did not reach.
     let from_earliest =
         request.from_offset == 0 && !matches!(selection.from, Some(Position::Offset(_)));
     let mut reader = client.read(request.clone());
@@ -228,8 +229,8 @@ async fn read_partition(
     Ok((events, reader.next_offset()))
 }
 
-/// Returns the earliest offset that is kept, and prints a notice, if `answer` refuses a read
-/// `from` before it.
+/// If `answer` refuses a read because `from` is before the earliest retained offset, prints a
+/// notice and returns that offset.
 fn skip_to_earliest<T>(
     client: &Client,
     answer: &Result<T, CallError>,

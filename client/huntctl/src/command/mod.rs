@@ -37,8 +37,8 @@ async fn append_one(
     print_outcomes(format, &appended, count)
 }
 
-/// Opens the session to append under, in the partition of the first hunt; in others it is opened
-/// when needed. If this fails, no event was sent.
+/// Opens the session to append under, in the partition of the first hunt. In other partitions it is
+/// opened on demand. If this call fails, no event was sent.
 async fn open(client: &Client, session: &str, first_hunt: &str) -> Result<Producer, Failure> {
     let opening = async {
         let producer = client.session(session).await?;

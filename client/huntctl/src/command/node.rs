@@ -1,4 +1,4 @@
-//! Commands for one node: out of service and back, and a reload of its files.
+//! Commands that drain a node, put it back into service, or make it reload its files.
 
 use huntlog_client::Client;
 use serde_json::json;

@@ -52,7 +52,8 @@ impl NodeReport {
     }
 }
 
-/// Fails if every node that answers refuses the caller, which says nothing of their health.
+/// Fails if every node that answers refuses the caller. Such refusals say nothing about the nodes'
+/// health.
 pub(crate) fn check_admitted(reports: &[NodeReport]) -> Result<(), Failure> {
     let refusals = Vec::from_iter(reports.iter().filter_map(NodeReport::refusal));
     match refusals.is_empty() || reports.iter().any(|report| report.status.is_ok()) {
@@ -105,7 +106,7 @@ pub(crate) async fn survey_from(
         });
         asked.append(&mut wanted);
         for report in join_all(answers).await {
-            // Partition 0 has the cluster's members; the next stands in if it is quarantined.
+            // Take the members from partition 0, or from the next partition if 0 is quarantined.
             let first = report
                 .status
                 .iter()

@@ -1,4 +1,4 @@
-//! Partitions: the choice of those that a command acts on, and their state over all nodes.
+//! Selection of the partitions that a command acts on, and their state across all nodes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,7 +21,7 @@ pub(crate) fn choose(count: u32, chosen: Option<u32>) -> Result<Range<u32>, Fail
     }
 }
 
-/// Returns the beginning of a line about a partition; empty if the cluster has no other.
+/// Returns the prefix of a line about a partition; empty if the cluster has only one partition.
 pub(super) fn label(partition: u32, count: u32) -> String {
     match count {
         1 => String::new(),
@@ -37,7 +37,8 @@ pub(super) fn in_words(partitions: &[u32]) -> String {
 }
 
 /// Makes a call in each chosen partition, and prints the JSON object or the line that it returns.
-/// The objects of several partitions form an array. A partition that fails stops no other.
+/// The objects of several partitions form an array. A failure in one partition does not stop the
+/// calls in the others.
 pub(super) async fn call_each(
     client: &Client,
     format: Format,
@@ -76,7 +77,7 @@ pub(super) fn count(reports: &[NodeReport]) -> u32 {
     nodes.map(|node| node.partition_count).fold(1, u32::max)
 }
 
-/// Lists each fault of the partitions once. A fault names its partitions, unless all have it.
+/// Lists each distinct fault once, prefixed with the affected partitions unless it affects all.
 pub(super) fn merge_faults(
     count: u32,
     mut faults_of: impl FnMut(u32) -> Vec<String>,

@@ -52,7 +52,8 @@ pub(crate) fn level(partition: &proto::PartitionStatus) -> u32 {
 }
 
 impl Levels {
-    /// Collects the levels from the nodes' reports of partition 0, which the others follow.
+    /// Collects the levels from the nodes' reports. The level in force is taken from partition 0,
+    /// because the other partitions follow its level.
     pub(crate) fn of(reports: &[NodeReport]) -> Self {
         let answers = || {
             reports

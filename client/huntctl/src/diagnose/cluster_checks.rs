@@ -17,7 +17,7 @@ const HEARD_SECONDS_MAX: f64 = 1.0;
 /// `cluster.balance_after_seconds`.
 const BALANCE_FACTOR: f64 = 3.0;
 
-/// Returns the evidence of addresses that gave no status, each for its cause.
+/// Returns one piece of evidence for each address that gave no status, stating the cause.
 pub(super) fn at_addresses(causes: &[(String, String)], sample: &Sample) -> Vec<Evidence> {
     causes
         .iter()

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::sample::NodeSample;
 
-/// The most texts about partitions that one piece of evidence spells out.
+/// The maximum number of distinct per-partition messages to show in one piece of evidence.
 const PARTITION_TEXTS_MAX: usize = 3;
 
 /// A detected problem: its condition, and the evidence.

@@ -65,8 +65,8 @@ pub(super) fn quarantined(node: &NodeSample) -> Option<String> {
     about_partitions(all.map(|it| (it.partition, it.reason.replace('\n', "; "))))
 }
 
-/// Checks how often each partition's leader has changed. Transfers that even out the leaders do
-/// not count; only the old leader knows of them.
+/// Checks how often each partition's leader has changed. Transfers for leader balancing do not
+/// count. Only the old leader records such a transfer, so the counts of all nodes are subtracted.
 pub(super) fn leader_changes(node: &NodeSample, sample: &Sample) -> Option<String> {
     let mut changes = node.lately.by_partition("huntlog_leader_changes_total");
     for other in &sample.nodes {

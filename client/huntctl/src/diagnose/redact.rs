@@ -68,7 +68,8 @@ impl Redactor {
         redacted.to_string()
     }
 
-    /// Hides the messages that can quote the access file, and those of a later release.
+    /// Hides messages that can quote the access file, and those of conditions that this release
+    /// does not know.
     pub(super) fn redact_conditions(&self, conditions: &mut [ReportedCondition]) {
         for ReportedCondition { code, message, .. } in conditions {
             let stays = match Condition::ALL.iter().find(|it| it.row().id == code) {

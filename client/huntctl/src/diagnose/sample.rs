@@ -202,7 +202,7 @@ impl NodeSample {
     }
 
     /// Returns the node's message for the first of `conditions` that it reports. With several
-    /// partitions, returns that of each partition concerned.
+    /// partitions, joins the messages of all affected partitions.
     pub(super) fn report_of_any(&self, conditions: &[Condition]) -> Option<String> {
         let mut reports = self.reports_of(conditions);
         if self.status.partition_count <= 1 || reports.contains_key(&None) {

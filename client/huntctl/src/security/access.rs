@@ -23,7 +23,7 @@ const COLUMNS: &[(&str, &str)] = &[
     ("EXPIRES", "expires"),
 ];
 
-/// A rule that allows a call, or one that denies it, in words that follow the caller's name.
+/// A rule that allows (`Ok`) or denies (`Err`) a call, as text to print after the caller's name.
 type Ruling = Result<String, String>;
 
 pub(crate) fn run(format: Format, command: AccessCommand) -> Result<(), Failure> {

@@ -60,7 +60,7 @@ pub(crate) fn write_cluster_files(
     nodes: &[NodeHosts],
     days: u16,
 ) -> Result<Vec<String>, Failure> {
-    // Make everything in memory first, so that wrong input leaves no half of it behind.
+    // Generate everything in memory first, so that invalid input leaves no partial set of files.
     let mut holders = BTreeMap::from([(Holder::Client("admin".to_owned()), &[][..])]);
     for NodeHosts { id, hosts } in nodes {
         if holders

@@ -1,4 +1,5 @@
-//! The cluster that a command calls, and its credentials: flags over a context over defaults.
+//! The cluster that a command calls, and the credentials to use. Flags override the context, which
+//! overrides the defaults.
 
 use std::path::PathBuf;
 
@@ -50,8 +51,8 @@ impl Context {
         self.tls_cert.is_some() || self.tls_key.is_some() || self.token_file.is_some()
     }
 
-    /// Fills what is not set from `stored`. An identity is taken whole or not at all, since a
-    /// stored token would take precedence over a certificate that a flag names.
+    /// Fills unset fields from `stored`. The stored identity is taken whole or not at all:
+    /// otherwise a stored token would take precedence over a certificate given by a flag.
     fn fill_from(&mut self, stored: Self) {
         if !self.has_identity() {
             self.tls_cert = stored.tls_cert;
@@ -95,14 +96,15 @@ pub(crate) struct Destination {
     pub context: Context,
     pub options: ClientOptions,
     token: Option<String>,
-    /// Whether the credentials are for the endpoints alone: they come from a context that was
-    /// not named, and no CA of that context tells the cluster's other nodes from strangers.
+    /// Whether the credentials may be sent only to the endpoints. This is so if they come from a
+    /// context that was not named explicitly, and that context supplies no CA with which to
+    /// authenticate other nodes.
     endpoints_only: bool,
 }
 
 impl Destination {
-    /// Completes `flags` from the context that is `named`, or else from the current one. The
-    /// current one does not apply to given endpoints, which can be another cluster's.
+    /// Completes `flags` from the context that is `named`, or else from the current context. The
+    /// current context is ignored if endpoints are given, because they may be another cluster's.
     pub(crate) fn resolve(
         flags: &Context,
         named: Option<&str>,
@@ -163,7 +165,7 @@ impl Destination {
         ))
     }
 
-    /// Returns the address of a command's one node: the `given` one, or the first endpoint.
+    /// Returns the address for a single-node command: the `given` one, or the first endpoint.
     pub(crate) fn choose_node(&self, given: Option<String>) -> Result<String, Failure> {
         let endpoints = &self.context.endpoints;
         let node = given.unwrap_or_else(|| endpoints[0].clone());

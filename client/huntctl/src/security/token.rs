@@ -13,7 +13,7 @@ use super::args::TokenCommand;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
-/// The most bytes that are read of a token's file, which could be a device.
+/// The maximum number of bytes to read from a token file, which could be an endless device.
 const FILE_BYTES_MAX: u64 = 4_096;
 
 pub(crate) fn run(format: Format, command: TokenCommand) -> Result<(), Failure> {

@@ -145,7 +145,7 @@ fn a_context_applies_only_where_it_is_meant() {
         0,
         "current context is a",
     );
-    // A spoilt token shows which commands would have sent it.
+    // Corrupt the token file, so that every command that would send the token fails.
     home.write("token", "");
     let status = |flags: &str, code, words| {
         home.expect(

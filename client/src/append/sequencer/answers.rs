@@ -138,17 +138,17 @@ impl<P, R> Sequencer<P, R> {
         }
     }
 
-    /// Records why a node has refused a whole stream, for the batches that run out of time.
-    /// [`Self::stream_lost`] has to follow.
+    /// Records a node's refusal of a whole stream, to report as the cause for batches that time
+    /// out. The caller must call [`Self::stream_lost`] next.
     pub fn stream_refused(&mut self, refusal: Arc<Refusal>) {
         if refusal.disposition == Disposition::NotApplied {
-            // The node has read no batch, so the loss of the stream makes none unknown.
+            // The node has read no batch, so losing the stream leaves no outcome unknown.
             self.in_flight.clear();
         }
         self.note_refusal(refusal);
     }
 
-    /// Records a refusal, for the batches that run out of time.
+    /// Records a refusal, to report as the cause for batches that time out.
     pub(crate) fn note_refusal(&mut self, refusal: Arc<Refusal>) {
         self.last_refusal = Some(refusal);
     }

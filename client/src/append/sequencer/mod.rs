@@ -327,7 +327,7 @@ impl<P, R> Sequencer<P, R> {
             .partition_point(|batch| batch.sequence < self.cursor)
     }
 
-    /// Returns the payload with which sending continues.
+    /// Returns the payload of the next batch to send.
     pub(super) fn next_payload(&self) -> Option<&P> {
         self.pending.get(self.cursor_index())?.payload.as_ref()
     }
@@ -417,7 +417,8 @@ impl<P, R> Sequencer<P, R> {
             index += 1;
         }
         if self.epoch == 0 {
-            // The first opening numbers all batches anew, so a failed one leaves no hole.
+            // The first opening renumbers all batches, so a batch that fails before it leaves no
+            // hole.
             self.pending.retain(|batch| !batch.is_abandoned());
         }
         self.settle_if_quiet();

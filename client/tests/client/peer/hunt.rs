@@ -64,7 +64,7 @@ impl Hunts {
             };
             self.0.insert(event.hunt.clone(), hunt);
         }
-        // Tests of delivery alone use custom events, which need no hunt and are always
+        // Tests that check only delivery use custom events, which need no hunt and are always
         // accepted.
         if matches!(kind, Kind::Custom(_)) {
             let hunt = self.0.entry(event.hunt.clone()).or_default();

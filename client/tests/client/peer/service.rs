@@ -504,7 +504,7 @@ impl proto::admin_service_server::AdminService for Service {
             node_id: self.index as u64 + 1,
             node_uuid: format!("{:032x}", self.index + 1),
             cluster_id: "c".repeat(32),
-            // Only the watch tells the leaders of the other partitions.
+            // Only the watch reports the leaders of the other partitions.
             partitions: vec![partition],
             partition_count: u32::try_from(state.partitions().count()).expect("small"),
             ..Default::default()

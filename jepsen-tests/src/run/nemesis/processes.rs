@@ -81,7 +81,8 @@ impl Injector {
         } else {
             self.follower().await?
         };
-        // Certificates are valid from an hour before they are made, so they hold on this clock.
+        // Certificates are valid from an hour before they are made, so they stay valid even when
+        // the clock is set back.
         let minutes: i32 = self.random.random_range(1..60);
         let seconds = match self.random.random_bool(0.5) {
             true => minutes * 60,

@@ -10,9 +10,9 @@ use super::super::finding::Finding;
 use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::middlebox::{Cut, Middlebox};
 
-/// The time limit for an append to a partition that has its quorum. The fault lasts for as long
-/// as an append waits, so healing cannot hide one that is held up. The simulation, whose
-/// time does not depend on the machine's load, has a much tighter limit.
+/// The time limit for an append to a partition that has its quorum. The fault is not healed while
+/// such an append is pending, so healing cannot hide a blocked append. The simulation, whose time
+/// does not depend on the machine's load, has a much tighter limit.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// The pause between two rounds of appends.
 const PAUSE: Duration = Duration::from_millis(250);

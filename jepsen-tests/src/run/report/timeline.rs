@@ -1,5 +1,5 @@
-//! The course of a run over time, taken from its history. Outages are measured in each
-//! partition and the worst counts, so that the writes of other partitions do not hide one.
+//! The course of a run over time, taken from its history. Outages are measured per partition and
+//! the worst is reported, so that writes to other partitions cannot hide an outage.
 
 use std::collections::HashMap;
 

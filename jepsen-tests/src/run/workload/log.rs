@@ -2,8 +2,8 @@
 //! again without the library's knowledge, and every node is read.
 //!
 //! Each worker writes to one partition. In `log` it has a session of its own, pinned there. In
-//! `spread` one worker of each partition shares a session that routes, so that one name has
-//! batches in flight in all partitions.
+//! `spread` a group of workers, one per partition, shares a routing producer, so that one session
+//! name has batches in flight in all partitions.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -97,7 +97,7 @@ struct Worker {
     partition: u32,
     /// Whether the library routes and numbers the batches.
     routes: bool,
-    /// The producer for the next batch of all workers that share a session.
+    /// The current producer, shared by all workers that use the same session.
     newest: Arc<Mutex<Option<Arc<Producer>>>>,
     openings: u32,
     session: Option<Session>,
@@ -130,7 +130,7 @@ impl Worker {
                     let client = &mut self.clients[0];
                     reading::stale_read(&self.stage, &mut self.random, client, &key).await;
                 }
-                // A repetition needs the epoch, which only a pinned producer tells.
+                // A resend needs the epoch, which only a pinned producer exposes.
                 25..35 if !self.routes => self.resend(&mut pace).await,
                 _ => {
                     self.append(&key, count).await;

@@ -51,7 +51,8 @@ impl Sessions {
         clients: &mut Clients,
     ) -> Result<(), SetupError> {
         self.keys.start(stage, clients).await?;
-        // Each session name is used in every partition, where it must be a session of its own.
+        // Each session name is used in every partition, and each partition must treat it as a
+        // separate session.
         let per_name = CONTENDERS * stage.plan.partitions;
         let programs = workers(self.rate).next_multiple_of(per_name);
         for number in 0..programs {

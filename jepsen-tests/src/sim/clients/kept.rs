@@ -1,5 +1,5 @@
-//! Reads everything that is retained, from the first offset on, and checks that there is
-//! no gap and that every event is at home.
+//! Reads everything that is retained, from the first offset on, and checks that there is no gap and
+//! that every event is in its hunt's partition.
 
 use std::time::Duration;
 

@@ -252,7 +252,7 @@ impl Shared {
     ) -> Client {
         let client = self.connect_routing(timeout, ip, node, random);
         match self.partitions {
-            // A program that knows nothing of partitions has to work here.
+            // With a single partition, a client that is unaware of partitions has to work.
             1 => client,
             _ => client.at(self.partition),
         }

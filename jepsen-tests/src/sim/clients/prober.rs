@@ -25,8 +25,8 @@ pub(in crate::sim) struct Prober {
     pub(in crate::sim) finished: Mutex<bool>,
 }
 
-/// Creates a hunt that exists, and returns whether the batch was acknowledged. The event is logged
-/// and rejected, so the history need not know of it.
+/// Tries to create a hunt that already exists, and returns whether the batch was acknowledged. The
+/// event is logged and rejected, so the history need not record it.
 async fn probe_once(producer: &Producer, group: &Shared) -> bool {
     let again = event::hunt_created(&group.log_key(0), definition());
     async { producer.append(again).await?.await }.await.is_ok()

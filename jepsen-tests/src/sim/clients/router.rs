@@ -43,7 +43,8 @@ impl Router {
         Self { groups, disk }
     }
 
-    /// Appends through one producer, until the work is done or some time after a failure.
+    /// Appends through one producer until the work is done. A failed append ends the loop: always
+    /// after healing, and half of the time before.
     async fn append_rounds(&self, shared: &Shared, ip: IpAddr) {
         let mut random = Random::new(self.disk.lock().random.next(), 0);
         // Through a single node, the batches of all partitions share a stream.
@@ -84,7 +85,8 @@ async fn append_value(producer: &Producer, home: &Shared, round: u64) -> bool {
     let append = Append {
         key: home.log_key(0),
         producer: home.historic(SESSION),
-        // The library tells a sequence only with the answer. Rounds have the same order.
+        // The library reports the sequence only with the answer. The round number stands in for it,
+        // because both increase in the same order.
         seq: round,
         v: VALUES_FROM + round,
         ..Append::default()

@@ -1,5 +1,6 @@
-//! A client that creates hunts in the wrong partition on purpose. The refusal has to use the
-//! sequence up and to be given again, and the right partition has to accept the hunt as new.
+//! A client that creates hunts in the wrong partition on purpose. The refusal has to use up the
+//! sequence, a retry has to get the same refusal, and the right partition has to accept the hunt as
+//! new.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -39,7 +40,8 @@ impl Stray {
         opened.inspect_err(|error| group.judge_call(error)).ok()
     }
 
-    /// Creates one hunt by a detour. Returns `None` if a fault gets in the way.
+    /// Creates one hunt, first in a wrong partition and then in the right one. Returns `None` if a
+    /// fault gets in the way.
     async fn create_hunt(&self, ip: IpAddr, random: &mut Random) -> Option<()> {
         let home = random.pick(&self.groups);
         let mut others: Vec<&Shared> = self.groups.iter().collect();

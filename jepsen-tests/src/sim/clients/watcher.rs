@@ -107,7 +107,7 @@ impl Seen {
         Some(self.roster()?.into_keys().collect())
     }
 
-    /// Does the same as [`Self::members`], and tells of each member whether it votes.
+    /// Does the same as [`Self::members`], and also returns whether each member is a voter.
     pub(in crate::sim) fn roster(&self) -> Option<BTreeMap<u64, bool>> {
         let furthest = self
             .nodes
@@ -155,7 +155,7 @@ impl Watcher {
             let group = &self.groups[status.partition as usize];
             group.seen.lock().note(node, number, status);
         }
-        // No fault of a world makes states differ, so nothing excuses a quarantine.
+        // No simulated fault makes replicas diverge, so every quarantine is a violation.
         for stopped in status.quarantined {
             let what = format!(
                 "I7: node {node} has quarantined its replica: {}",

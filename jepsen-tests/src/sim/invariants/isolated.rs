@@ -1,5 +1,6 @@
-//! I15: partitions are isolated. One with a quorum acknowledges within a bound while another has
-//! none, and one without a quorum does not borrow that of the others.
+//! I15: partitions are isolated. A partition with a quorum acknowledges appends in bounded time,
+//! even while another has no quorum. A partition without a quorum does not count the answers that
+//! other partitions get as its own.
 //!
 //! No bound holds under arbitrary faults, so this is judged while a cut of one partition is the
 //! only fault ([`crate::sim::clients::Prober`]).
@@ -11,8 +12,8 @@ use huntlog_node::limits::LEADER_SILENCE_MAX;
 
 /// The time for which the partition is cut.
 pub(in crate::sim) const CUT_LASTS: Duration = Duration::from_millis(1_500);
-/// The longest append to another partition. It leaves time for an election, but not for waiting
-/// until the cut partition's leader gives its batches up.
+/// The time limit for an append to a partition that is not cut. It leaves time for an election, but
+/// not for waiting until the cut partition's leader abandons its batches.
 const BOUND: Duration = LEADER_SILENCE_MAX.saturating_sub(Duration::from_millis(100));
 
 /// Checks an append to a partition that has its quorum.

@@ -1,10 +1,10 @@
-//! A removed node ends only once no group needs its vote (Raft dissertation, section 4.1: a
-//! server may be shut down when the membership without it is committed).
+//! A removed node exits only once no group needs its vote (Raft dissertation, section 4.1: a server
+//! may be shut down when the membership without it is committed).
 
 use huntlog_proto::peer::Membership;
 
-/// Checks the end of `node` against the newest membership in a group's most up-to-date log. That
-/// log has every committed entry, so it has the removal too.
+/// Checks that `node`, which has exited, is not a voter in the newest membership of a group's most
+/// up-to-date log. That log has every committed entry, so it has the removal too.
 pub(in crate::sim) fn not_needed(node: u64, newest: &Membership) -> Result<(), String> {
     if newest
         .configs

@@ -416,7 +416,8 @@ impl Nemesis {
                     return None;
                 }
                 world.operator().order(Order::Remove { node: id });
-                // A partition without a quorum cannot follow, and needs the node for longer.
+                // A partition without a quorum cannot commit the removal, so it needs the node for
+                // longer than the other partitions do.
                 if self.random.one_in(2) {
                     self.inject(world, Fault::OnePartitionQuorum);
                 }

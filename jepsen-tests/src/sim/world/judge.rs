@@ -30,7 +30,8 @@ impl World {
         }
     }
 
-    /// Checks every partition, idle ones too: the writes of others must not cost them anything.
+    /// Checks every partition against the disks. Idle partitions are included, because writes to
+    /// other partitions must not make them lose data.
     fn hold_against_disks(&mut self) {
         let remains = self.open_remains();
         for group in &mut self.groups {
@@ -39,7 +40,7 @@ impl World {
         }
     }
 
-    /// Opens what a power cut now would leave of each node.
+    /// Opens the data that would survive on each node's disk if the power were cut now.
     fn open_remains(&mut self) -> BTreeMap<u64, Remains> {
         let mut all = BTreeMap::new();
         for (id, node) in &self.nodes {
@@ -55,7 +56,7 @@ impl World {
         all
     }
 
-    /// Checks that no group needs the node `id`, which has just ended as a removed one.
+    /// Checks that no group needs the node `id`, which has just exited after its removal.
     pub(super) fn judge_retirement(&mut self, id: u64) {
         let remains = self.open_remains();
         for Group { shared, .. } in &self.groups {

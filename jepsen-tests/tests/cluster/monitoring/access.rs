@@ -1,4 +1,4 @@
-//! Conditions of certificates and access, and the doctor at nodes that refuse it.
+//! Conditions of certificates and access, and the doctor's report when nodes deny it access.
 
 use std::fs;
 
@@ -69,7 +69,7 @@ async fn a_node_s_certificate_access_file_and_audit_log_go_bad() {
     ward.finds(CertificateExpiresSoon, "node2/node.pem").await;
     ward.finds(AccessDiffers, "differ in ada").await;
 
-    // The node finds the faults by itself, and then fails to audit them.
+    // The node detects the bad files by itself, and then cannot write that to its audit log.
     fs::rename(&audit, audit.with_extension("moved")).expect("moved");
     fs::write(spec.dir.join("node.key"), "").expect("written");
     write_access(&spec, &READER.replace("reader", "wizard"));

@@ -171,7 +171,7 @@ async fn one_of_four_partitions_loses_replica_after_replica() {
     ward.finds(FailureToleranceZero, "partition 2: 2 of 3 voters")
         .await;
 
-    // After this start, node 2 minds the digest too.
+    // After this restart, node 2 no longer ignores the wrong digest.
     ward.cluster.node(2).stop().await.expect("stopped");
     ward.cluster.start_all().expect("started");
     ward.finds(NoLeader, "partition 2: 0 of 1 answering").await;

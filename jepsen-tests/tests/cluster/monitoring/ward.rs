@@ -56,7 +56,7 @@ impl Ward {
         EventServiceClient::new(self.cluster.channel(&address).await.expect("it listens"))
     }
 
-    /// Returns the flags with which huntctl is admitted.
+    /// Returns the flags that authenticate huntctl as `root`, if the cluster is secured.
     fn flags(&self) -> Vec<String> {
         let secrets = self.cluster.secrets().into_iter();
         secrets.flat_map(|it| it.flags("root")).collect()

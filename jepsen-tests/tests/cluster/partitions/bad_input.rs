@@ -1,4 +1,4 @@
-//! Wrong numbers of partitions, and a client that knows of none, get clear answers.
+//! A wrong partition count, and a client that is unaware of partitions, get clear answers.
 
 use huntlog_client::event;
 use huntlog_client::proto::GetHuntRequest;
@@ -54,7 +54,7 @@ async fn nodes_form_no_cluster_until_their_numbers_agree() {
         .await
         .expect("told");
 
-    // Neither directory is bound to a number yet.
+    // Neither directory is bound to a partition count yet.
     for node in cluster.nodes_mut() {
         node.kill().await.expect("killed");
         node.set_env(VARIABLE, "2");

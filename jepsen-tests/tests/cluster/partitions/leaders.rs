@@ -11,8 +11,8 @@ use crate::support::get;
 
 const ALL: [u64; 3] = [1, 2, 3];
 
-/// Waits until only the nodes `ids` lead, none of them over `slack` partitions more than
-/// another. Returns the leader of each partition.
+/// Waits until only the nodes `ids` lead, and the numbers of partitions that they lead differ by at
+/// most `slack`. Returns the leader of each partition.
 async fn led_by(cluster: &Cluster, ids: &[u64], slack: usize) -> Vec<u64> {
     let spread = async || {
         let replicas = cluster.status(ids[0]).await?.partitions;
@@ -29,7 +29,7 @@ fn count_led(leaders: &[u64], id: u64) -> usize {
     leaders.iter().filter(|leader| **leader == id).count()
 }
 
-/// Returns the number of leaderships that the running nodes gave away to even them out.
+/// Returns the number of leadership transfers that the running nodes made to balance the leaders.
 async fn count_balanced(cluster: &Cluster) -> u32 {
     let mut count = 0;
     for node in cluster.nodes().iter().filter(|node| node.runs()) {
@@ -115,7 +115,8 @@ async fn the_most_partitions_bear_300_transfers_and_a_death() {
             other => missed.push((partition, to, other)),
         }
     }
-    // The nodes move leaders too, and now and then the same one.
+    // The nodes also transfer leadership by themselves, sometimes in the same partition as the
+    // test.
     assert!(missed.len() <= 15, "{missed:?}");
     kill_and_return(&mut cluster, &load).await;
     check_load(&cluster, load).await;

@@ -15,8 +15,8 @@ use crate::support::{check_all_nodes, no_node_panicked};
 
 /// The sessions of a load. Each appends to all partitions.
 const SESSIONS: u32 = 2;
-/// The rounds of a load to wait for. They are more than [`SESSIONS`], so one of them begins
-/// after the wait does.
+/// The number of load rounds to wait for. It exceeds [`SESSIONS`], so at least one round begins
+/// after the wait has begun.
 const ROUNDS: u64 = 4;
 
 /// Declares the tests of a function that takes the number of partitions.

@@ -14,9 +14,10 @@ use crate::support::{each_event, end_offset_of, get};
 /// The setting with which a node applies an entry in spite of its digest.
 const TRUSTING: [(&str, &str); 1] = [("HUNTLOG_RAFT__IGNORE_DIGESTS_THROUGH", "999999")];
 
-/// Restarts three idle nodes with a wrong digest in the log of `partition`. Only node 3 minds.
+/// Restarts three idle nodes with a wrong digest in the log of `partition`. Nodes 1 and 2 are
+/// configured to ignore the digest; node 3 is not.
 pub(crate) async fn make_node_3_differ(cluster: &mut Cluster, partition: u32) {
-    // The entry has to follow the same entry in all logs.
+    // Wait for equal logs, so that the wrong digest is appended at the same position in each.
     let synced = async || {
         let (mut ends, mut is_led) = (Vec::new(), false);
         for id in 1..=3 {
@@ -98,7 +99,7 @@ async fn a_node_serves_on_without_a_partition_that_differs(partitions: u32) {
     cluster.node(3).start().expect("started");
     expect_quarantine(&cluster).await;
 
-    // The repair that the reason names brings the partition back.
+    // The repair suggested in the quarantine's reason brings the partition back.
     cluster.node(3).stop().await.expect("stopped");
     cluster.node(3).start_with(&TRUSTING).expect("started");
     cluster.wait_ready().await.expect("ready");

@@ -1,4 +1,5 @@
-//! The admin port against web pages, crowds and other machines; and tokens off loopback.
+//! Tests of the admin port's defences against web pages, too many connections and remote callers,
+//! and of tokens on addresses other than loopback.
 
 use huntlog_client::proto::GetStatusRequest;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
@@ -80,7 +81,7 @@ async fn foreign_hosts_and_origins_are_refused() {
     }
 }
 
-/// Asks for the head of `path`, and returns whether the connection may stay open.
+/// Sends a HEAD request for `path`, and returns whether the connection may stay open.
 async fn may_stay(stream: &mut TcpStream, path: &str) -> bool {
     let request = format!("HEAD {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
@@ -141,7 +142,7 @@ async fn other_machines_need_tls_and_an_identity() {
     let secrets = cluster.secure(&reader_with_token("scraper", "hlt_a"));
     let address = cluster.nodes()[0].spec().admin_address();
     secrets.issue("unknown", "client/unknown", valid_for(1));
-    // The warning of this certificate's expiry names its file.
+    // This certificate expires soon, so the node reports a warning that names its file.
     secrets.certify_node(cluster.nodes()[0].spec(), valid_for(1));
     cluster.start_all().expect("started");
     cluster.wait_ready().await.expect("ready");

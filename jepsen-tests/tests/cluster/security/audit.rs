@@ -100,7 +100,7 @@ async fn ten_refusals_a_second_are_recorded_and_the_rest_counted() {
             .expect_err("refused");
     }
     let seconds = began.elapsed().as_secs() + 1;
-    // A call is recorded even now, and its line counts the missing ones.
+    // An admitted call is recorded despite the rate limit, and its line counts the dropped lines.
     callers
         .client(1, "root")
         .reload_node()
@@ -113,7 +113,7 @@ async fn ten_refusals_a_second_are_recorded_and_the_rest_counted() {
 
     let refusals = lines_of(lines, "DrainNode");
     let recorded = refusals.len() as u64;
-    // Strangers have a limit of their own.
+    // Unauthenticated callers have a separate rate limit.
     let known = refusals
         .iter()
         .filter(|it| it["identity"] == "screen")
@@ -140,7 +140,7 @@ async fn an_unwritable_log_stops_administration_and_nothing_else() {
     let callers = Callers::start(1, &[]).await;
     let (root, channel) = (callers.client(1, "root"), callers.channel(1, "root").await);
     assert_eq!(callers.audit_lines(1).await[0]["event"], "start");
-    // A directory in the file's place also stops a node that runs as the superuser.
+    // Replace the file by a directory, which makes writes fail even for the superuser.
     let file = callers.spec(1).data_dir().join("audit.log");
     fs::remove_file(&file).expect("removed");
     fs::create_dir(&file).expect("made");

@@ -18,7 +18,8 @@ use crate::failover::accepted_offset;
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// The right answer to the clue `c` of every hunt.
 pub(super) const SOLUTION: &str = "lighthouse";
-/// Timers that outlast the pauses of a busy machine, since bare calls are not retried.
+/// Raft timeouts that are long enough to avoid spurious elections on a busy machine. Raw gRPC calls
+/// are not retried, so a leader change would fail them.
 const STEADY: &str = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 1000\nelection_max_ms = 1500\n";
 
 pub(super) type Headers<'a> = &'a [(&'static str, &'a str)];

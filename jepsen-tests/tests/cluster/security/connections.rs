@@ -1,4 +1,5 @@
-//! Connections below the client library, which would hide a closed one by making another.
+//! Raw connections that bypass the client library, which would hide a closed connection by
+//! reconnecting.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Handshakes with clients and with new members, and the words for those that fail.
+//! Handshakes with clients and with new members, and the error messages of failed handshakes.
 
 use std::fs;
 use std::sync::Arc;
@@ -133,7 +133,7 @@ async fn a_member_is_added_only_under_the_id_in_its_certificate() {
         node: Some(as_member(3, &second)),
         force: true,
     };
-    // The line shows that the handshake was refused, before node 2 could tell its id itself.
+    // The log line shows that the handshake was refused, before node 2 could report its own id.
     let refused = async || {
         admin
             .add_member(request.clone())
@@ -181,7 +181,7 @@ async fn peers_can_have_a_ca_of_their_own() {
         .expect("it listens");
     add_second_node(&cluster, &secrets).await;
 
-    // The clients' CA cannot make a peer, even one that trusts the peers' CA.
+    // A node certificate from the clients' CA is refused, even if its holder trusts the peers' CA.
     secrets.issue("forged", "node/2", valid_for(1));
     fs::copy(peers.file("ca.pem"), secrets.file("ca.pem")).expect("copied");
     let config = any_port_config(&secrets, Some("forged"));

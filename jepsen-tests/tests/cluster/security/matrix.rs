@@ -25,9 +25,9 @@ use PeerPort::{Members, Nodes, Nothing};
 #[derive(Clone, Copy)]
 enum PeerPort {
     Nothing,
-    /// Members alone: a request that they forward for a client, or an adoption.
+    /// Only members. The method is a forwarded client request, or an adoption.
     Members,
-    /// Any node that speaks for itself: a node that lags does not know the newest members.
+    /// Any node that uses its own id, because a lagging receiver may not know the newest members.
     Nodes,
 }
 
@@ -105,7 +105,7 @@ enum Verdict {
     Forbidden,
     NotAMember,
     NoSuchMethod,
-    /// The handler has answered, if only that the request makes no sense.
+    /// The request reached the handler, which may have rejected it as invalid.
     Served,
 }
 
@@ -115,7 +115,7 @@ impl Verdict {
             return Self::Served;
         };
         match status.code() {
-            // Only a status that the transport has made up has a source.
+            // A status has a source only if the local transport generated it.
             _ if status.source().is_some() => Self::Closed,
             Code::Unauthenticated => Self::Unauthenticated,
             Code::PermissionDenied => Self::Forbidden,
@@ -133,7 +133,7 @@ enum Standing {
     Unknown,
     Role(&'static str),
     Member,
-    /// A member that speaks as another one.
+    /// A member that claims to be another member.
     Impostor,
     /// A node that is not a member.
     Outsider,
@@ -164,7 +164,7 @@ impl Standing {
     }
 }
 
-/// A description, a connector unless the caller is plain, the owner of a token, and a standing.
+/// A description, a connector (`None` without TLS), the owner of the token if any, and a standing.
 type Visitor = (String, Option<Connector>, Option<&'static str>, Standing);
 
 fn visitors(secrets: &Secrets) -> Vec<Visitor> {
@@ -309,7 +309,7 @@ async fn probe_method(
             )
             .await
         }
-        // The other requests of peers share the numbers of these two fields.
+        // The other peer requests use the same field numbers for `header` and `vote`.
         ("huntlog.peer.v1.PeerService", _) => {
             let request = peer::VoteRequest {
                 header,
@@ -404,7 +404,7 @@ async fn every_caller_gets_what_the_table_says() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
-/// The matrix covers false headers. Here the header is true, and the lie is elsewhere.
+/// The matrix covers forged headers. Here the header is genuine, but the body names another node.
 #[tokio::test]
 async fn a_peer_speaks_only_for_itself() {
     let callers = Callers::start(3, &[]).await;
@@ -437,7 +437,7 @@ async fn a_peer_speaks_only_for_itself() {
         &[],
     );
 
-    // A stream that begins with true heartbeats ends at the first false one.
+    // A stream that begins with genuine heartbeats ends at the first forged one.
     let sender = callers
         .client(own, "root")
         .status()

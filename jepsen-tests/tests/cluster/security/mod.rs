@@ -1,4 +1,4 @@
-//! Attempts to enter real nodes, by those who may and by those who may not.
+//! Tests of access to real nodes, by authorised and unauthorised callers.
 
 mod admin_port;
 mod audit;

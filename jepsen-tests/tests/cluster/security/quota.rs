@@ -52,7 +52,7 @@ async fn share_quota(batches: u64) -> Duration {
         }
         for ticket in tickets {
             ticket.await.expect("appended");
-            // A batch is paid for after its admission, so the newest does not count.
+            // A batch is charged to the quota after its admission, so the newest is not counted.
             let earlier = acknowledged.replace(acknowledged.get() + 1);
             let (cost, took) = (Duration::from_millis(earlier * 50), began.elapsed());
             assert!(cost <= took + BURST, "{earlier} batches in {took:?}");
@@ -111,14 +111,15 @@ async fn the_library_paces_itself_to_a_quota_of_bytes() {
     let game = callers.client(1, "game");
     let producer = game.session("s").await.expect("opened");
     let (began, mut tickets) = (Instant::now(), Vec::new());
-    // The first batch costs three seconds, and the others two together.
+    // The first batch costs three seconds of quota, and all the others together cost two.
     for bytes in [300_000].into_iter().chain([2_000; 101]) {
         let events = vec![event::custom("h", "", "photo", vec![7; bytes])];
         tickets.push(producer.append_batch(events).await.expect("room"));
     }
     let appended = try_join_all(tickets).await.expect("appended");
     assert!(began.elapsed() + BURST >= Duration::from_secs(5));
-    // One window of 32 batches is refused. Without a pace, most of a dozen more would be.
+    // One window of 32 batches is refused. Without pacing, about a dozen more windows would be
+    // mostly refused too.
     let repeats: u32 = appended.iter().map(|it| it.attempts - 1).sum();
     assert!((1..150).contains(&repeats), "{repeats} repeats");
 }
@@ -140,7 +141,7 @@ async fn a_refusal_tells_when_there_is_room_and_no_header_evades_it() {
     batch.sequence += 1;
     for node in [callers.leader, callers.follower] {
         let channel = callers.channel(node, "game").await;
-        // A follower that believed the second header would not forward.
+        // If the follower trusted `huntlog-forwarded-by`, it would not forward the request.
         let forged = [("huntlog-identity", "root"), ("huntlog-forwarded-by", "1")];
         let answer = call_method(
             &channel,

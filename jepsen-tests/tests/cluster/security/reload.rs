@@ -39,7 +39,7 @@ async fn sighup_reloads_the_files() {
             wait_for_renewal(&cluster, node.spec(), &secrets).await;
         }
     };
-    // The timer cannot account for two reloads within its interval.
+    // The periodic reload cannot run twice within one interval, so the signal must be the cause.
     timeout(RELOAD_INTERVAL, twice)
         .await
         .expect("reloaded by the signal");

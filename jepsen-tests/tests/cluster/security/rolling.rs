@@ -40,7 +40,7 @@ const HEAVY: Pace = Pace {
 struct Tally {
     acknowledged: Acknowledged,
     longest_stall: Duration,
-    /// The number of the client whose sessions append. Those of earlier clients stop.
+    /// The number of the client whose sessions append. The sessions of earlier clients stop.
     turn: u32,
 }
 
@@ -161,7 +161,7 @@ async fn roll_to_mode(cluster: &mut Cluster, load: &PacedLoad, mode: &str) {
     }
 }
 
-/// Without load, the commands of the operators' page on TLS do the same.
+/// The commands on the operators' TLS page cover the same steps without load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "20,000 events a second need release nodes"]
 async fn tls_is_turned_on_and_off_under_heavy_load() {
@@ -188,7 +188,7 @@ async fn tls_is_turned_on_and_off_under_heavy_load() {
     load.check_events(&cluster).await;
 }
 
-/// Replaces a file at once, since nodes and clients can read it at any time.
+/// Replaces a file atomically, since nodes and clients can read it at any time.
 fn replace_file(file: &Path, content: &[u8]) {
     let next = file.with_extension("next");
     fs::write(&next, content).expect("written");
@@ -228,8 +228,8 @@ async fn rotate_leaves_and_ca(pace: Pace) {
         replace_file(&secrets.file(name), &read(&new, name));
     }
 
-    // The old CA goes, and with it the connections of the peers and of the load. A subscription
-    // shows when a node has closed them.
+    // Dropping the old CA closes the connections of the peers and of the load. The end of a
+    // subscription shows when a node has closed them.
     let mut endings = JoinSet::new();
     for spec in &specs {
         let subscription = open_subscription(spec, old_root.clone(), None).await;

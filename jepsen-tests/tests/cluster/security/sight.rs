@@ -39,7 +39,7 @@ async fn each_reader_sees_what_its_rights_allow() {
     let [root, judge, reader, public] =
         ["root", "judge", "reader", "public"].map(|name| callers.client(1, name));
 
-    // With the right, everything is as it was sent.
+    // An identity with the `answers` right sees everything as it was sent.
     let whole = read_events(&root, 0).await;
     assert_eq!(
         Vec::from_iter(whole[4..].iter().filter_map(|it| it.event.clone())),
@@ -64,7 +64,7 @@ async fn each_reader_sees_what_its_rights_allow() {
     };
     assert_eq!(revealed(&whole), [true; 3]);
 
-    // Without it, answers and their hashes are missing, and nothing else is.
+    // Without that right, answers and their hashes are missing, and nothing else is.
     let seen = read_events(&reader, 0).await;
     assert_eq!(subscribed_events(&reader, seen.len()).await, seen);
     assert_eq!(revealed(&seen), [false; 3]);
@@ -90,7 +90,7 @@ async fn each_reader_sees_what_its_rights_allow() {
         assert!(hunt.definition.expect("defined").answers_cut);
     }
 
-    // The public also misses the wrong attempt, the hint, the position, and private texts.
+    // The public view also omits the wrong attempt, the hint, the position, and private texts.
     let seen = subscribed_events(&public, 6).await;
     assert_eq!(
         Vec::from_iter(seen.iter().map(|it| it.offset)),

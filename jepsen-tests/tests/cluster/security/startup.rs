@@ -1,4 +1,5 @@
-//! A node with a bad file, or with a plain port off loopback, says why and does not start.
+//! A node with a bad file, or with a plaintext port on a non-loopback address, says why and does
+//! not start.
 
 use std::fs;
 use std::path::PathBuf;
@@ -17,7 +18,8 @@ fn edit_file(file: PathBuf, edit: impl FnOnce(String) -> String) {
     fs::write(file, edit(text)).expect("written");
 }
 
-/// Prepares nodes whose configurations name their files, since `check` reads no variables.
+/// Prepares nodes whose configurations name their files, since `check` reads no environment
+/// variables.
 fn prepare_with_files(count: u64, mode: &str) -> (Cluster, Secrets) {
     let mut cluster = Cluster::prepare(count, "").expect("prepared");
     let secrets = cluster.secure("");

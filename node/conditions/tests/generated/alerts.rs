@@ -34,8 +34,9 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         TimeJump | DataDirUnusable | SegmentDamaged | DiskHangs => ("30s", &reported),
         Draining => ("1h", &reported),
         // Without a ready node there is one alert for the cluster; starting nodes export no
-        // partition series yet. Otherwise there is one for each partition, unless a ready node
-        // hears of its leader, which then merely cannot be scraped.
+        // partition series yet. Otherwise there is one for each leaderless partition. It is
+        // suppressed if a ready node knows of a leader for the partition, because then the leader
+        // exists and only its scrape fails.
         NoLeader => (
             "30s",
             "(min by (job) (max by (job, partition) (huntlog:leads)) == 0 \
@@ -159,10 +160,10 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             &format!("huntlog:limit_used:ratio{{what!~'.*_bytes'}} > {LIMIT_RATIO}"),
         ),
         Insecure | TlsPermissive => ("1h", &reported),
-        // Files are replaced one by one, and node by node.
+        // The delay allows for files being replaced one by one, and node by node.
         CertificateReloadFailed | AccessReloadFailed | AccessDiffers => ("5m", &reported),
         CertificateExpires | CertificateExpiresSoon | AuditUnavailable => ("1m", &reported),
-        // The windows are shorter than the delays, so a single burst does not fire.
+        // The rate windows are shorter than the `for` durations, so a single burst does not fire.
         HandshakesRefused => (
             "5m",
             "rate(huntlog_tls_handshakes_total{result!='ok'}[2m]) > 0",

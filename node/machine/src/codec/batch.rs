@@ -198,8 +198,8 @@ pub fn encode_raise_level(level: u32) -> EncodedCommand {
     }
 }
 
-/// Encodes the command that tells a partition how many partitions its cluster has. Until then
-/// the partition takes every hunt, so the command must precede the log's first session.
+/// Encodes the command that tells a partition how many partitions its cluster has. Until it is
+/// applied, the partition accepts every hunt, so the command must precede the log's first session.
 ///
 /// # Panics
 /// When `count` is 0 or above [`PARTITIONS_MAX`].
@@ -236,14 +236,14 @@ pub enum CommandRef<'a> {
     /// Raises the feature level. Every release with feature levels can decode this command,
     /// even for an unknown level, and so can detect that it is too old.
     RaiseLevel {
-        /// The new level, unless a higher one is in force.
+        /// The new level; ignored if a higher one is in force.
         level: u32,
         /// The first release that reads the level.
         release: &'a str,
     },
     /// Sets the cluster's number of partitions.
     Partitions {
-        /// The new number, unless the partition is one of several already.
+        /// The new number of partitions; ignored if a number above 1 is already set.
         count: u32,
     },
 }

@@ -97,7 +97,7 @@ pub(crate) trait Put {
         self.put_varint(len as u64);
     }
 
-    /// Appends a signed number, which is short for small magnitudes.
+    /// Appends a signed number as a zigzag varint, which is short for small magnitudes.
     fn put_zigzag(&mut self, value: i64) {
         self.put_varint(((value << 1) ^ (value >> 63)).cast_unsigned());
     }

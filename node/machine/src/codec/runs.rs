@@ -7,8 +7,8 @@
 //!          | count*4+2 effects:bytes     accepted, each with these effects
 //! outcomes = first-offset base-revisions:[revision] runs
 //! ```
-//! Offsets and revisions are not written for each event: readers count them up from their
-//! values before the batch.
+//! Offsets and revisions are not written for each event: readers derive them by counting up from
+//! the values before the batch.
 
 use super::{DecodeError, Put, Reader};
 use crate::RejectReason;

@@ -62,7 +62,7 @@ impl HuntDefinition {
     }
 }
 
-/// A collector of faults. A path becomes text only once there is a fault, because a
+/// A collector of faults. A part's path is formatted only if the part has a fault, because a
 /// definition can have hundreds of thousands of parts.
 struct Faults(Vec<DefinitionFault>);
 

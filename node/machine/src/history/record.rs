@@ -167,7 +167,7 @@ impl RecordWriter {
         self.fold();
     }
 
-    /// Records a duplicate. `kept` tells whether its first outcome is still stored.
+    /// Records a duplicate. `kept` indicates whether its original outcome is still stored.
     pub(crate) fn duplicate(&mut self, kept: bool) {
         let tag = if kept { DUPLICATE } else { DUPLICATE_DROPPED };
         self.current.put_u8(tag);
@@ -220,7 +220,7 @@ impl RecordWriter {
         self.fold();
     }
 
-    /// Records a command that sets the number of partitions, after which it is `count`.
+    /// Records a command that sets the number of partitions. `count` is the resulting number.
     pub(crate) fn partitions(&mut self, count: u32) {
         self.current.put_u8(PARTITIONS);
         self.current.put_varint(count.into());

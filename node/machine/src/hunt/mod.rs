@@ -218,7 +218,7 @@ impl Hunt {
             return Ok(());
         }
 
-        // The answer is right: points, and a new place on the scoreboard.
+        // The answer is right: award the points and update the scoreboard.
         *solves += 1;
         self.ranking.remove(&player.standing());
         player.add_solved(index);
@@ -328,7 +328,7 @@ impl Hunt {
     }
 }
 
-/// Finds a player who takes part, or returns the reason to reject the event.
+/// Finds an active player, or returns the reason to reject the event.
 fn active<'p>(
     players: &'p mut OrdMap<Arc<str>, Arc<Player>>,
     id: &str,

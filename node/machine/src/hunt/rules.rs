@@ -30,7 +30,7 @@ pub(crate) struct ClueSet {
     first_word: usize,
 }
 
-/// The number of words that are compared between two checks for a missing clue.
+/// The number of words compared in one chunk. A comparison exits early only between chunks.
 const WORDS_AT_ONCE: usize = 8;
 
 impl ClueSet {

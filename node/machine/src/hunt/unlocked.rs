@@ -199,8 +199,8 @@ impl UnlockedNames {
         }
     }
 
-    /// Finds the place in an event's effects where names were left out. Returns the effects
-    /// up to that place, and the names. If there are none, returns all effects and `None`.
+    /// Finds the place in an event's effects where names were left out. Returns the effects up to
+    /// that place, and the names. If no names were left out, returns all effects and `None`.
     fn find_left_out<'a>(&'a self, effects: &'a [u8]) -> (&'a [u8], Option<&'a NameList>) {
         let mut rest = Effects::just_put(effects);
         loop {

@@ -23,7 +23,7 @@ pub struct TreasureStats<'a> {
     pub treasure: &'a str,
     /// The most players that can win the treasure.
     pub limit: u32,
-    /// The winners, in order; only the first ones if not all are asked for.
+    /// The winners, in order; truncated to the caller's limit on names.
     pub winners: Vec<&'a str>,
     /// The number of winners.
     pub winner_count: u64,

@@ -16,8 +16,8 @@ use crate::sessions::Session;
 use crate::{Digest, View};
 
 impl View {
-    /// Writes the state as a snapshot, and returns its full-state hash. Memory
-    /// is needed for one hunt or player at a time.
+    /// Writes the state as a snapshot, and returns its full-state hash. Only one hunt or player is
+    /// encoded in memory at a time.
     ///
     /// # Errors
     /// When the writer fails.

@@ -47,8 +47,8 @@ fn an_attempt_is_judged_by_the_rule_of_its_hunt() {
     }
 }
 
-/// Answers are judged correctly when a clue has very many right answers, and when its salt is
-/// as long as an earlier release allowed.
+/// Answers are judged correctly when a clue has very many right answers, and when it has a long
+/// salt, which earlier releases allowed.
 #[test]
 fn a_right_answer_is_found_among_many_and_behind_a_long_salt() {
     for (salt_bytes, right_answers) in [(4, 1_u64), (4, 44_000), (1 << 20, 1)] {

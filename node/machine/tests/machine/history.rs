@@ -80,7 +80,7 @@ proptest! {
                 expected.into_iter().map(text::committed).collect::<Vec<_>>()
             );
         }
-        // The index of a hunt finds all of its events.
+        // The entries listed in a hunt's entry index contain all of the hunt's events.
         for hunt in ["g", "h"] {
             let filter = Filter { hunts: vec![hunt.into()], ..Filter::default() };
             let Some(entries) = replica.machine.view().hunt_entries(hunt) else { continue };

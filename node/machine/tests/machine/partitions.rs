@@ -1,4 +1,4 @@
-//! A machine that is one of several partitions. The random logs of `model` cover its retries,
+//! A machine that serves one of several partitions. The random logs of `model` cover its retries,
 //! records and snapshots.
 
 use huntlog_machine::{

@@ -5,10 +5,11 @@
 //! and only while it has room. If the client stops reading answers, the transport stops
 //! polling, so the stream takes no more requests. That is the backpressure on the client.
 //!
-//! Backpressure stops all partitions alike, so one of several must not cause it alone. It may
-//! hold no more of the room than it leaves free, and further batches are refused. A refusal waits
-//! for the partition's earlier answers, and takes none of the room. If too many refusals wait, the
-//! stream takes no requests, and the batches before them are overdue after a short time.
+//! Backpressure stops all partitions of a stream, so a single partition must not be able to cause
+//! it. A partition may therefore use no more of the stream's capacity than remains free, and its
+//! further batches are refused. A refusal is queued behind the partition's earlier answers, but
+//! uses no capacity. If too many refusals are queued, the stream stops taking requests, and the
+//! batches ahead of the refusals time out early.
 
 mod link;
 
@@ -63,10 +64,10 @@ pub(crate) struct AppendStream<S = Streaming<v1::AppendRequest>> {
     queues: Vec<VecDeque<InFlight>>,
     /// The queue that is polled first.
     turn: usize,
-    /// The number of queued batches that take room.
+    /// The number of queued batches that count against the stream's capacity.
     in_flight: usize,
     in_flight_bytes: usize,
-    /// The number of queued batches that take no room.
+    /// The number of queued refusals, which do not count against the stream's capacity.
     refusals: usize,
     links: LeaderStreams,
     answers_in_a_row: usize,
@@ -266,7 +267,7 @@ where
                 let named =
                     batch_to_propose(&self.context, &served, &self.caller, batch, trace.bytes)?;
                 let bytes = match self.is_shared() {
-                    // The connection limits a partition's share by this size.
+                    // Use the request's size, as the connection's per-partition limit does.
                     true => trace.bytes,
                     false => named.command.bytes().len(),
                 };

@@ -1,4 +1,4 @@
-//! The one timer of a node's groups.
+//! The timer that all Raft groups of a node share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use huntlog_raft::RaftTimings;
 use crate::partitions::Partitions;
 
 /// Makes all groups that this node leads send their heartbeats at the same moment, so that they
-/// share a message. Only for a node with several partitions, whose groups depend on it.
+/// share a message. Runs only on a node with several partitions, where it drives the groups'
+/// timers.
 pub async fn pace_beats(partitions: Arc<Partitions>, timings: RaftTimings) {
     let lease = Duration::from_millis(timings.election_max_ms);
     let mut rounds = tokio::time::interval(Duration::from_millis(timings.heartbeat_ms));

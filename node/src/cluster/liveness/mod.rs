@@ -1,4 +1,4 @@
-//! The signs of life between two nodes, which all their partitions share.
+//! Heartbeats and hellos between two nodes, shared by all their partitions.
 
 mod beats;
 mod hellos;

@@ -16,8 +16,8 @@ use crate::cluster::roster::Roster;
 #[derive(Default)]
 pub(crate) struct Liveness {
     answering: Mutex<BTreeMap<NodeId, Report>>,
-    /// A node that is being removed no longer gets the log of partition 0, and hears of its
-    /// removal only by hellos.
+    /// The newest known roster. A node that is being removed no longer receives the log of
+    /// partition 0, so it learns of its removal only through hellos.
     roster: watch::Sender<Option<Roster>>,
 }
 

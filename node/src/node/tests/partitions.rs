@@ -163,7 +163,8 @@ async fn leaving_one_group_is_not_leaving_the_cluster() {
     nodes.have_lead(0, staying).await;
     nodes.have_lead(1, leaving).await;
 
-    // Partition 1 needs both nodes to hand its leadership over, and then to remove one.
+    // Both nodes must keep running until partition 1 has transferred its leadership and removed the
+    // leaving node.
     let changer = MemberChanger::new(nodes.running[&staying].cluster.clone());
     let first = nodes.partition(staying);
     let removing = tokio::spawn(async move { changer.remove(&first, leaving, false).await });

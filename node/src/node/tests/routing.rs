@@ -33,7 +33,8 @@ fn hunt_in(partition: u32) -> String {
         .expect("ids spread")
 }
 
-/// Opens the session `s`, and returns a maker of its batches. Each creates a hunt.
+/// Opens the session `s`, and returns a function that builds its batches. Each batch creates a
+/// hunt.
 async fn open_session(channel: Channel, partition: u32) -> impl Fn(u64, &str) -> v1::AppendRequest {
     let request = v1::OpenSessionRequest {
         partition,
@@ -170,7 +171,7 @@ async fn hunts_are_located_queried_and_listed_over_partitions() {
     }
     assert_eq!(request.page_token, "");
 
-    // A filter names only hunts of its partition.
+    // A filter may name only hunts of the request's partition.
     let astray = subscription(0, vec![hunt_in(0), hunt_in(1)]);
     let read = v1::ReadRequest {
         filter: astray.filter.clone(),
@@ -265,7 +266,8 @@ async fn a_quarantine_ends_subscribers_and_is_reported() {
     assert_eq!((status.partition_count, status.partitions.len()), (2, 1));
     assert_eq!(status.quarantined[0].reason, "it differs");
 
-    // A query that names the stopped partition is still answered by the hunt's own.
+    // A query that names the stopped partition is still answered, by the partition that holds the
+    // hunt.
     events
         .append(open_session(channel.clone(), 1).await(1, &hunt_in(1)))
         .await

@@ -1,5 +1,5 @@
-//! A reader's rights on a node that gets the history from another. The other node sends
-//! everything, so the node of entry has to filter, redact and count.
+//! A reader's rights on a node that fetches the history from another node. That node sends
+//! everything, so the node that the reader called has to filter, redact and count.
 
 use huntlog_proto::v1::{self, event::Kind, subscribe_request::Start};
 use tonic::Request;

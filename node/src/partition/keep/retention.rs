@@ -10,10 +10,10 @@
 //! snapshot. Then readers lose access to the same entries. Last, storage deletes the segments
 //! that hold nothing else.
 //!
-//! Partitions share the segments, so a quiet one must not hold on to those that the others have
-//! filled. It takes snapshots as the node's log grows, however little of that is its own. An idle
-//! partition cannot take a newer snapshot, so a duplicate of the base stands in for one. Nothing
-//! is proposed, so this works on followers too, and without a quorum.
+//! Partitions share the segments, and a quiet partition must not pin segments that the others have
+//! filled. So it takes snapshots as the node's log grows, even if it wrote little of that log. An
+//! idle partition cannot take a newer snapshot, so a duplicate of the base stands in for the newer
+//! one. Nothing is proposed, so this works on followers too, and without a quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +92,8 @@ pub(in crate::partition) struct Keeper {
     pub(in crate::partition) retention: Retention,
     /// Whether other partitions write to the same segments.
     pub(in crate::partition) shares_segments: bool,
-    /// The growth of shared segments after which new entries need a snapshot.
+    /// The number of bytes by which shared segments may grow before a snapshot must cover this
+    /// partition's new entries.
     pub(in crate::partition) snapshot_every_bytes: u64,
 }
 
@@ -131,7 +132,7 @@ impl Keeper {
         if self.shares_segments && self.lacks_snapshot(&segments) {
             self.take_snapshot().await?;
         }
-        // A segment also counts entries that were cut off since.
+        // A segment's last index may belong to an entry that has since been truncated.
         let Some(last) = last.min(log.last().map(|id| id.index)) else {
             return Ok(());
         };
@@ -219,8 +220,8 @@ impl Keeper {
         whole.map_err(RoundError::Unreadable)
     }
 
-    /// Returns the closed segments from the first that holds a kept entry, and the last log
-    /// index to be deleted.
+    /// Returns the closed segments, starting at the first that holds a kept entry. Also returns the
+    /// last log index to be deleted.
     async fn survey_segments(
         &self,
         kept_start: u64,
@@ -298,7 +299,8 @@ enum Base {
     /// The snapshot at this index. There is a newer one, so the entries that this one
     /// covers can be deleted.
     At(u64),
-    /// The newest snapshot would be usable, but there are no entries for a newer one.
+    /// The newest snapshot could be the base, but no newer one can be taken, because no entries
+    /// were applied after it.
     Alone,
     /// No usable snapshot yet; a later round may find one.
     Later,
@@ -335,14 +337,15 @@ fn stamp_of(log: &PartitionLog, index: u64) -> Option<u64> {
     Some(EntryRef::decode(&data).ok()?.stamp_ms())
 }
 
-/// Returns the log's time after the entry at `index`. Unlike a stamp, it is known for Raft's own
-/// entries, with which an idle partition's log usually ends.
+/// Returns the log's time after the entry at `index`. Unlike a stamp, this time is also known for
+/// Raft's own entries. An idle partition's log usually ends with such an entry.
 fn log_time_at(replica: &Replica, index: u64) -> Option<u64> {
     let log = replica.log();
     let index = index.min(log.last()?.index);
     match log.record(index).ok()? {
         Some(record) => Some(RecordHeader::decode(&record).ok()?.time_ms),
-        // The entry was never applied here, but the snapshot that replaced it is not older.
+        // The entry was never applied here, so use the time of the snapshot that replaced it, which
+        // is no earlier than the entry's.
         None if index < log.history_start() && log.last() == log.last_purged() => {
             Some(replica.tail().mark().time_ms)
         }

@@ -36,7 +36,7 @@ pub struct SnapshotTaken {
     pub size_bytes: u64,
 }
 
-/// The turns that a node's partitions take at snapshots.
+/// The state through which a node's partitions take turns at writing snapshots.
 #[derive(Default)]
 pub(in crate::partition) struct SnapshotTurns {
     /// The bytes that each partition has applied since its newest snapshot. A restart replays
@@ -56,8 +56,9 @@ impl SnapshotTurns {
         self.pending_bytes.lock().remove(&id);
     }
 
-    /// Returns whether the node needs a snapshot of `id` to get below `bytes_max`. The largest
-    /// go first: a partition is due only if snapshots of all larger ones would not be enough.
+    /// Returns whether the node needs a snapshot of `id` to get below `bytes_max`. Partitions with
+    /// the most pending bytes go first: a partition is due only if snapshots of all those before it
+    /// would not be enough.
     fn is_due(&self, id: PartitionId, bytes_max: u64) -> bool {
         let pending = self.pending_bytes.lock();
         let ranks = pending

@@ -19,7 +19,8 @@ impl Lead {
     pub async fn drain(&self, successors: &BTreeSet<NodeId>) -> Result<(), AdminError> {
         self.set_drained(true);
         if self.is_one_of_several && self.quorum.is_lost() {
-            // One stuck partition must not keep the node in service. It is handed over later.
+            // One stuck partition must not keep the node in service. Its leadership is handed over
+            // later.
             return Ok(());
         }
         match self.transfer(successors).await {

@@ -90,9 +90,9 @@ impl Lead {
         })
     }
 
-    /// Chooses the best of `candidates` to lead instead of this node. Voters that answer
-    /// come first, then those that are not drained, then those that keep up by their turns, then
-    /// those with the most of the log.
+    /// Chooses the best of `candidates` to lead instead of this node. The criteria, most important
+    /// first: the voter answers; it is not drained; it keeps up and has the earliest turn (only
+    /// with several partitions); it has the most of the log.
     fn successor(&self, candidates: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
         let members = self.group.progress().members;
         let members = members.ok_or(AdminError::NotLeader(self.partition))?;

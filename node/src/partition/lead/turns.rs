@@ -7,9 +7,9 @@ use huntlog_raft::{NodeId, PartitionId};
 /// Returns the position of `node` in the order of `partition`, from 0; a node that is not among
 /// the `voters` comes last.
 ///
-/// The first place rotates with the partition. The others rotate among the partitions that have
-/// the same first node, so that the survivors share that node's leaderships evenly. The order of
-/// partition 0 is by id, as in releases with one partition.
+/// The first place rotates with the partition. Among partitions with the same first node, the
+/// remaining places rotate too. So if that node fails, its leaderships spread evenly over the
+/// survivors. Partition 0 orders the voters by id, as in releases with one partition.
 pub(crate) fn turn_of(partition: PartitionId, voters: &BTreeSet<NodeId>, node: NodeId) -> usize {
     let (number, count) = (partition.0 as usize, voters.len());
     let mut order: Vec<_> = voters.iter().collect();

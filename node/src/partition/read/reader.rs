@@ -299,7 +299,7 @@ pub(in crate::partition) async fn earliest_offset(
     replica: &Arc<Replica>,
 ) -> Result<u64, ReadEventsError> {
     let mark = replica.tail().mark();
-    // Every hello asks this of every partition, and the answer rarely changes.
+    // Use the cached offset: every hello needs it for every partition, and it rarely changes.
     let known = *replica.earliest_read.lock();
     if let Some((index, offset)) = known
         && index == earliest_index(replica, mark)

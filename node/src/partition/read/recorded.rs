@@ -33,7 +33,7 @@ pub(in crate::partition) async fn fill_outcomes_from_log(
 /// Error of reading an outcome again.
 #[derive(Debug, thiserror::Error)]
 enum RecordedOutcomeError {
-    /// The log does not reach that far back here, or could not be read.
+    /// This node's log does not reach back to the entry, or could not be read.
     #[error(transparent)]
     Read(#[from] ReadEventsError),
     /// The entry or its record does not decode.

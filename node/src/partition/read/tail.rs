@@ -76,8 +76,8 @@ impl Tail {
         }
     }
 
-    /// Adds the entry just applied. The largest window makes room for it, so a busy partition
-    /// can use the whole budget, but cannot push out the entries of a quiet one.
+    /// Adds the entry just applied. Room is made by evicting from the largest window. So a busy
+    /// partition can use the whole budget, but cannot evict the entries of a quiet one.
     pub fn push(&self, entry: AppliedEntry, mark: AppliedMark) {
         let mut windows = self.tails.0.write();
         let window = windows.entry(self.partition).or_default();

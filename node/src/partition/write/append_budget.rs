@@ -40,15 +40,15 @@ impl AppendBudget {
 const SHARE_UNITS_MAX: usize =
     limits::IN_FLIGHT_BYTES_PER_PARTITION_MAX / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN;
 
-/// One partition's share of an [`AppendBudget`]. A partition that is busy or stuck holds no more
-/// than it leaves free, or else a single append.
+/// One partition's share of an [`AppendBudget`]. Even a busy or stuck partition may hold only as
+/// much of the budget as remains free. A single append is exempt from that rule.
 pub(super) struct AppendShare {
     node: AppendBudget,
     /// `None` for a node's only partition.
     units: Option<Arc<Semaphore>>,
 }
 
-/// The room of one append in the node's budget and in its partition's share.
+/// The room reserved for one append in the node's budget and in its partition's share.
 pub(crate) type AppendRoom = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 impl AppendShare {

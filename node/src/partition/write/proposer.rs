@@ -145,7 +145,8 @@ struct Shared {
     has_proposed: Notify,
     /// Permits: one for each entry that is proposed but not applied yet.
     in_flight: Arc<Semaphore>,
-    /// Permits for the entries that need none of the node's shared permits.
+    /// Permits reserved for this partition. An entry that holds one needs none of the node's shared
+    /// permits.
     reserved: Arc<Semaphore>,
     /// True once the proposer is closed and every command answered.
     drained: watch::Sender<bool>,
@@ -163,7 +164,7 @@ struct Proposed {
     since: Instant,
     batch: Vec<Submission>,
     /// A reserved or shared permit. It is released when the callers are answered, so that a
-    /// partition without a quorum does not keep it from the others.
+    /// partition without a quorum does not withhold the permit from other partitions.
     _turn: OwnedSemaphorePermit,
 }
 

@@ -125,8 +125,8 @@ fn keep_whole(file: &fs::File) -> io::Result<()> {
     Ok(())
 }
 
-/// Repeats `attempt`, which opens a file, for as long as no file descriptor is free. For
-/// callers to which an error would be fatal. Blocks.
+/// Repeats `attempt`, which opens a file, for as long as no file descriptor is free. Meant for
+/// callers that would have to treat the error as fatal. Blocks.
 pub(crate) fn with_descriptor<T>(mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut waits = false;
     loop {

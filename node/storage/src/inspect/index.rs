@@ -214,7 +214,7 @@ impl Comparison<'_> {
         Ok(entries)
     }
 
-    /// Reads the entries at these places, which verifies that they have the expected ids.
+    /// Reads the entries at these locations, and verifies that they have the expected ids.
     fn follow(
         &mut self,
         partition: PartitionId,

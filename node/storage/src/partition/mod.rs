@@ -274,8 +274,8 @@ impl PartitionLog {
         self.partition.live.read().state.history.clone()
     }
 
-    /// The closed segments, oldest first, and the size of the open segment in bytes. Waits
-    /// for the write under way.
+    /// The closed segments, oldest first, and the size of the open segment in bytes. Blocks
+    /// until any write in progress is done.
     pub fn segments(&self) -> (Vec<ClosedSegment>, u64) {
         let engine = self.pipeline().writer.engine.lock();
         let closed = engine

@@ -25,8 +25,8 @@ pub(crate) struct Head {
 /// The segments of the log, oldest first.
 pub(crate) struct Chain {
     pub heads: Vec<Head>,
-    /// The end of the oldest segment's predecessor, which is gone; `None` if there never was
-    /// one.
+    /// The end of the removed segment that preceded the oldest one; `None` if the oldest
+    /// segment never had a predecessor.
     missing: Option<Position>,
 }
 

@@ -147,7 +147,7 @@ pub(crate) fn recover(
         seal(context, number, recovered.engine.closed())?;
     }
     remove_strays(context, &numbers, &kept)?;
-    // Remove released segments at once: on a full disk, the start needs their space.
+    // Remove released segments at once: on a full disk, startup needs their space.
     let released = std::iter::from_fn(|| recovered.engine.take_released());
     let released: Vec<u64> = released.map(|segment| segment.number).collect();
     remove_segments(context, &released)?;

@@ -182,8 +182,8 @@ impl Catalogue {
             .map_err(io("rename", temporary))?;
         if let Err(error) = with_descriptor(|| files.sync_dir(DIR)) {
             // Undo the publication by removing the file. But keep the file if the catalogue
-            // already lists its name: it has then replaced a snapshot of the same state, which
-            // may be in use.
+            // already lists its name: the file has then replaced a snapshot of the same state,
+            // which may be in use.
             if !self.contains(info) {
                 files.remove(&name).ok();
             }

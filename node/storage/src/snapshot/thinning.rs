@@ -46,7 +46,8 @@ pub(super) fn surplus(indexes: &[u64], history: &[Range<u64>]) -> Vec<u64> {
     surplus
 }
 
-/// The distance between a snapshot's neighbours, in proportion to its age.
+/// The gap that removing a snapshot would leave between its neighbours, divided by the
+/// snapshot's age.
 #[expect(clippy::cast_precision_loss, reason = "only compared")]
 fn spread(kept: &[u64], at: usize, newest: u64) -> f64 {
     let before = if at == 0 { 0 } else { kept[at - 1] };

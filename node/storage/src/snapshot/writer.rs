@@ -33,7 +33,7 @@ impl std::fmt::Debug for SnapshotWriter {
 /// A file that is removed unless it is published.
 pub(super) struct TemporaryFile {
     pub(super) catalogue: Arc<Catalogue>,
-    /// The log of the partition whose state it holds.
+    /// The log of the partition whose state the file holds.
     pub(super) log: PartitionLog,
     file: Arc<dyn File>,
     name: String,

@@ -1,6 +1,6 @@
 //! Fuzz tests of whole data directories, in which bytes and files are changed at random.
-//! Each directory opens with all acknowledged data, or is refused with the file named. No
-//! wrong data is ever returned, and an inspection comes to the same result.
+//! Each directory opens with all acknowledged data, or is refused with an error that names the
+//! file. No wrong data is ever returned, and an inspection comes to the same result.
 //! `PROPTEST_CASES` makes the run longer.
 
 use crate::samples::{append, entries, entry, id, small_segments, vote, wait};
@@ -137,7 +137,7 @@ impl Deed {
         let all = files.names();
         let content = |name: &str| files.bytes(name).unwrap();
         let own = content(name);
-        // An empty file still has one place to write at.
+        // The end of the file is a valid position too, so even an empty file has one.
         let place = |at: Index| at.index(own.len() + 1);
         let replace = |range: std::ops::Range<usize>, by: &[u8]| {
             files.tamper(name, |bytes| drop(bytes.splice(range, by.iter().copied())));

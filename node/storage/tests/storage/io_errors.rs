@@ -25,7 +25,7 @@ fn options() -> Options {
     }
 }
 
-/// The life of a storage: its files, the submitted operations, and the number of
+/// The state of one test run: the storage's files, the submitted operations, and the number of
 /// acknowledged ones.
 struct Life {
     files: SimFiles,

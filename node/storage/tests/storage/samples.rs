@@ -37,7 +37,7 @@ pub(crate) fn vote(term: u64) -> Vote {
     }
 }
 
-/// Small segments, so that tests meet many of them.
+/// Options with small segments, so that a test's log spans many of them.
 pub(crate) fn small_segments() -> Options {
     Options {
         segment_bytes: 4096,

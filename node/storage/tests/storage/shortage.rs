@@ -264,7 +264,7 @@ fn starts_on_a_full_disk_leave_nothing_behind_and_say_what_it_lacks() {
     let used = storage.disk_space().unwrap();
     let used = used.total_bytes - used.free_bytes;
     drop(storage);
-    // First leave enough space for part of a start, then none.
+    // First leave too little free space to complete startup, then none at all.
     for free in [10_000, 0] {
         let (files, index) = (files.fork(1), index.fork());
         files.tamper_remove("reserve");

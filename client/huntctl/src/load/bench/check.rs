@@ -18,7 +18,7 @@ pub(super) struct Acknowledged {
     sequences: Vec<Vec<u64>>,
     /// The number of events in each batch.
     batch: u64,
-    /// Offsets before the first batches, from which the logs are read.
+    /// The offsets at which reading starts in each partition; they precede the first batches.
     from_offsets: Offsets,
     end_offsets: Offsets,
 }
@@ -52,7 +52,8 @@ impl Acknowledged {
         }
     }
 
-    /// Adds batches, each as (session, sequence). `end_offsets` follow their last events.
+    /// Adds batches, each as (session, sequence). `end_offsets` are the offsets just after the
+    /// batches' last events.
     pub(super) fn add(
         &mut self,
         batches: impl IntoIterator<Item = (usize, u64)>,

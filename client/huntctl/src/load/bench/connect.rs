@@ -29,8 +29,8 @@ pub(super) fn reserve_descriptors(connections: u16) -> Result<(), Failure> {
 }
 
 pub(super) async fn run(target: &Target, bench: &ConnectArguments) -> Result<Report, Failure> {
-    // One process does the handshakes of all clients. With the usual limits on an attempt, it
-    // would give up on those that wait for its own CPU.
+    // This one process performs the handshakes of all clients. With the usual time limits per
+    // attempt, it would abandon handshakes that are only waiting for its own CPU.
     let options = ClientOptions {
         connect_timeout: target.options.timeout,
         answer_timeout: target.options.timeout,

@@ -153,9 +153,9 @@ pub(super) async fn run(target: &mut Target, bench: &FailoverArguments) -> Resul
     })
 }
 
-/// Kills the leader of partition 0, and restarts it once all partitions acknowledge appends
-/// again. Returns the time from the kill until the last of that node's partitions did so, and the
-/// longest append of the other partitions in microseconds.
+/// Kills the leader of partition 0, and restarts it once all partitions acknowledge appends again.
+/// Returns the time from the kill until all partitions that the node led had recovered, and the
+/// longest append latency in the other partitions, in microseconds.
 async fn fail_over(
     target: &mut Target,
     writers: &[Arc<Writer>],

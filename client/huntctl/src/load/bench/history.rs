@@ -57,7 +57,8 @@ pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Repor
     Ok(report)
 }
 
-/// Takes the events to read from one partition after the other. Fails if there are too few.
+/// Plans the ranges to read, taking events from one partition after another. Fails if the cluster
+/// has too few events.
 async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range>, Failure> {
     let (from, stale) = (bench.from, bench.stale);
     let (mut ranges, mut left) = (Vec::new(), bench.history.events);

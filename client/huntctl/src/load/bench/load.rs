@@ -33,8 +33,8 @@ const OVERTIME: Duration = Duration::from_secs(10);
 pub(super) struct Load {
     /// The producers, pinned to the partitions of the load in turn.
     pub producers: Arc<[Producer]>,
-    /// The number of producers that share the requests in flight of one of `--sessions`, so
-    /// that as much is in flight over several partitions as over one.
+    /// The number of producers that make up one of the `--sessions`. They share its in-flight
+    /// limit, so that the total in flight is the same with several partitions as with one.
     spread: usize,
     arguments: LoadArguments,
 }

@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_mins(2);
 /// The interval at which a node's state is polled, because there is no event to wait for.
 const POLL: Duration = Duration::from_millis(5);
 
-/// The days for which the certificates are valid: so many that no node warns of their expiry.
+/// The validity of the certificates, in days: long enough that no node warns of their expiry.
 const CERTIFICATE_DAYS: u16 = 365;
 
 /// A cluster that is killed and removed when this value is dropped.
@@ -141,8 +141,8 @@ impl Spawned {
         Ok(began.elapsed())
     }
 
-    /// Waits until the nodes agree on all leaders, and no node leads two partitions more than
-    /// another. Returns the position of each partition's leader.
+    /// Waits until the nodes agree on all leaders, and the numbers of partitions that they lead
+    /// differ by at most one. Returns the position of each partition's leader.
     pub(super) async fn even_leaders(
         &mut self,
         options: &ClientOptions,

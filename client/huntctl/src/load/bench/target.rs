@@ -36,7 +36,8 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Spawns a cluster, which ignores the user's credentials, or takes that of `destination`.
+    /// Spawns a cluster if requested, and otherwise uses the cluster at `destination`. The user's
+    /// credentials are ignored for a spawned cluster.
     pub(super) async fn prepare(
         destination: impl FnOnce() -> Result<Destination, Failure>,
         options: &ClientOptions,

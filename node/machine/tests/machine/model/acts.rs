@@ -215,9 +215,9 @@ pub(super) fn make_batch(
     made
 }
 
-/// Generates entries. In half of the cases they begin by setting up sessions and hunts,
-/// so that most random acts make sense. The other cases try acts without any set-up.
-/// A quarter of the logs are those of partition 0 of two, which has hunt `h` but not `g`.
+/// Generates entries. In half of the cases they begin by setting up sessions and hunts, so that
+/// most random acts make sense. The other cases try acts without any set-up. A quarter of the logs
+/// belong to the first of two partitions, which owns hunt `h` but not `g`.
 pub(crate) fn any_entries() -> impl Strategy<Value = Vec<(u64, Vec<Act>)>> {
     let act = |session, sequence, events| Act::Batch {
         session,

@@ -1,5 +1,5 @@
-//! Random logs, decided a second time by a model that is as simple as possible: it keeps
-//! every batch for ever, keeps hunts in plain lists, and sorts the scoreboard each time.
+//! Random logs, applied by both the machine and a minimal reference model. The model keeps every
+//! batch for ever, keeps hunts in plain lists, and sorts the scoreboard each time.
 //!
 //! Guards I3 (a batch applies once), I4 (fencing), I5 (offsets and revisions
 //! without gaps, sequences in order), I7 (a replay decides the same), I8 (a
@@ -156,7 +156,7 @@ proptest! {
     }
 }
 
-/// The random logs would prove little if they reached only a few decisions.
+/// The random logs would prove little if they covered only a few of the possible outcomes.
 #[test]
 fn the_random_logs_reach_every_decision() {
     let mut runner = TestRunner::deterministic();

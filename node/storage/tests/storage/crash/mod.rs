@@ -31,7 +31,7 @@ fn run(seeds: std::ops::Range<u64>, faults: Faults) -> u64 {
     points
 }
 
-/// Runs one of four parts, in parallel with the others. Together they go through more than
+/// Runs one of the suite's four parallel parts. Together they cover more than
 /// 10,000 crash points.
 fn part(number: u64) {
     let seeds = std::env::var("CRASH_SEEDS")

@@ -325,11 +325,19 @@ pub const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of entries that the proposer has handed to Raft and that are not applied
 /// yet.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
-/// Number of entries that a partition can have in flight whatever the others do.
-pub const ENTRIES_IN_FLIGHT_RESERVED: usize = 2;
-/// Number of additional entries in flight, shared by a node's partitions. A higher limit would only
-/// produce smaller entries, and each entry has a fixed cost.
-pub const ENTRIES_IN_FLIGHT_SHARED: usize = ENTRIES_IN_FLIGHT_MAX - ENTRIES_IN_FLIGHT_RESERVED;
+/// The same limit while another partition of the node is active. More entries in flight
+/// would be smaller ones, and each has a fixed cost.
+pub const ENTRIES_IN_FLIGHT_BESIDE_OTHERS: usize = 2;
+/// Factor by which a partition's recent bytes have to exceed another's for that one to be cold.
+pub const HOT_TO_COLD_RATIO: u128 = 8;
+/// The smallest value of [`ENTRY_BYTES_TARGET`] beside a cold partition, whose entries queue behind
+/// this one's at the disk and on the connections to peers.
+pub const ENTRY_BYTES_TARGET_BESIDE_COLD: usize = 128 * KIB;
+/// The same target for each millisecond of the partition's fastest commit. Slow disks and long
+/// links thus leave a partition 64 MiB/s.
+pub const ENTRY_BYTES_TARGET_PER_COMMIT_MS: usize = 32 * KIB;
+/// Time without an entry after which a partition no longer counts as active.
+pub const PARTITION_IDLE: Duration = Duration::from_secs(1);
 
 /// Maximum size of one outcome in the answer to a batch: two ids, some numbers, framing, and a
 /// fixed allowance for names of unlocked clues. Names beyond the allowance count towards

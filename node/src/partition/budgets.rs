@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
+use super::activity::Activity;
 use super::keep::SnapshotTurns;
 use super::read::Tails;
 use crate::limits;
@@ -19,8 +20,8 @@ pub struct Budgets {
     /// The budget, in bytes, for entries that readers keep in memory from one message to
     /// the next.
     pub(super) entries_kept: Arc<Semaphore>,
-    /// Permits for entries in flight, beyond those reserved for each partition.
-    pub(super) entries_in_flight: Arc<Semaphore>,
+    /// The active partitions, which limit each other's entries in flight.
+    pub(super) activity: Arc<Activity>,
     pub(super) snapshots: Arc<SnapshotTurns>,
 }
 
@@ -31,7 +32,7 @@ impl Default for Budgets {
             tails: Tails::default(),
             disk_reads: permits(limits::DISK_READS_MAX),
             entries_kept: permits(limits::ENTRIES_KEPT_BYTES_MAX),
-            entries_in_flight: permits(limits::ENTRIES_IN_FLIGHT_SHARED),
+            activity: Arc::default(),
             snapshots: Arc::default(),
         }
     }

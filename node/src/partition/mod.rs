@@ -7,6 +7,7 @@
 //! | `lead` | leadership |
 //! | `keep` | snapshots and retention |
 
+mod activity;
 mod budgets;
 mod error;
 mod gauges;
@@ -356,6 +357,11 @@ impl Partition {
         command: EncodedCommand,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
         self.submit_traced(command, None)
+    }
+
+    /// Whether this partition has applied no entry for [`limits::PARTITION_IDLE`].
+    pub(crate) fn is_idle(&self) -> bool {
+        self.replica.budgets.activity.is_idle(self.id())
     }
 
     /// Reserves room for an append of `bytes` that is forwarded to the leader.

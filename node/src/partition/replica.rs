@@ -291,6 +291,9 @@ fn mark_of(machine: &Machine) -> AppliedMark {
 impl ApplyObserver for Replica {
     fn applied(&self, entry: AppliedEntry, machine: &Machine, took: Duration) {
         self.clock.note_applied(self.log.id(), entry.time_ms);
+        self.budgets
+            .activity
+            .note_entry(self.log.id(), entry.data.len());
         self.level.store(machine.view().level(), Ordering::Relaxed);
         self.bytes_since_snapshot
             .fetch_add(entry.data.len() as u64, Ordering::Relaxed);

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::append_budget::{AppendBudget, AppendRoom, AppendShare};
 use super::clock::TimeJump;
 use crate::limits;
+use crate::partition::activity::Neighbours;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::read::fill_outcomes_from_log;
 use crate::partition::replica::Replica;
@@ -25,6 +26,9 @@ use huntlog_raft::{Answered, Group, MemberNode, NodeId, Proposal, Unanswered};
 /// The number of entries that can be in flight at a time.
 #[expect(clippy::cast_possible_truncation, reason = "a small number")]
 const ALL_PLACES: u32 = limits::ENTRIES_IN_FLIGHT_MAX as u32;
+/// The permits that an entry takes while another partition is active.
+#[expect(clippy::cast_possible_truncation, reason = "a small number")]
+const PLACES_BESIDE_OTHERS: u32 = ALL_PLACES / limits::ENTRIES_IN_FLIGHT_BESIDE_OTHERS as u32;
 
 /// A command that is committed and applied.
 #[derive(Debug)]
@@ -145,9 +149,8 @@ struct Shared {
     has_proposed: Notify,
     /// Permits: one for each entry that is proposed but not applied yet.
     in_flight: Arc<Semaphore>,
-    /// Permits reserved for this partition. An entry that holds one needs none of the node's shared
-    /// permits.
-    reserved: Arc<Semaphore>,
+    /// The shortest time from a proposal to its commit so far.
+    fastest_commit: Mutex<Option<Duration>>,
     /// True once the proposer is closed and every command answered.
     drained: watch::Sender<bool>,
     budget: AppendShare,
@@ -163,9 +166,6 @@ struct Queue {
 struct Proposed {
     since: Instant,
     batch: Vec<Submission>,
-    /// A reserved or shared permit. It is released when the callers are answered, so that a
-    /// partition without a quorum does not withhold the permit from other partitions.
-    _turn: OwnedSemaphorePermit,
 }
 
 /// Guard that keeps new commands from being proposed. Nothing is in flight while it exists.
@@ -200,7 +200,7 @@ impl Proposer {
                 proposed: Mutex::default(),
                 has_proposed: Notify::new(),
                 in_flight: Arc::new(Semaphore::new(limits::ENTRIES_IN_FLIGHT_MAX)),
-                reserved: Arc::new(Semaphore::new(limits::ENTRIES_IN_FLIGHT_RESERVED)),
+                fastest_commit: Mutex::default(),
                 drained: watch::Sender::new(false),
                 budget: AppendShare::new(budget, partitions),
                 metrics,
@@ -295,8 +295,9 @@ impl Proposer {
             }
             // Take an in-flight permit only once there is work: `hold_appends` needs all
             // permits, so an idle proposer must not hold one.
-            let place = self.next_place(parts).await;
-            let batch = self.next_batch();
+            let (places, target_bytes) = self.entry_share(&parts.replica);
+            let place = self.next_place(parts, places).await;
+            let batch = self.next_batch(target_bytes);
             if parts.quorum.is_lost() {
                 refuse(batch, &WriteError::NoLeader, &self.shared.metrics);
             } else if !batch.is_empty() {
@@ -347,25 +348,30 @@ impl Proposer {
         }
     }
 
+    /// Returns the number of in-flight permits that the next entry takes, and its target size in
+    /// bytes. Beside a cold partition, entries are few and small, so that a hot partition's backlog
+    /// waits in its own queue, and not in those that all partitions share (I15).
+    fn entry_share(&self, replica: &Replica) -> (u32, usize) {
+        match replica.budgets.activity.neighbours_of(replica.log().id()) {
+            Neighbours::Idle => (1, limits::ENTRY_BYTES_TARGET),
+            Neighbours::Active => (PLACES_BESIDE_OTHERS, limits::ENTRY_BYTES_TARGET),
+            Neighbours::Cold => {
+                let commit = self.shared.fastest_commit.lock().unwrap_or_default();
+                (PLACES_BESIDE_OTHERS, target_beside_cold(commit))
+            }
+        }
+    }
+
     /// Waits for the permits to put another entry in flight.
     ///
     /// If a leader is cut off while all permits are taken, none is released: openraft answers
     /// the entries in flight only once it hears of another leader. Meanwhile queued commands
     /// are refused as not appended, so that callers can go elsewhere.
-    async fn next_place(&self, parts: &ProposerParts) -> [OwnedSemaphorePermit; 2] {
-        let shared = &parts.replica.budgets.entries_in_flight;
+    async fn next_place(&self, parts: &ProposerParts, places: u32) -> OwnedSemaphorePermit {
         loop {
-            let permits = async {
-                let place = self.shared.in_flight.clone().acquire_owned().await;
-                let turn = tokio::select! {
-                    biased;
-                    turn = self.shared.reserved.clone().acquire_owned() => turn,
-                    turn = shared.clone().acquire_owned() => turn,
-                };
-                [place, turn].map(|permit| permit.expect("these semaphores are never closed"))
-            };
+            let permits = self.shared.in_flight.clone().acquire_many_owned(places);
             match tokio::time::timeout(limits::QUORUM_CHECK_INTERVAL, permits).await {
-                Ok(permits) => return permits,
+                Ok(permits) => return permits.expect("this semaphore is never closed"),
                 Err(_) if parts.quorum.holds() => {}
                 Err(_) => {
                     let waiting = std::mem::take(&mut self.shared.queue.lock().waiting);
@@ -391,9 +397,9 @@ impl Proposer {
 
     /// Takes as many queued commands as fit into one entry. The result is empty if the queued
     /// commands have been refused in the meantime.
-    fn next_batch(&self) -> Vec<Submission> {
+    fn next_batch(&self, target_bytes: usize) -> Vec<Submission> {
         let mut queue = self.shared.queue.lock();
-        let count = entry_fill(&queue.waiting);
+        let count = entry_fill(&queue.waiting, target_bytes);
         let batch = queue.waiting.drain(..count).collect();
         self.shared
             .metrics
@@ -408,7 +414,7 @@ impl Proposer {
         parts: &ProposerParts,
         number: u64,
         mut batch: Vec<Submission>,
-        [place, turn]: [OwnedSemaphorePermit; 2],
+        place: OwnedSemaphorePermit,
     ) {
         let replica = &parts.replica;
         replica.clock().known(replica.log().id()).await;
@@ -433,11 +439,7 @@ impl Proposer {
         for submission in &mut batch {
             submission.enter_stage(Stage::Commit, since);
         }
-        let proposed = Proposed {
-            since,
-            batch,
-            _turn: turn,
-        };
+        let proposed = Proposed { since, batch };
         self.shared.proposed.lock().insert(number, proposed);
         self.shared.has_proposed.notify_one();
         let entry = ProposedEntry {
@@ -468,6 +470,9 @@ impl Proposal for ProposedEntry {
             .proposer
             .commit_seconds
             .observe(now - self.since);
+        let mut fastest = self.shared.fastest_commit.lock();
+        *fastest = Some(fastest.unwrap_or(Duration::MAX).min(now - self.since));
+        drop(fastest);
         if let Some(proposed) = self.shared.proposed.lock().get_mut(&self.number) {
             for submission in &mut proposed.batch {
                 submission.enter_stage(Stage::Apply, now);
@@ -489,21 +494,30 @@ impl Proposal for ProposedEntry {
 
 /// Returns the number of waiting commands, from the front, that make up the next entry. An
 /// over-large command gets an entry of its own.
-fn entry_fill(waiting: &VecDeque<Submission>) -> usize {
+fn entry_fill(waiting: &VecDeque<Submission>, target_bytes: usize) -> usize {
     let mut bytes = 0;
     let mut events = 0;
     let mut count = 0;
     for submission in waiting {
         bytes += submission.command.bytes().len();
         events += u64::from(submission.command.events());
-        if count > 0
-            && (bytes > limits::ENTRY_BYTES_TARGET || events > limits::ENTRY_EVENTS_TARGET as u64)
-        {
+        if count > 0 && (bytes > target_bytes || events > limits::ENTRY_EVENTS_TARGET as u64) {
             break;
         }
         count += 1;
     }
     count
+}
+
+/// Returns an entry's target size beside a cold partition, in bytes.
+fn target_beside_cold(fastest_commit: Duration) -> usize {
+    let commit_ms = usize::try_from(fastest_commit.as_millis()).unwrap_or(usize::MAX);
+    commit_ms
+        .saturating_mul(limits::ENTRY_BYTES_TARGET_PER_COMMIT_MS)
+        .clamp(
+            limits::ENTRY_BYTES_TARGET_BESIDE_COLD,
+            limits::ENTRY_BYTES_TARGET,
+        )
 }
 
 fn answer(
@@ -582,5 +596,16 @@ impl From<Unanswered> for WriteError {
             Unanswered::LeadershipLost => Self::LeadershipLost,
             Unanswered::Stopped(_) => Self::NodeFailed,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_beside_a_cold_partition_grow_with_the_time_of_a_commit() {
+        let target_kib = |ms| target_beside_cold(Duration::from_millis(ms)) >> 10;
+        assert_eq!([0, 4, 10, 500].map(target_kib), [128, 128, 320, 1024]);
     }
 }

@@ -371,6 +371,8 @@ impl MemberChanger {
             .filter(|(id, _)| **id != own.node_id)
             .map(async |(id, node)| {
                 let silent = match greet_member(&own, self.state.peers(), *id, node).await {
+                    // A node that has just been added is still starting its partitions.
+                    Ok(answer) if answer.levels.is_empty() => return Some(*id),
                     Ok(answer) if runs_partition(&answer, PartitionId(0)) => return Some(*id),
                     Ok(_) => "it does not run partition 0".to_owned(),
                     Err(silent) => silent,

@@ -50,6 +50,17 @@ const STORAGE_FAILS: &[Said] = &[
     said("a snapshot is damaged and set aside", DISK),
     said("the snapshot's header is damaged", ANYTHING),
 ];
+/// The errors logged if replication reads the log from a failed disk. The node's exit also cancels
+/// a read that is under way.
+const READS_FAIL: &[Said] = &[
+    said("when Read Logs: ", READ_CAUSES),
+    said(
+        "RaftCore received Notification::StorageError: when Read Logs: ",
+        READ_CAUSES,
+    ),
+    said("RaftCore::main error: when Read Logs: ", READ_CAUSES),
+];
+const READ_CAUSES: &[&str] = &["Input/output error", "was cancelled"];
 /// The error logged, in every release, if openraft stops before it answers a query for its
 /// state. A stale read makes this query to learn when the node last heard from the leader.
 const UNANSWERED: Said = said("openraft::raft::Raft<_, _>::with_raft_state: ", ANYTHING);
@@ -113,10 +124,10 @@ const fn said(begins: &'static str, because: &'static [&'static str]) -> Said {
 }
 
 /// The node's syncs fail. They also fail in a power cut, because the disk is shut down
-/// before the node is killed.
+/// before the node is killed. A node that is just starting finds its directory unwritable.
 static DISK_FAILS: Expected = Expected {
-    statuses: &[FAILED],
-    errors: &[STORAGE_FAILS, RAFT_STOPS, INDEX_BEHIND],
+    statuses: &[FAILED, LACKING],
+    errors: &[STORAGE_FAILS, READS_FAIL, RAFT_STOPS, INDEX_BEHIND],
     panics: CORE_ENDED,
 };
 static DISK_FULL: Expected = Expected {
@@ -222,6 +233,18 @@ mod tests {
                 !of_the_disk,
                 "{fault:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_failing_disk_explains_a_failed_read_but_not_damage() {
+        for (cause, unexpected) in [
+            ("reading 6.segment failed: Input/output error", false),
+            ("task 1119 was cancelled", false),
+            ("6.segment is damaged", true),
+        ] {
+            let message = format!("RaftCore::main error: when Read Logs: {cause}");
+            assert_eq!(is_unexpected(Fault::PowerCut, &message, ""), unexpected);
         }
     }
 

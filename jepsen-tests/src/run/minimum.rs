@@ -14,7 +14,7 @@ use crate::names::name_of;
 enum Kind {
     /// A workload's main operations. The minimum for each is a quarter of the overall minimum.
     Write,
-    /// Operations that make up a fraction of the run's request rate.
+    /// Operations whose frequency is proportional to the run's request rate.
     Paced,
     /// Operations at intervals that do not depend on the rate.
     Timed,

@@ -19,7 +19,7 @@ pub const LOCAL: &str = "local";
 pub struct Identity {
     /// The name, as in the certificate `huntlog:client/NAME`.
     pub name: String,
-    /// The roles, which decide the methods.
+    /// The roles, which determine the RPCs that the identity may call.
     pub roles: BTreeSet<Role>,
     /// The hunts that the roles apply to.
     pub hunts: Scope,

@@ -51,7 +51,7 @@ pub(super) fn count_overload(context: &NodeContext, partition: PartitionId, erro
     }
 }
 
-/// Builds the command of a batch of `bytes` that this node is to propose.
+/// Builds the command that this node will propose for `batch`, whose encoded size is `bytes`.
 pub(super) fn batch_to_propose(
     context: &NodeContext,
     partition: &Partition,

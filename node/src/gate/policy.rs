@@ -74,7 +74,8 @@ impl Policy {
             Proof::Certificate(Holder::Client(name)) => {
                 named(name).ok_or_else(|| Unauthenticated::UnknownName(name.clone()))?
             }
-            // A node has no role. It only asks for the status of a node that is to be added.
+            // A node's certificate grants no access role. A leader uses it on the client port only
+            // to ask a joining node for its status.
             Proof::Certificate(node @ Holder::Node(_)) => &Arc::new(Identity {
                 name: node.to_string(),
                 ..Identity::default()

@@ -123,7 +123,8 @@ impl Pipeline {
         wrote || indexed
     }
 
-    /// Announces work to a caller that drives the steps; threads notice it themselves.
+    /// Reports new work, if the caller runs the pipeline step by step. Background threads need no
+    /// such report.
     pub(crate) fn wake(&self) {
         if let Driver::Caller(Some(hook)) = &self.driver {
             hook();

@@ -67,7 +67,7 @@ impl Group {
         })
     }
 
-    /// Checks I1 at the end of a run, against the disks as they were at each check.
+    /// Checks I1 against the states of the disks that were captured during the run.
     pub(super) fn judge_disks(&mut self) -> Vec<String> {
         let mut violations = Vec::new();
         let voters = &self.shared.seen.lock().voters;

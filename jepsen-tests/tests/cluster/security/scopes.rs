@@ -158,7 +158,7 @@ async fn a_reader_sees_only_its_hunts() {
     };
     game.player(ann_in("a-1")).await.expect("in scope");
 
-    // The refusal of a named hunt does not tell whether the hunt exists.
+    // A refused request for a specific hunt does not reveal whether that hunt exists.
     for hunt in ["b-1", "b-2"] {
         assert_forbidden(game.player(ann_in(hunt)).await, "hunt");
         let request = v1::GetHuntRequest {

@@ -370,7 +370,8 @@ where
         }
     }
 
-    /// Polls for a queue whose oldest batch is past its deadline, or holds up too many refusals.
+    /// Polls for a queue whose oldest batch is past its deadline, or has too many refusals waiting
+    /// behind it.
     fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<usize> {
         let queues = || self.queues.iter().enumerate();
         if self.refusals >= limits::APPEND_STREAM_REFUSALS_MAX

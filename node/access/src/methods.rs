@@ -104,7 +104,7 @@ pub enum Permission {
     Watch,
     /// Reading any part of a hunt.
     Read,
-    /// Operating nodes.
+    /// Routine administration of nodes.
     Operate,
     /// Changing the cluster for good.
     Administer,

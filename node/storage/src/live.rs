@@ -36,8 +36,8 @@ pub(crate) struct Live {
     /// the index.
     pub claims: RangeSet,
     /// A counter that rises whenever entry locations become invalid: on a truncation, a purge
-    /// beyond the log, or a release of history. A reader compares it before and after a read
-    /// from the disk.
+    /// past the last entry, or the deletion of old history. A reader compares it before and after
+    /// a read from the disk.
     pub generation: u64,
 }
 

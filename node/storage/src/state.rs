@@ -12,9 +12,9 @@ use std::ops::Range;
 
 /// Consecutive entries of one leader in one term, from `first` to the start of the next run.
 ///
-/// Runs detect index lookups that return a truncated entry. A leader proposes only one entry
-/// per log index in a term, so the truncated entry's leader or term differs from the run that
-/// now covers its log index.
+/// A run exposes a stale lookup, which returns an entry that was truncated. A leader proposes only
+/// one entry per log index in a term, so that entry's leader or term differs from that of the run
+/// that now covers its log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Run {
     pub first: u64,

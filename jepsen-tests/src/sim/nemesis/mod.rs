@@ -1,8 +1,8 @@
 //! The nemesis injects faults. Their kinds and times follow from the seed.
 //!
-//! Faults overlap, and each undoes only its own effect when it ends. Some faults are only
-//! requested from a disk or from the simulated operator, and may never happen. So a fault is
-//! counted and recorded in the history only once it takes effect.
+//! Faults overlap, and each undoes only its own effect when it ends. For some faults, the nemesis
+//! merely asks a disk or the simulated operator to trigger them, which may never happen. So a fault
+//! is counted and recorded in the history only once it takes effect.
 
 mod machines;
 mod network;

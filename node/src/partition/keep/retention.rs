@@ -244,7 +244,7 @@ impl Keeper {
                 true => log_time_at(&replica, index),
                 false => stamp_of(log, index),
             };
-            // While the clocks are too far ahead of the log, nothing counts as too old.
+            // Nothing expires by age while the nodes' clocks are too far ahead of the log's time.
             let now_ms = replica.now_ms().ok();
             let last =
                 now_ms.and_then(|now_ms| retention.last_to_go(&kept, open_bytes, now_ms, time_of));

@@ -272,8 +272,8 @@ impl Proposer {
         Some(HeldAppends { _places: places })
     }
 
-    /// Refuses the commands that are still queued, as not appended. Called once they can no
-    /// longer be proposed. Callers of proposed commands learn that the outcome is unknown.
+    /// Fails the queued commands as NOT_APPLIED, once they can no longer be proposed. Commands
+    /// that were already proposed fail as UNKNOWN instead.
     pub(in crate::partition) fn refuse_queued(&self) {
         let waiting = std::mem::take(&mut self.shared.queue.lock().waiting);
         refuse(waiting, &WriteError::Stopping, &self.shared.metrics);

@@ -33,8 +33,8 @@ const OVERTIME: Duration = Duration::from_secs(10);
 pub(super) struct Load {
     /// The producers, pinned to the partitions of the load in turn.
     pub producers: Arc<[Producer]>,
-    /// The number of producers that make up one of the `--sessions`. They share its in-flight
-    /// limit, so that the total in flight is the same with several partitions as with one.
+    /// The number of producers per session. A session's producers share one in-flight limit, so
+    /// the total in flight does not depend on the number of partitions.
     spread: usize,
     arguments: LoadArguments,
 }

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
+    "huntlog/v1/group_service.proto",
     "huntlog/v1/event_service.proto",
     "huntlog/v1/hunt_service.proto",
     "huntlog/v1/admin_service.proto",
@@ -28,20 +29,21 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .codec_path("crate::codec::EventCodec")
         .extern_path(".huntlog.v1.ReadResponse", "crate::encoded::Page")
         .extern_path(".huntlog.v1.SubscribeResponse", "crate::encoded::Page")
+        .extern_path(".huntlog.v1.WorkResponse", "crate::encoded::WorkPage")
         .extern_path(".huntlog.v1", "crate::v1")
-        .compile_fds(event_service_alone(descriptors))?;
+        .compile_fds(services_with_events(descriptors))?;
     Ok(())
 }
 
-/// Returns the descriptors with `EventService` as the only service. Its code is generated
-/// a second time, with a type that keeps pages of events encoded.
-fn event_service_alone(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
+/// Returns the descriptors with only the services that send events. Their code is generated
+/// a second time, with types that keep the events encoded.
+fn services_with_events(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
     descriptors
         .file
         .retain(|file| file.package() != "huntlog.peer.v1");
     for file in &mut descriptors.file {
         file.service
-            .retain(|service| service.name() == "EventService");
+            .retain(|service| ["EventService", "GroupService"].contains(&service.name()));
     }
     descriptors
 }

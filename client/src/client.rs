@@ -159,6 +159,14 @@ impl Client {
         SubscriptionAll::start(&self.cluster, from, filter).await
     }
 
+    pub(crate) fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
+    pub(crate) fn pin(&self) -> Option<u32> {
+        self.pin
+    }
+
     fn pages<M>(&self) -> Pages<M> {
         Pages::new(
             Arc::clone(&self.cluster),
@@ -252,7 +260,7 @@ impl Client {
     }
 
     /// Sends `message` until a node answers it, within the client's time-out.
-    async fn ask<Q, A, F>(
+    pub(crate) async fn ask<Q, A, F>(
         &self,
         repeat: Repeat,
         message: Q,

@@ -29,6 +29,7 @@
 //!   All other bounds are in [`limits`].
 //! - **Quotas.** Once a quota has refused a batch, the client sends at the quota's rate.
 //! - **Partitions.** Each batch goes to the partition of its hunts. See [`Producer`].
+//! - **Durable groups.** Handlers in parallel, in order for each key. See [`Worker`].
 //! - **Finding the leader**, and continuing reads and subscriptions at another node when a
 //!   node fails.
 
@@ -40,11 +41,13 @@ mod credentials;
 mod dialer;
 mod error;
 pub mod event;
+mod groups;
 pub mod limits;
 mod options;
 mod read;
 mod routing;
 mod status;
+mod worker;
 
 pub use append::{Appended, EventAppended, Producer, Ticket, sequencer};
 pub use client::Client;
@@ -59,3 +62,4 @@ pub use read::{
     InvalidCursor, Reader, Start, StartAll, Subscription, SubscriptionAll, VectorCursor,
 };
 pub use routing::{narrow_filter, partition_of};
+pub use worker::{Delivery, Done, NotDone, Notice, Worker, WorkerOptions};

@@ -125,3 +125,25 @@ const _: () = assert!(BATCH_BYTES < MESSAGE_BYTES);
 /// The longest timeout that a batch can have. It is well below the hour for which the cluster
 /// remembers a session, so a session outlives every batch in progress.
 pub const TIMEOUT: Duration = Duration::from_mins(30);
+
+/// The most deliveries that a worker can have in hand in one partition.
+pub const WORKER_CREDIT: u32 = 4_096;
+
+/// The most deliveries whose effects share a batch.
+pub const ACKS_PER_BATCH: usize = 256;
+
+/// The most batches of effects that a worker has in flight in one partition. The more there are,
+/// the smaller they get.
+pub const EFFECT_BATCHES_IN_FLIGHT: usize = 4;
+
+/// The longest interval between two renewals of a worker's lease, and the longest wait for one.
+pub const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// The first and the longest time for which a worker takes nothing while its handler is unavailable.
+pub const REST: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
+
+/// The longest delay that a handler can ask for.
+pub const DELAY: Duration = Duration::from_hours(24);
+
+/// The longest reason of a failure that the cluster keeps, in bytes.
+pub const REASON_BYTES: usize = 200;

@@ -60,7 +60,7 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         Known::SequenceGap => Handling::Gap,
         Known::Fenced => Handling::Fenced,
         Known::SessionUnknown => Handling::SessionForgotten,
-        Known::RevisionMismatch | Known::NotHere => Handling::Decided,
+        Known::RevisionMismatch | Known::NotHere | Known::AckStale => Handling::Decided,
         Known::PayloadMismatch => Handling::Taken,
         Known::Invalid
         | Known::Unauthenticated

@@ -392,6 +392,66 @@ groups:
           description: "Its handler acts late, and a retention may delete events before it has them. Speed that handler up, or divide the hunts among several subscriptions."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#subscriber_lagging
+      - alert: HuntlogGroupLagging
+        expr: 'max by (job, group) (huntlog_group_lag_seconds) > 60'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A group has not settled an event that is more than a minute old"
+          description: "Its handlers act late, and a retention may delete events before it has them. Start workers if it has none, or more if they are busy. Resume it if it is paused. If keys fail, `huntctl group keys` has the reasons."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#group_lagging
+      - alert: HuntlogGroupKeysHeld
+        expr: 'sum by (job, group) (huntlog_group_held_keys) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Keys of a group wait for an operator"
+          description: "None of their events is delivered. Other keys go on. Read the reasons with `huntctl group keys`. Mend the handler and `release` the key, or `skip` the event. After PARKED_FULL, deal with the parked events first."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#group_keys_held
+      - alert: HuntlogGroupEventsParked
+        expr: 'sum by (job, group) (huntlog_group_parked_events) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A group has parked events"
+          description: "No handler has dealt with them. With 10,000 of them in a partition, keys are held instead. Read the reasons with `huntctl group parked list`. Mend the handler and `replay` them, or `discard` them."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#group_events_parked
+      - alert: HuntlogGroupStalled
+        expr: 'max by (job, group) (huntlog_group_stalled) > 0'
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A group has its limit of unfinished keys, and reads no further"
+          description: "Keys that do not fail get nothing either. No event is dropped. Mend the handler, then release or skip the held keys, or reset the group."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#group_stalled
+      - alert: HuntlogGroupGap
+        expr: 'sum by (job, group) (huntlog_group_gap_offsets) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Retention has deleted events that a group had not settled"
+          description: "No handler will get them. The group goes on after them. `huntctl group get` names the offsets. Keep history for longer than a group can lag. A reset of the group ends the warning."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#group_gap
+      - alert: HuntlogGroupDiffers
+        expr: 'max by (job) (huntlog_health{code="group_differs"} == 1)'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Some partitions lack a group, or have other settings for it"
+          description: "Workers stop where the group is missing, and events are treated differently where it differs. A change has failed in the middle. Run the same command again."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#group_differs
       - alert: HuntlogSubscribersDropped
         expr: 'increase(huntlog_subscribers_dropped_total[10m]) > 0'
         for: 0m

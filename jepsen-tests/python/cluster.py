@@ -5,7 +5,7 @@ import sys
 
 import grpc
 
-from stubs import admin_grpc, admin_pb, hunt_grpc, service_grpc
+from stubs import admin_grpc, admin_pb, group_grpc, hunt_grpc, service_grpc
 
 _OPTIONS = [
     ("grpc.max_send_message_length", -1),
@@ -28,6 +28,7 @@ class Node:
             self.channel = grpc.insecure_channel(address, options=_OPTIONS)
         self.events = service_grpc.EventServiceStub(self.channel)
         self.hunts = hunt_grpc.HuntServiceStub(self.channel)
+        self.groups = group_grpc.GroupServiceStub(self.channel)
         self.admin = admin_grpc.AdminServiceStub(self.channel)
 
     def leader_id(self) -> int:

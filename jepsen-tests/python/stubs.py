@@ -36,6 +36,8 @@ from huntlog.v1 import (  # noqa: E402, F401
     event_pb2 as event_pb,
     event_service_pb2 as service_pb,
     event_service_pb2_grpc as service_grpc,
+    group_service_pb2 as group_pb,
+    group_service_pb2_grpc as group_grpc,
     hunt_service_pb2 as hunt_pb,
     hunt_service_pb2_grpc as hunt_grpc,
 )

@@ -8,6 +8,7 @@ mod cluster;
 mod command;
 mod config;
 mod disk;
+mod groups;
 pub mod history;
 mod injection;
 mod interrupt;

@@ -296,6 +296,7 @@ impl Middlebox {
 fn is_stream(path: &str) -> bool {
     [
         "/AppendStream",
+        "/Work",
         "/InstallSnapshot",
         "/Read",
         "/Subscribe",

@@ -10,6 +10,7 @@ pub mod cli;
 pub mod cluster;
 pub mod config;
 mod gate;
+mod groups;
 pub mod host;
 pub mod limits;
 pub mod node;

@@ -655,6 +655,61 @@ const _: () = assert!(huntlog_storage::limits::SCRUB_STEP_BYTES < SCRUB_BYTES_PE
 /// Maximum size of a configuration file.
 pub const CONFIG_FILE_BYTES_MAX: usize = MIB;
 
+// Groups.
+
+/// The longest name of a group.
+pub const GROUP_NAME_BYTES_MAX: usize = 48;
+/// The longest name of a worker.
+pub const WORKER_NAME_BYTES_MAX: usize = 64;
+/// The most values in a group's filter.
+pub const GROUP_FILTER_VALUES_MAX: usize = 128;
+/// The longest reason that is kept of a failure, a hold or a pause.
+pub const GROUP_REASON_BYTES_MAX: usize = 200;
+/// The most deliveries that a worker has in hand, in one partition.
+pub const WORKER_CREDIT_MAX: u32 = 4_096;
+/// The number of a worker's settlements that are not in the log yet, at which deliveries wait.
+pub const UNCONFIRMED_MAX: usize = 8_192;
+/// The most settlements in one message: all that a worker can have to repeat when it attaches.
+pub const SETTLEMENTS_MAX: usize = UNCONFIRMED_MAX + WORKER_CREDIT_MAX as usize;
+/// The largest message of a worker's stream.
+pub const WORK_MESSAGE_BYTES_MAX: usize = 8 * MIB;
+/// The most acknowledgements in a batch.
+pub const BATCH_ACKS_MAX: usize = 256;
+/// The most keys in one report of a host.
+pub const RIDE_KEYS_MAX: usize = 8_192;
+/// The least time between two reports, and also the longest wait of a report for an entry. So a
+/// settlement is proposed within twice this time.
+pub const RIDE_INTERVAL: Duration = Duration::from_millis(10);
+/// The interval at which a floor is written that has only passed events of no interest.
+pub const IDLE_FLOOR_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval at which a host counts time against leases.
+pub const GROUP_TICK: Duration = Duration::from_millis(250);
+/// The time for which a worker's first message waits for a leader, and then for its host.
+pub const ATTACH_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The events that one group keeps in memory before their delivery.
+pub const LOOK_AHEAD_BYTES_MAX: usize = 16 * MIB;
+/// The same for all groups of a node. Each can exceed its part by one read.
+pub const LOOK_AHEAD_NODE_BYTES_MAX: usize = 128 * MIB;
+/// The time for which a look-ahead stays full before events are dropped for an idle worker's sake.
+pub const LOOK_AHEAD_STUCK_MS: u64 = 500;
+/// The largest event that a failing key keeps in memory, outside the look-ahead.
+pub const GROUP_KEPT_EVENT_BYTES_MAX: usize = KIB;
+/// The most parked events of a group that are replayed at a time.
+pub const GROUP_REPLAYS_MAX: usize = 32;
+/// The most keys whose events are found by the indexes of their hunts, instead of by a scan.
+pub const GROUP_NARROW_KEYS_MAX: usize = 16;
+/// The most log that is read to count a lag, on either side of the floor.
+pub const LAG_READ_BYTES_MAX: usize = 32 * MIB;
+/// The least time between two counts of a group's lag for the metrics.
+pub const LAG_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The most that a report or a worker's message says of one key.
+const KEY_REPORT_BYTES_MAX: usize = 2 * ID_BYTES_MAX + GROUP_REASON_BYTES_MAX + 72;
+const _: () = assert!(RIDE_KEYS_MAX * KEY_REPORT_BYTES_MAX + MIB / 2 <= COMMAND_BYTES_MAX);
+const _: () = assert!(SETTLEMENTS_MAX * KEY_REPORT_BYTES_MAX <= WORK_MESSAGE_BYTES_MAX);
+// A worker's session is named `group/GROUP/WORKER`.
+const _: () = assert!(GROUP_NAME_BYTES_MAX + WORKER_NAME_BYTES_MAX + 7 <= ID_BYTES_MAX);
+
 #[cfg(test)]
 mod tests {
     use super::*;

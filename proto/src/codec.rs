@@ -1,5 +1,5 @@
-//! The codec of `EventService`. It checks the decoded size of an append before prost
-//! decodes the append.
+//! The codec of `EventService` and `GroupService`. It checks the decoded size of an append before
+//! prost decodes the append.
 //!
 //! An empty event takes two bytes in a message and a hundred times as many once it is
 //! decoded. A message of 5 MiB could therefore take most of a gigabyte before any limit
@@ -60,10 +60,14 @@ impl<U: Message + Default + 'static> Decoder for EventDecoder<U> {
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        if TypeId::of::<U>() == TypeId::of::<v1::AppendRequest>() {
+        let limited = [
+            (TypeId::of::<v1::AppendRequest>(), APPEND_REQUEST),
+            (TypeId::of::<v1::WorkRequest>(), WORK_REQUEST),
+        ];
+        if let Some((_, fields)) = limited.iter().find(|(id, _)| *id == TypeId::of::<U>()) {
             // The buffer has the whole message in one chunk. A malformed message counts
             // as empty here, and prost reports it below.
-            let bytes = decoded_bytes(message.chunk()).unwrap_or_default();
+            let bytes = decoded_bytes(message.chunk(), fields).unwrap_or_default();
             if bytes > DECODED_BYTES_MAX {
                 return Err(Status::out_of_range("too many items"));
             }
@@ -122,18 +126,43 @@ const APPEND_REQUEST: &[Field] = &[Field {
             item_bytes: size_of::<v1::ExpectedRevision>(),
             fields: &[],
         },
+        Field {
+            tag: 6,
+            item_bytes: size_of::<v1::Receipt>(),
+            fields: &[],
+        },
     ],
 }];
 
+/// The same for a worker's message.
+const WORK_REQUEST: &[Field] = &[
+    Field {
+        tag: 1,
+        item_bytes: 0,
+        fields: &[Field {
+            tag: 7,
+            item_bytes: size_of::<v1::Receipt>(),
+            fields: &[],
+        }],
+    },
+    Field {
+        tag: 2,
+        item_bytes: size_of::<v1::Settlement>(),
+        fields: &[],
+    },
+];
+
+const _: () = assert!(size_of::<v1::Settlement>() <= size_of::<v1::Event>());
+
 /// Returns the decoded size of the messages within an append; 0 when the append is too
 /// short to reach the limit.
-fn decoded_bytes(append: &[u8]) -> Result<usize, DecodeError> {
+fn decoded_bytes(append: &[u8], fields: &[Field]) -> Result<usize, DecodeError> {
     // Each message takes at least two bytes when encoded, and at most the size of an
     // event when decoded.
     if append.len() / 2 * size_of::<v1::Event>() <= DECODED_BYTES_MAX {
         return Ok(0);
     }
-    items_bytes(append, APPEND_REQUEST)
+    items_bytes(append, fields)
 }
 
 fn items_bytes(mut message: &[u8], fields: &[Field]) -> Result<usize, DecodeError> {
@@ -173,14 +202,14 @@ mod tests {
     fn what_would_take_hundreds_of_megabytes_is_seen_before() {
         let events = field(2, &field(4, &[]).repeat(2_000_000));
         assert!(events.len() < 5 << 20);
-        let bytes = decoded_bytes(&events).expect("sound");
+        let bytes = decoded_bytes(&events, APPEND_REQUEST).expect("sound");
         assert!(bytes > 2_000_000 * size_of::<v1::Event>());
 
         // The sizes of all clues are added up, across events and across two `batch` fields.
         let definition = field(2, &[]).repeat(100_000);
         let event = field(4, &field(10, &field(1, &definition)));
         let twice = field(2, &event.repeat(10)).repeat(2);
-        let bytes = decoded_bytes(&twice).expect("sound");
+        let bytes = decoded_bytes(&twice, APPEND_REQUEST).expect("sound");
         assert!(bytes > 2_000_000 * size_of::<v1::Clue>());
     }
 
@@ -208,7 +237,7 @@ mod tests {
             };
             let append = field(2, &field(4, &event.encode_to_vec()).repeat(events));
             assert!(append.len() > 3 << 20, "{}", append.len());
-            let bytes = decoded_bytes(&append).expect("sound");
+            let bytes = decoded_bytes(&append, APPEND_REQUEST).expect("sound");
             assert!(bytes > 0 && bytes <= DECODED_BYTES_MAX, "{bytes}");
         }
     }

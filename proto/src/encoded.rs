@@ -1,6 +1,6 @@
-//! `EventService` as a node serves it, with the events of a page as encoded bytes. Events
-//! are encoded once, from the log. A node that gets them from another node passes them on
-//! unchanged.
+//! `EventService` and `GroupService` as a node serves them, with the events of a page as encoded
+//! bytes. Events are encoded once, from the log. A node that gets them from another node passes
+//! them on unchanged.
 
 use prost::bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{self, DecodeContext, WireType};
@@ -8,12 +8,18 @@ use prost::{DecodeError, Message};
 
 use crate::v1;
 
-#[allow(missing_docs, unused_qualifications, clippy::all, clippy::pedantic)]
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    unused_qualifications,
+    clippy::all,
+    clippy::pedantic
+)]
 mod generated {
     include!(concat!(env!("OUT_DIR"), "/encoded/huntlog.v1.rs"));
 }
 
-pub use generated::{event_service_client, event_service_server};
+pub use generated::{event_service_client, event_service_server, group_service_server};
 
 /// A page of events, which is a [`v1::ReadResponse`] on the wire: a nested message is encoded
 /// like a `bytes` field, so the events can stay encoded. A page without `end_offset` and
@@ -198,5 +204,81 @@ mod tests {
             let read = v1::ReadResponse::decode(&wire[..]).expect("it is one");
             assert_eq!(read.events, [event]);
         }
+    }
+}
+
+/// A [`v1::WorkResponse`] whose deliveries can stay encoded.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct WorkPage {
+    /// The fields that are not encoded yet, which can include deliveries.
+    pub head: v1::WorkResponse,
+    deliveries: Vec<u8>,
+}
+
+impl WorkPage {
+    /// Adds a delivery. Its events have the same field number as those of a page.
+    pub fn add_delivery<'a>(
+        &mut self,
+        receipt: &v1::Receipt,
+        events: impl Iterator<Item = &'a Events> + Clone,
+    ) {
+        let events_bytes: usize = events.clone().map(Events::size_bytes).sum();
+        let bytes = encoding::message::encoded_len(1, receipt) + events_bytes;
+        encoding::encode_key(1, WireType::LengthDelimited, &mut self.deliveries);
+        encoding::encode_varint(bytes as u64, &mut self.deliveries);
+        encoding::message::encode(1, receipt, &mut self.deliveries);
+        events.for_each(|event| self.deliveries.extend_from_slice(&event.0));
+    }
+
+    /// Returns the size of the encoded deliveries, in bytes.
+    #[must_use]
+    pub fn deliveries_bytes(&self) -> usize {
+        self.deliveries.len()
+    }
+
+    /// Returns the whole message.
+    ///
+    /// # Panics
+    /// When an event that was added is malformed.
+    #[must_use]
+    pub fn into_response(mut self) -> v1::WorkResponse {
+        self.head
+            .merge(&self.deliveries[..])
+            .expect("the events were encoded here");
+        self.head
+    }
+}
+
+impl From<v1::WorkResponse> for WorkPage {
+    fn from(head: v1::WorkResponse) -> Self {
+        Self {
+            head,
+            deliveries: Vec::new(),
+        }
+    }
+}
+
+impl Message for WorkPage {
+    fn encode_raw(&self, buf: &mut impl BufMut) {
+        self.head.encode_raw(buf);
+        buf.put_slice(&self.deliveries);
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        buf: &mut impl Buf,
+        ctx: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        self.head.merge_field(tag, wire_type, buf, ctx)
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.head.encoded_len() + self.deliveries.len()
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
     }
 }

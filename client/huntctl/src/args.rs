@@ -15,6 +15,7 @@ use crate::command::args::{
 };
 use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
+use crate::group::args::GroupCommand;
 use crate::load::args::{PlayArguments, ReplayArguments};
 use crate::load::bench::args::{BenchCommand, ClusterCommand::Connect};
 use crate::output::Format;
@@ -94,7 +95,11 @@ impl Arguments {
             _ => TIMEOUT,
         };
         let mut options = ClientOptions {
-            timeout: self.timeout.unwrap_or(default),
+            // The time limit of `group work` is that of its handlers.
+            timeout: self
+                .timeout
+                .filter(|_| !matches!(self.command, Command::Group(GroupCommand::Work(_))))
+                .unwrap_or(default),
             ..ClientOptions::default()
         };
         if matches!(
@@ -119,6 +124,9 @@ pub(crate) enum Command {
     /// Register, remove and show players.
     #[command(subcommand)]
     Player(PlayerCommand),
+    /// Manage durable groups of handlers, and work for one.
+    #[command(subcommand)]
+    Group(GroupCommand),
     /// Show the producers' sessions.
     #[command(subcommand)]
     Session(SessionCommand),
@@ -210,7 +218,10 @@ pub(crate) fn stray_variables(
     ];
     let names = environment.filter_map(|(name, _)| name.into_string().ok());
     let stray = names.filter(|name| {
-        name.starts_with("HUNTLOG_") && !name.contains("__") && !known.contains(&name.as_str())
+        name.starts_with("HUNTLOG_")
+            && !name.contains("__")
+            && !known.contains(&name.as_str())
+            && !crate::group::VARIABLES.contains(&name.as_str())
     });
     stray
         .map(|name| format!("nothing reads {name}; did you mean HUNTLOG_ENDPOINTS or HUNTLOG_LOG?"))

@@ -6,6 +6,7 @@ mod diagnose;
 mod document;
 mod exposition;
 mod failure;
+mod group;
 mod input;
 mod load;
 mod output;
@@ -82,6 +83,7 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Event(command) => event::run(&destination()?, format, command).await,
         Command::Hunt(command) => hunt::run(&destination()?, format, command).await,
         Command::Player(command) => player::run(&destination()?, format, command).await,
+        Command::Group(command) => group::run(&client()?, format, command, arguments.timeout).await,
         Command::Session(command) => session::run(&client()?, format, command).await,
         Command::Cluster(command) => cluster::run(&destination()?, format, command).await,
         Command::Member(command) => interruptible(member::run(&client()?, format, command)).await,

@@ -19,10 +19,12 @@ pub(crate) struct EncodedAppendRequest {
 pub(crate) fn encode_body(
     events: Vec<v1::Event>,
     expected_revisions: Vec<v1::ExpectedRevision>,
+    acks: Vec<v1::Receipt>,
 ) -> Bytes {
     v1::Batch {
         events,
         expected_revisions,
+        acks,
         ..Default::default()
     }
     .encode_to_vec()
@@ -69,9 +71,9 @@ mod tests {
         let expected = vec![event::expect_no_event("hunt")];
         let mut body = BytesMut::new();
         for event in &events {
-            body.put(encode_body(vec![event.clone()], vec![]));
+            body.put(encode_body(vec![event.clone()], vec![], vec![]));
         }
-        body.put(encode_body(vec![], expected.clone()));
+        body.put(encode_body(vec![], expected.clone(), vec![]));
         let encoded = encode_request(3, "session", 9, 12, &body.freeze()).encode_to_vec();
         let decoded = v1::AppendRequest::decode(&encoded[..]).expect("valid");
         assert_eq!(
@@ -84,6 +86,7 @@ mod tests {
                     sequence: 12,
                     events,
                     expected_revisions: expected,
+                    acks: Vec::new(),
                 }),
             }
         );

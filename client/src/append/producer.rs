@@ -166,7 +166,7 @@ impl Producer {
             .room(partition, bytes + limits::EVENT_OVERHEAD_BYTES)
             .await;
         let (caller, ticket) = Ticket::new();
-        let body = encode_body(vec![event], Vec::new());
+        let body = encode_body(vec![event], Vec::new(), Vec::new());
         self.send(
             partition,
             Work::Event(EncodedEvent {
@@ -188,7 +188,8 @@ impl Producer {
         &self,
         events: Vec<v1::Event>,
     ) -> Result<Ticket<Appended>, AppendError> {
-        self.submit(Numbering::Next, events, Vec::new()).await
+        self.submit(Numbering::Next, events, Vec::new(), Vec::new())
+            .await
     }
 
     /// Submits events as [`Self::append_batch`] does, on condition that the hunts in
@@ -202,7 +203,24 @@ impl Producer {
         events: Vec<v1::Event>,
         expected: Vec<v1::ExpectedRevision>,
     ) -> Result<Ticket<Appended>, AppendError> {
-        self.submit(Numbering::Next, events, expected).await
+        self.submit(Numbering::Next, events, expected, Vec::new())
+            .await
+    }
+
+    /// Submits events as [`Self::append_batch_expecting`] does, together with the acknowledgements
+    /// of a group's deliveries. A [`Worker`](crate::Worker) does this for its handlers. The session's
+    /// name must be `group/GROUP/NAME`. If any delivery is void, the whole batch is refused as
+    /// ACK_STALE.
+    ///
+    /// # Errors
+    /// As [`Self::append_batch`].
+    pub async fn append_acknowledging(
+        &self,
+        events: Vec<v1::Event>,
+        expected: Vec<v1::ExpectedRevision>,
+        acks: Vec<v1::Receipt>,
+    ) -> Result<Ticket<Appended>, AppendError> {
+        self.submit(Numbering::Next, events, expected, acks).await
     }
 
     /// Submits a batch under a fixed sequence, for programs that keep their batches on disk
@@ -225,7 +243,8 @@ impl Producer {
         events: Vec<v1::Event>,
         expected: Vec<v1::ExpectedRevision>,
     ) -> Result<Ticket<Appended>, AppendError> {
-        self.submit(Numbering::At(sequence), events, expected).await
+        self.submit(Numbering::At(sequence), events, expected, Vec::new())
+            .await
     }
 
     async fn submit(
@@ -233,6 +252,7 @@ impl Producer {
         numbering: Numbering,
         events: Vec<v1::Event>,
         expected: Vec<v1::ExpectedRevision>,
+        acks: Vec<v1::Receipt>,
     ) -> Result<Ticket<Appended>, AppendError> {
         let count = events.len();
         check_count(count)?;
@@ -253,7 +273,7 @@ impl Producer {
                 })?
             }
         };
-        let body = encode_body(events, expected);
+        let body = encode_body(events, expected, acks);
         if body.len() > limits::BATCH_BYTES {
             return Err(invalid(InvalidBatch::TooLarge {
                 bytes: body.len(),

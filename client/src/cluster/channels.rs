@@ -9,6 +9,7 @@ use huntlog_proto::CLUSTER_ID_HEADER;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::debug_service_client::DebugServiceClient;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
+use huntlog_proto::v1::group_service_client::GroupServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
@@ -52,6 +53,11 @@ impl Attempt {
 
     pub(crate) fn hunts(&self) -> HuntServiceClient<Channel> {
         HuntServiceClient::new(self.channel.clone())
+            .max_decoding_message_size(limits::MESSAGE_BYTES)
+    }
+
+    pub(crate) fn groups(&self) -> GroupServiceClient<Channel> {
+        GroupServiceClient::new(self.channel.clone())
             .max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 

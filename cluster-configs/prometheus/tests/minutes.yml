@@ -541,6 +541,102 @@ tests:
       - expr: group(max_over_time(ALERTS{alertname="HuntlogSubscriberLagging", alertstate="firing"}[15m]))
         eval_time: 15m
         exp_samples: []
+  - name: group_lagging fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_lag_seconds{job="huntlog", instance="n1", partition="0", group="g"}', values: 61+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupLagging", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: group_lagging is quiet when it passes within minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_lag_seconds{job="huntlog", instance="n1", partition="0", group="g"}', values: 61+0x8 2+0x52}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupLagging", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: group_keys_held fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_held_keys{job="huntlog", instance="n1", partition="0", group="g"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupKeysHeld", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: group_keys_held is quiet when it passes within minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_held_keys{job="huntlog", instance="n1", partition="0", group="g"}', values: 1+0x8 0+0x52}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupKeysHeld", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: group_events_parked fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_parked_events{job="huntlog", instance="n1", partition="0", group="g"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupEventsParked", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: group_events_parked is quiet when it passes within minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_parked_events{job="huntlog", instance="n1", partition="0", group="g"}', values: 1+0x8 0+0x52}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupEventsParked", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: group_stalled fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_stalled{job="huntlog", instance="n1", partition="0", group="g"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupStalled", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: group_stalled is quiet when it passes within minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_stalled{job="huntlog", instance="n1", partition="0", group="g"}', values: 1+0x8 0+0x52}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupStalled", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: group_gap fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_gap_offsets{job="huntlog", instance="n1", partition="0", group="g"}', values: 70+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupGap", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: group_gap is quiet when it passes within minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_group_gap_offsets{job="huntlog", instance="n1", partition="0", group="g"}', values: 70+0x8 0+0x52}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupGap", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
+  - name: group_differs fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="group_differs"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupDiffers", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: group_differs is quiet when it passes within minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="group_differs"}', values: 1+0x8 0+0x52}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogGroupDiffers", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
   - name: subscribers_dropped fires when the count rises
     interval: 15s
     input_series:

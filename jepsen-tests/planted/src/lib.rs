@@ -74,11 +74,35 @@ pub enum Bug {
     AnswerCreditedByName,
     /// A vector cursor applies one partition's progress to the other partitions too.
     CursorTakesOtherProgress,
+    /// A settlement is confirmed to its worker before it is in the log.
+    ConfirmBeforeCommit,
+    /// A batch is accepted with an acknowledgement of an older fence.
+    FenceNotChecked,
+    /// A group's floor rises past a key that still has events to deliver, and that is not listed.
+    FloorPassesWaitingKey,
+    /// A snapshot is written without the groups.
+    SnapshotWithoutGroups,
+    /// A new leader counts an event's attempts from 1 again.
+    AttemptsForgotten,
+    /// A share goes to its next owner while the last one still has deliveries of it in hand.
+    GrantedWhileDraining,
+    /// The replay of a parked event takes the group's floor back to that event.
+    ReplayMovesFloor,
+    /// A retry's time is computed from the node's clock instead of the log's time.
+    BackoffByOwnClock,
+    /// A leader ignores the deliveries that a worker has in hand when it attaches again.
+    InHandIgnored,
+    /// The acknowledgements of a batch are applied although its expected revision does not hold.
+    AcksDespiteRefusal,
+    /// Events that are dropped from a group's look-ahead are not read again.
+    LookAheadNotReadAgain,
+    /// The index of topics leaves out the effects.
+    EffectsNotIndexed,
 }
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 40] = [
         Self::AcknowledgeBeforeSync,
         Self::NoDedup,
         Self::SnapshotWithoutSessions,
@@ -107,6 +131,18 @@ impl Bug {
         Self::UnknownSentElsewhere,
         Self::AnswerCreditedByName,
         Self::CursorTakesOtherProgress,
+        Self::ConfirmBeforeCommit,
+        Self::FenceNotChecked,
+        Self::FloorPassesWaitingKey,
+        Self::SnapshotWithoutGroups,
+        Self::AttemptsForgotten,
+        Self::GrantedWhileDraining,
+        Self::ReplayMovesFloor,
+        Self::BackoffByOwnClock,
+        Self::InHandIgnored,
+        Self::AcksDespiteRefusal,
+        Self::LookAheadNotReadAgain,
+        Self::EffectsNotIndexed,
     ];
 
     /// Returns the bug's name on a command line.
@@ -141,6 +177,18 @@ impl Bug {
             Self::UnknownSentElsewhere => "unknown-sent-elsewhere",
             Self::AnswerCreditedByName => "answer-credited-by-name",
             Self::CursorTakesOtherProgress => "cursor-takes-other-progress",
+            Self::ConfirmBeforeCommit => "confirm-before-commit",
+            Self::FenceNotChecked => "fence-not-checked",
+            Self::FloorPassesWaitingKey => "floor-passes-waiting-key",
+            Self::SnapshotWithoutGroups => "snapshot-without-groups",
+            Self::AttemptsForgotten => "attempts-forgotten",
+            Self::GrantedWhileDraining => "granted-while-draining",
+            Self::ReplayMovesFloor => "replay-moves-floor",
+            Self::BackoffByOwnClock => "backoff-by-own-clock",
+            Self::InHandIgnored => "in-hand-ignored",
+            Self::AcksDespiteRefusal => "acks-despite-refusal",
+            Self::LookAheadNotReadAgain => "look-ahead-not-read-again",
+            Self::EffectsNotIndexed => "effects-not-indexed",
         }
     }
 }

@@ -134,3 +134,60 @@ mod tests {
         assert_eq!((number, items), (3, vec![1, 2]));
     }
 }
+
+/// Makes an older fence pass for the current one.
+#[inline]
+pub fn fence_not_checked(fence: &mut u64, current: u64) {
+    if is_planted(Bug::FenceNotChecked) {
+        *fence = current;
+    }
+}
+
+/// Drops all groups before they are written to a snapshot.
+#[inline]
+pub fn snapshot_without_groups(groups: &mut impl Iterator) {
+    if is_planted(Bug::SnapshotWithoutGroups) {
+        groups.for_each(drop);
+    }
+}
+
+/// Takes a draining share from its owner at once.
+#[inline]
+pub fn granted_while_draining<T>(owner: &mut Option<T>, draining: bool) {
+    if is_planted(Bug::GrantedWhileDraining) && draining {
+        *owner = None;
+    }
+}
+
+/// Lowers a group's floor to the offset of a replayed event.
+#[inline]
+pub fn replay_moves_floor(floor: &mut u64, offset: u64) {
+    if is_planted(Bug::ReplayMovesFloor) {
+        *floor = offset.min(*floor);
+    }
+}
+
+/// Replaces the log's time with the node's own.
+#[inline]
+pub fn backoff_by_own_clock(time_ms: &mut u64) {
+    if is_planted(Bug::BackoffByOwnClock) {
+        let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        *time_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+    }
+}
+
+/// Applies the acknowledgements of a refused batch.
+#[inline]
+pub fn acks_despite_refusal<T>(acknowledge: impl FnOnce() -> T) {
+    if is_planted(Bug::AcksDespiteRefusal) {
+        acknowledge();
+    }
+}
+
+/// Drops an event's effects before they are indexed.
+#[inline]
+pub fn effects_not_indexed(effects: &mut impl Iterator) {
+    if is_planted(Bug::EffectsNotIndexed) {
+        effects.for_each(drop);
+    }
+}

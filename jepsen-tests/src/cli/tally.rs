@@ -17,6 +17,8 @@ pub(super) struct Tally {
     faults: u64,
     ops: BTreeMap<String, Outcomes>,
     coverage: BTreeMap<String, u64>,
+    /// For each situation of a group, the number of seeds in which it occurred.
+    group_seeds: BTreeMap<String, u64>,
     /// The seeds that are not valid, each with its ending.
     not_valid: Vec<(Ending, u64)>,
 }
@@ -42,6 +44,10 @@ impl Tally {
                     self.ops.entry(f).or_default().add(outcomes);
                 }
                 for (name, count) in outcome.coverage {
+                    if let Some(situation) = name.strip_prefix("group_") {
+                        *self.group_seeds.entry(situation.to_owned()).or_default() +=
+                            u64::from(count > 0);
+                    }
                     *self.coverage.entry(name).or_default() += count;
                 }
                 (ending(&outcome.violations), outcome.violations)
@@ -89,6 +95,17 @@ impl Tally {
             rows.map(|(name, count)| (name.as_str(), *count)),
             to,
         )?;
+        let shares = self
+            .group_seeds
+            .iter()
+            .map(|(name, seeds)| format!("{name} {}", 100 * seeds / self.seeds));
+        if !self.group_seeds.is_empty() {
+            writeln!(
+                to,
+                "groups, in % of the seeds: {}",
+                Vec::from_iter(shares).join(", ")
+            )?;
+        }
         if self.not_valid.is_empty() {
             return writeln!(to, "all valid");
         }

@@ -46,6 +46,11 @@ impl Recorder {
         })
     }
 
+    /// Returns the time of the history's clock, in nanoseconds since the start of the run.
+    pub fn now_ns(&self) -> u64 {
+        (self.now_ns)()
+    }
+
     /// Adds a client with a new number.
     pub fn client(self: &Arc<Self>) -> Client {
         Client {

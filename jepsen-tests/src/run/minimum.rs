@@ -42,7 +42,7 @@ fn kinds(workload: Workload) -> Vec<(&'static str, Kind)> {
         ("poll", Kind::Timed),
     ];
     match workload {
-        Workload::Log | Workload::Membership => log.to_vec(),
+        Workload::Log | Workload::Membership | Workload::Group => log.to_vec(),
         Workload::Spread => log
             .into_iter()
             .filter(|(name, _)| *name != "resend")

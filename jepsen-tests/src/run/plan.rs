@@ -28,6 +28,9 @@ pub enum Workload {
     Mixed,
     /// Like `log`, but each session writes to all partitions, routed by the client library.
     Spread,
+    /// Like `log`, beside a durable group whose workers fail, die and append with their
+    /// acknowledgements.
+    Group,
 }
 
 /// The plan of a run.

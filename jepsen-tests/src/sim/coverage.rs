@@ -104,6 +104,8 @@ pub(super) struct Coverage {
     pub(super) removals_judged: u64,
     /// Peer messages and heartbeats dropped because of their partition.
     pub(super) messages_cut: u64,
+    /// The situations of the durable group; every kind has an entry.
+    pub(super) of_group: BTreeMap<&'static str, u64>,
     /// Faults that have taken effect, by kind; every kind has an entry.
     pub(super) faults: BTreeMap<Fault, u64>,
 }
@@ -115,6 +117,7 @@ impl Coverage {
                 .iter()
                 .map(|fault| (*fault, 0))
                 .collect(),
+            of_group: crate::groups::COUNTS.map(|name| (name, 0)).into(),
             ..Self::default()
         }
     }
@@ -190,6 +193,11 @@ impl Coverage {
         ]
         .map(|(name, count)| (name.to_owned(), count))
         .into();
+        rows.extend(
+            self.of_group
+                .iter()
+                .map(|(name, count)| ((*name).to_owned(), *count)),
+        );
         let faults = self.faults.iter();
         rows.extend(faults.map(|(fault, count)| (format!("fault_{}", name_of(fault)), *count)));
         // Most runs have no excused panics, so a count of zero is left out.

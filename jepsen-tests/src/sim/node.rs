@@ -45,6 +45,8 @@ pub(super) struct Setup {
     pub(super) upgraded_from: Option<LevelRange>,
     pub(super) partitions: u32,
     pub(super) balance_after_seconds: u64,
+    /// The most bytes of events that a group keeps in memory.
+    pub(super) look_ahead_bytes: usize,
 }
 
 impl Setup {
@@ -153,6 +155,7 @@ struct SimHost {
     way: Route,
     disk: Disk,
     limits: Limits,
+    look_ahead_bytes: usize,
     levels: LevelRange,
 }
 
@@ -171,6 +174,10 @@ impl Host for SimHost {
             ip: self.ip,
             way: self.way.clone(),
         })
+    }
+
+    fn look_ahead_bytes(&self) -> usize {
+        self.look_ahead_bytes
     }
 
     fn machine_limits(&self) -> Limits {
@@ -352,13 +359,14 @@ pub(super) fn node_process(
     };
     let ours = handle.clone();
     let id = config.node.id;
-    let limits = setup.limits.clone();
+    let (limits, look_ahead_bytes) = (setup.limits.clone(), setup.look_ahead_bytes);
     let main = async move {
         let host = Arc::new(SimHost {
             ip: node_ip(id),
             way,
             disk,
             limits,
+            look_ahead_bytes,
             levels,
         });
         let ending = match Node::start_on(host, config, ours.metrics.clone()).await {

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::clients::{
-    self, Claimer, Collector, Operator, Phase, Prober, Producer, Reader, Router, Stray, Subscriber,
-    Unlocker, Watcher,
+    self, Claimer, Collector, GroupRole, Grouped, Operator, Phase, Prober, Producer, Reader,
+    Router, Stray, Subscriber, Unlocker, Watcher,
 };
 use super::coverage::Coverage;
 use super::deposed::is_of_a_deposed_leader;
@@ -27,6 +27,7 @@ use super::random::Random;
 use super::trace::{Panic, Trace};
 use super::world::{Group, World};
 use crate::check::{Minimum, Outcomes, judge};
+use crate::groups::Scenario;
 use crate::history::History;
 
 /// The time-out for recovery after the last fault is healed. It allows time for the clients'
@@ -73,11 +74,17 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     let mut random = Random::new(plan.seed, 0);
     let nodes = if random.one_in(3) { 5 } else { 3 };
     let partitions = plan.partitions.unwrap_or(*random.pick(&[1, 1, 2, 4]));
+    let mut of_groups = Random::new(plan.seed, 6);
     let setup = Setup {
+        look_ahead_bytes: *of_groups.pick(&[400, 1_500, 1 << 20]),
         snapshot_bytes: 20_000 << random.below(6),
         snapshot_every: Duration::from_secs(2 + random.below(20)),
         retention_bytes: random.one_in(3).then(|| 40_000 + random.below(260_000)),
-        limits: limits(&mut random),
+        limits: Limits {
+            group_keys_max: *of_groups.pick(&[2, 4, 65_536]),
+            group_parked_max: *of_groups.pick(&[1, 10_000, 10_000]),
+            ..limits(&mut random)
+        },
         raft: timers(&mut random),
         // No earlier release can be a member of a cluster with several partitions.
         upgraded_from: (partitions == 1 && random.one_in(2))
@@ -134,6 +141,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         world,
         random,
         audiences: Vec::new(),
+        scenario: None,
     };
     if ready {
         stages.add_watcher();
@@ -145,12 +153,17 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         for group in 0..stages.world.groups.len() {
             stages.populate(group);
         }
+        stages.add_group(&mut of_groups);
         stages.chaos(plan.chaos);
         stages.recover();
     } else {
         stages.fault("no cluster formed, and nothing is broken yet".to_owned());
     }
     let mut world = stages.world;
+    if let Some(found) = stages.scenario.map(|scenario| scenario.judge()) {
+        world.violations.extend(found.violations);
+        world.common().coverage.lock().of_group.extend(found.counts);
+    }
     // A node's metrics are checked only while the node is ready. Wait until at least one
     // check was made.
     world.run_until(RECOVERY, |world| {
@@ -298,6 +311,8 @@ struct Stages {
     random: Random,
     /// The audience of each group.
     audiences: Vec<Audience>,
+    /// The durable group, in worlds that have one.
+    scenario: Option<Arc<Scenario>>,
 }
 
 /// The clients that read a whole partition at the end of the run.
@@ -364,7 +379,35 @@ impl Stages {
         }
     }
 
-    /// Adds the clients of a group.
+    /// Adds a durable group with its clients. Its checkers read the log from its start, and its
+    /// sessions would evict those of other clients.
+    fn add_group(&mut self, random: &mut Random) {
+        let setup = &self.world.setup;
+        if setup.retention_bytes.is_some() || setup.expires_sessions() {
+            return;
+        }
+        let scenario = Scenario::new(
+            self.world.common().recorder.clone(),
+            setup.partitions,
+            random.next(),
+        );
+        let workers = (0..2 + random.below(2)).map(|slot| GroupRole::Worker { slot });
+        for role in workers.chain([GroupRole::Operator, GroupRole::Feeder]) {
+            let random = Mutex::new(Random::new(random.next(), 0));
+            self.world.add_client(
+                0,
+                Arc::new(Grouped {
+                    scenario: scenario.clone(),
+                    role,
+                    random,
+                }),
+            );
+        }
+        self.nemesis.insist_on_upgrade(&self.world);
+        self.scenario = Some(scenario);
+    }
+
+    /// Adds the clients of a partition.
     fn populate(&mut self, group: usize) {
         let Group {
             operator, shared, ..
@@ -470,6 +513,7 @@ impl Stages {
     fn recover(&mut self) {
         self.nemesis.heal(&mut self.world);
         self.world.phase.send_replace(Phase::Healed);
+        self.scenario.iter().for_each(|scenario| scenario.heal());
         let answered = |world: &mut World| {
             world
                 .clients
@@ -559,7 +603,7 @@ impl Stages {
             .world
             .clients
             .values()
-            .filter(|client| !client.program.done(phase))
+            .filter(|client| !client.program.done(phase) || !client.program.quiet())
             .map(|client| client.program.name())
             .collect();
         waiting.join(", ")

@@ -63,6 +63,7 @@ impl Wire {
             sequence,
             events,
             expected_revisions: Vec::new(),
+            acks: Vec::new(),
         }
     }
 

@@ -107,6 +107,7 @@ async fn clocks_apart(library: &Path, shift: &str) {
         // One hunt is running and ends in half an hour. The other starts in two seconds.
         events: vec![hunt("long", -3_600, 1_800), hunt("soon", 2, 1_800)],
         expected_revisions: Vec::new(),
+        acks: Vec::new(),
     };
     let appended = events
         .append(AppendRequest {

@@ -234,6 +234,7 @@ async fn the_operators_commands_work() {
         "monitoring",
         "members",
         "partitions",
+        "groups",
         "repair",
         "exit-statuses",
     ] {

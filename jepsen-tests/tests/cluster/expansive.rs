@@ -200,6 +200,7 @@ fn solving(producer: &Producer, players: usize) -> AppendRequest {
         sequence: 2,
         events: (0..players).map(solved).collect(),
         expected_revisions: Vec::new(),
+        acks: Vec::new(),
     };
     AppendRequest {
         partition: 0,

@@ -86,6 +86,7 @@ pub(crate) fn request(
             sequence,
             events: vec![event::custom(HUNT, "", "chat", vec![7; payload_bytes])],
             expected_revisions: Vec::new(),
+            acks: Vec::new(),
         }),
     }
 }

@@ -9,6 +9,7 @@ mod disk_faults;
 mod documents;
 mod expansive;
 mod failover;
+mod groups;
 mod hostile;
 mod members;
 mod monitoring;

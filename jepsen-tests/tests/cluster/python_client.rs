@@ -51,6 +51,11 @@ async fn python_stubs_play_over_twelve_partitions() {
     run("partitions_test.py", cluster.expect("files")).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn python_stubs_work_for_a_group() {
+    run("groups_test.py", Cluster::prepare(3, "").expect("files")).await;
+}
+
 /// Runs `program` in the directory of `cluster`, whose nodes it has to start.
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn run(program: &str, mut cluster: Cluster) {

@@ -82,6 +82,7 @@ async fn health_reflection_metrics_and_probes_answer() {
         "huntlog.v1.AdminService",
         "huntlog.v1.DebugService",
         "huntlog.v1.EventService",
+        "huntlog.v1.GroupService",
         "huntlog.v1.HuntService",
     ];
     let ask = |request| reflect(channel.clone(), request);

@@ -359,6 +359,49 @@ conditions! {
             subscriptions.",
         command: "huntctl top",
     }
+    GroupLagging = "group_lagging", Warning {
+        meaning: "A group has not settled an event that is more than a minute old",
+        impact: "Its handlers act late, and a retention may delete events before it has \
+            them.",
+        next_step: "Start workers if it has none, or more if they are busy. Resume it if it \
+            is paused. If keys fail, `huntctl group keys` has the reasons.",
+        command: "huntctl group list",
+    }
+    GroupKeysHeld = "group_keys_held", Warning {
+        meaning: "Keys of a group wait for an operator",
+        impact: "None of their events is delivered. Other keys go on.",
+        next_step: "Read the reasons with `huntctl group keys`. Mend the handler and `release` \
+            the key, or `skip` the event. After PARKED_FULL, deal with the parked events first.",
+        command: "huntctl group list",
+    }
+    GroupEventsParked = "group_events_parked", Warning {
+        meaning: "A group has parked events",
+        impact: "No handler has dealt with them. With 10,000 of them in a partition, keys are \
+            held instead.",
+        next_step: "Read the reasons with `huntctl group parked list`. Mend the handler and \
+            `replay` them, or `discard` them.",
+        command: "huntctl group list",
+    }
+    GroupStalled = "group_stalled", Critical {
+        meaning: "A group has its limit of unfinished keys, and reads no further",
+        impact: "Keys that do not fail get nothing either. No event is dropped.",
+        next_step: "Mend the handler, then release or skip the held keys, or reset the group.",
+        command: "huntctl group list",
+    }
+    GroupGap = "group_gap", Warning {
+        meaning: "Retention has deleted events that a group had not settled",
+        impact: "No handler will get them. The group goes on after them.",
+        next_step: "`huntctl group get` names the offsets. Keep history for longer than a \
+            group can lag. A reset of the group ends the warning.",
+        command: "huntctl group list",
+    }
+    GroupDiffers = "group_differs", Warning as Warning {
+        meaning: "Some partitions lack a group, or have other settings for it",
+        impact: "Workers stop where the group is missing, and events are treated differently \
+            where it differs.",
+        next_step: "A change has failed in the middle. Run the same command again.",
+        command: "huntctl group list",
+    }
     SubscribersDropped = "subscribers_dropped", Warning {
         meaning: "Subscribers or readers were disconnected for taking nothing",
         impact: "Their handlers hang. They lose nothing if they resume at the offset that \

@@ -65,3 +65,6 @@ pub const SHARED_SETTINGS: &[&str] = &[
     "retention.max_age_seconds",
     "retention.max_bytes",
 ];
+
+/// The age of the oldest event that a group has not settled.
+pub const GROUP_LAG_SECONDS: f64 = 60.0;

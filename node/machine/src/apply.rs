@@ -10,13 +10,17 @@ use crate::codec::batch::{BatchRef, Body, CommandRef};
 use crate::codec::entry::{EncodedCommandRef, EntryRef};
 use crate::codec::event::{EventRef, KindRef};
 use crate::codec::runs::RunWriter;
+use crate::effect::Effects;
+use crate::groups::{Decision, GroupChange, GroupCommand, Stale};
 use crate::history::record::RecordWriter;
 use crate::hunt::{Hunt, Position, Rules, UnlockedNames};
+use crate::level::RELEASE_0_5;
 use crate::names::Names;
 use crate::outcome::StoredOutcome;
 use crate::sessions::{
     Admission, Opened, Opening, RESULT_BYTES, SessionIndex, SessionTable, StoredResult,
 };
+use crate::topics::TopicSet;
 use crate::workflow::{self, Step};
 use crate::{
     BatchOutcome, BatchResult, CommandResult, EventType, Limits, LogId, Refusal, RejectReason, View,
@@ -35,6 +39,10 @@ pub(crate) struct Scratch {
     hunts: Vec<usize>,
     /// The reason of each rejected event of the entry.
     pub(crate) rejected: Vec<RejectReason>,
+    /// The topics of the entry's accepted events.
+    pub(crate) topics: TopicSet,
+    /// Whether the entry has an operator's change of a group.
+    pub(crate) controlled_group: bool,
 }
 
 impl Scratch {
@@ -42,7 +50,17 @@ impl Scratch {
     pub(crate) fn clear(&mut self, limits: &Limits) {
         self.record.clear();
         self.rejected.clear();
+        self.topics = TopicSet::default();
+        self.controlled_group = false;
         self.names.clear(limits.unlocked_bytes_per_entry);
+    }
+
+    /// Notes the topics of an accepted event, whose effects are in `self.effects`.
+    fn note_topics(&mut self, kind: EventType) {
+        self.topics.add_kind(kind);
+        let mut effects = Effects::just_put(&self.effects);
+        planted::effects_not_indexed(&mut effects);
+        effects.for_each(|effect| self.topics.add_effect(effect.effect_type()));
     }
 }
 
@@ -70,6 +88,8 @@ pub(crate) struct TouchedHunt {
     /// The outcome of a `Custom` event, which depends on nothing but the hunt's state.
     custom: Result<(), RejectReason>,
     changed: bool,
+    /// Whether the hunt's rules have judged an event that is not `Custom`.
+    judged: bool,
 }
 
 impl TouchedHunt {
@@ -79,6 +99,7 @@ impl TouchedHunt {
             revision: 0,
             custom: Err(RejectReason::HuntUnknown),
             changed: false,
+            judged: false,
         }
     }
 
@@ -99,6 +120,11 @@ impl<'e> Application<'_, 'e> {
         let commands = self.entry.commands();
         let results = commands.map(|command| self.command(&command)).collect();
         self.write_back();
+        if self.view.topics.covers(self.log_id.index) {
+            self.view
+                .topics
+                .add_entry(self.log_id.index, self.scratch.topics);
+        }
         results
     }
 
@@ -119,6 +145,7 @@ impl<'e> Application<'_, 'e> {
 
     /// Starts and ends the hunts that are due, ordered by time and hunt id.
     fn fire_due(&mut self) {
+        let is_indexed = self.view.topics.covers(self.log_id.index);
         while let Some(slot) = self.view.hunts.first_due(self.view.time_ms) {
             let effects = &mut self.scratch.effects;
             effects.clear();
@@ -130,11 +157,15 @@ impl<'e> Application<'_, 'e> {
                 hunt.go_to(state, effects);
                 hunt.revision += 1;
                 hunt.entries.push(self.log_id.index);
+                if is_indexed {
+                    hunt.changes.push(self.log_id.index);
+                }
                 (Arc::clone(&hunt.id), kind, hunt.revision)
             });
             self.view.end_offset += 1;
             let record = &mut self.scratch.record;
             record.clock_event(&id, kind, revision, effects);
+            self.scratch.note_topics(kind);
         }
     }
 
@@ -156,11 +187,18 @@ impl<'e> Application<'_, 'e> {
     }
 
     fn write_back(&mut self) {
+        let is_indexed = self.view.topics.covers(self.log_id.index);
         for touched in &self.hunts {
-            if let (Some(slot), true) = (touched.slot, touched.changed) {
+            let judged = touched.judged && is_indexed;
+            if let (Some(slot), true) = (touched.slot, touched.changed || judged) {
                 self.view.hunts.change(slot, |hunt| {
                     hunt.revision = touched.revision;
-                    hunt.entries.push(self.log_id.index);
+                    if touched.changed {
+                        hunt.entries.push(self.log_id.index);
+                    }
+                    if judged {
+                        hunt.changes.push(self.log_id.index);
+                    }
                 });
             }
         }
@@ -171,10 +209,27 @@ impl<'e> Application<'_, 'e> {
             CommandRef::Batch(batch) => CommandResult::Batch(self.batch(&batch, command)),
             CommandRef::RaiseLevel { level, .. } => self.raise_level(level),
             CommandRef::Partitions { count } => self.set_partition_count(count),
+            CommandRef::Group(bytes) => {
+                self.change_group(GroupCommand::decode(bytes).expect(VALIDATED))
+            }
             CommandRef::OpenSession { name, nonce, epoch } => {
                 self.open_session(&Opening { name, nonce, epoch })
             }
         }
+    }
+
+    fn change_group(&mut self, command: GroupCommand) -> CommandResult {
+        self.scratch.controlled_group |= !matches!(command.change, GroupChange::Settle(_));
+        let mut decision = Decision {
+            log_id: self.log_id,
+            time_ms: self.view.time_ms,
+            end_offset: self.view.end_offset,
+            limits: &self.view.limits,
+            changed: Vec::new(),
+        };
+        let result = self.view.groups.apply(command, &mut decision);
+        self.scratch.record.group(result, &decision.changed);
+        CommandResult::Group(result)
     }
 
     fn open_session(&mut self, opening: &Opening<'_>) -> CommandResult {
@@ -198,6 +253,12 @@ impl<'e> Application<'_, 'e> {
     /// Raises the feature level. The rest of this entry is applied at the new level.
     fn raise_level(&mut self, level: u32) -> CommandResult {
         self.view.level = self.view.level.max(level);
+        if self.view.level >= RELEASE_0_5 {
+            self.view
+                .topics
+                .first_index
+                .get_or_insert(self.log_id.index + 1);
+        }
         self.scratch.record.level(self.view.level);
         CommandResult::Level(self.view.level)
     }
@@ -249,6 +310,9 @@ impl<'e> Application<'_, 'e> {
             StoredOutcome::NotHere { position } => {
                 return self.refuse(self.not_here(batch, *position));
             }
+            &mut StoredOutcome::AckStale { position, why } => {
+                return self.refuse(Refusal::AckStale { position, why });
+            }
             StoredOutcome::Plain { base_revision, .. } => {
                 planted::outcomes_not_recorded(base_revision, || self.hunts[0].revision);
             }
@@ -279,8 +343,8 @@ impl<'e> Application<'_, 'e> {
             hunts.push(index);
         }
 
-        // Accepts or rejects each event, provided that all hunts belong here and all expected
-        // revisions match.
+        // Accepts or rejects each event, provided that all hunts belong here, all expected
+        // revisions match, and all acknowledgements hold.
         let kept = if let Some(position) = self.foreign_hunt(command) {
             self.scratch.record.not_here(position);
             if planted::not_here_not_recorded() {
@@ -289,10 +353,14 @@ impl<'e> Application<'_, 'e> {
             StoredOutcome::NotHere { position }
         } else if let Some((expectation, actual)) = self.unexpected_revision(&body, &hunts) {
             self.scratch.record.revision_mismatch(expectation, actual);
+            planted::acks_despite_refusal(|| self.acknowledge(batch));
             StoredOutcome::RevisionMismatch {
                 expectation,
                 actual,
             }
+        } else if let Err((position, why)) = self.acknowledge(batch) {
+            self.scratch.record.ack_stale(position, why);
+            StoredOutcome::AckStale { position, why }
         } else {
             self.events(body, &hunts, payload_hash)
         };
@@ -321,6 +389,9 @@ impl<'e> Application<'_, 'e> {
             StoredOutcome::NotHere { position } => {
                 BatchResult::Refused(self.not_here(batch, position))
             }
+            StoredOutcome::AckStale { position, why } => {
+                BatchResult::Refused(Refusal::AckStale { position, why })
+            }
             kept => BatchResult::Applied(BatchOutcome {
                 log_index,
                 time_ms,
@@ -328,6 +399,22 @@ impl<'e> Application<'_, 'e> {
                 body: self.bytes.slice_ref(batch.body),
             }),
         }
+    }
+
+    /// Applies all acknowledgements of a batch, or none. Returns the first void one otherwise.
+    fn acknowledge(&mut self, batch: &BatchRef<'_>) -> Result<(), (u32, Stale)> {
+        let (acks, view) = (batch.acks().expect(VALIDATED), &mut *self.view);
+        for (position, ack) in (0..).zip(&acks) {
+            let checked = view.groups.check_ack(ack, view.end_offset, &view.limits);
+            // A receipt of another partition can have a fence that is valid here.
+            let checked = view
+                .hunt(ack.key.ids().0)
+                .ok_or(Stale::NotDelivered)
+                .and(checked);
+            checked.map_err(|why| (position, why))?;
+        }
+        acks.into_iter().for_each(|ack| view.groups.apply_ack(ack));
+        Ok(())
     }
 
     /// Returns the position of the command's first hunt that belongs to another partition.
@@ -416,7 +503,9 @@ impl<'e> Application<'_, 'e> {
                 self.scratch.effects.clear();
                 self.hunts[index].custom
             } else {
-                self.by_rules(index, &event)
+                self.hunts[index].judged = true;
+                let decided = self.by_rules(index, &event);
+                decided.inspect(|()| self.scratch.note_topics(event.kind.event_type()))
             };
             let scratch = &mut *self.scratch;
             match decided {

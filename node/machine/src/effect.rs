@@ -70,6 +70,62 @@ pub enum Effect<'a> {
     },
 }
 
+/// A kind of effect without its content, as used by filters. The numbers are those of
+/// `huntlog.v1.EffectType` and never change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+#[expect(missing_docs, reason = "the same as Effect's")]
+pub enum EffectType {
+    AnswerWrong = ANSWER_WRONG,
+    ClueSolved = CLUE_SOLVED,
+    ClueUnlocked = CLUE_UNLOCKED,
+    TreasureWon = TREASURE_WON,
+    HuntWon = HUNT_WON,
+    HuntStateChanged = HUNT_STATE_CHANGED,
+    HintRevealed = HINT_REVEALED,
+}
+
+impl EffectType {
+    /// Every kind, in the order of their numbers.
+    pub const ALL: [Self; 7] = [
+        Self::AnswerWrong,
+        Self::ClueSolved,
+        Self::ClueUnlocked,
+        Self::TreasureWon,
+        Self::HuntWon,
+        Self::HuntStateChanged,
+        Self::HintRevealed,
+    ];
+
+    /// Returns the kind's number, from 1.
+    #[must_use]
+    pub fn number(self) -> u8 {
+        self as u8
+    }
+
+    /// Returns the kind with this number.
+    #[must_use]
+    pub fn from_number(number: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.number() == number)
+    }
+}
+
+impl Effect<'_> {
+    /// Returns the kind without its content. Unlocked clues are one kind, named or not.
+    #[must_use]
+    pub fn effect_type(&self) -> EffectType {
+        match self {
+            Self::AnswerWrong { .. } => EffectType::AnswerWrong,
+            Self::ClueSolved { .. } => EffectType::ClueSolved,
+            Self::ClueUnlocked { .. } | Self::FurtherUnlocked { .. } => EffectType::ClueUnlocked,
+            Self::TreasureWon { .. } => EffectType::TreasureWon,
+            Self::HuntWon { .. } => EffectType::HuntWon,
+            Self::HuntStateChanged { .. } => EffectType::HuntStateChanged,
+            Self::HintRevealed { .. } => EffectType::HintRevealed,
+        }
+    }
+}
+
 /// The names in an event, which its effects need not repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct EventNames<'a> {

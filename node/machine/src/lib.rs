@@ -20,6 +20,8 @@
 //! | `workflow` | the states of a hunt and their transitions, as one table |
 //! | `hunt` | one hunt: rules, players, scoreboard, unlocked clues |
 //! | `sessions` | exactly-once: sequences, epochs, results, forgetting |
+//! | `groups` | consumer groups: progress, retries, parked events, shares |
+//! | `topics` | the entries that have each kind of event and of effect |
 //! | `outcome`, `effect`, `reject` | the results of batches and events |
 //! | `apply`, `machine`, `view` | the fold over the log, and queries on its state |
 //! | `names` | a hash index of hunts and sessions by name, for the fold |
@@ -36,6 +38,7 @@ mod definition;
 mod digest;
 mod effect;
 mod event;
+pub mod groups;
 pub mod history;
 mod hunt;
 mod id;
@@ -48,21 +51,23 @@ mod outcome;
 mod reject;
 mod sessions;
 mod snapshot;
+mod topics;
 mod view;
 pub mod workflow;
 
 pub use answer::{AnswerRule, answer_hash, derived_salt, normalise};
 pub use codec::DecodeError;
 pub use codec::batch::{
-    BatchRef, CommandRef, EncodedCommand, Events, encode_batch, encode_open_session,
-    encode_partitions, encode_raise_level, encode_reopen_session, encode_settled_batch,
+    BatchRef, CommandRef, EncodedCommand, Events, encode_batch, encode_group_command,
+    encode_open_session, encode_partitions, encode_raise_level, encode_reopen_session,
+    encode_settled_batch,
 };
 pub use codec::definition::EncodedDefinition;
 pub use codec::entry::{Commands, EncodedCommandRef, EntryBuilder, EntryRef, Needs};
 pub use codec::event::{EventRef, KindRef};
 pub use definition::{Clue, DefinitionFault, Hint, HuntDefinition, Treasure};
 pub use digest::{Digest, DigestCheck};
-pub use effect::{Effect, Effects};
+pub use effect::{Effect, EffectType, Effects};
 pub use event::{Batch, Event, EventKind, EventType, ExpectedRevision};
 pub use history::RecordHeader;
 pub use hunt::{
@@ -71,7 +76,9 @@ pub use hunt::{
 };
 pub use huntlog_ids::{LogId, NodeId, PartitionId, composed};
 pub use id::{decomposed, is_unseen};
-pub use level::{FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, release_of};
+pub use level::{
+    FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, release_of,
+};
 pub use limits::Limits;
 pub use log::Timestamp;
 pub use machine::{ApplyError, Counters, Machine};

@@ -60,10 +60,16 @@ pub struct Limits {
     /// if its names take at most [`UNLOCKED_BYTES_PER_EVENT_MIN`]. An event that exceeds the
     /// budget gives only the number of clues. In force from feature level 3 on.
     pub unlocked_bytes_per_entry: u64,
+    /// The most consumer groups of a partition.
+    pub groups_max: u32,
+    /// The most keys that a group lists. At the limit, the leader reads no further events.
+    pub group_keys_max: u32,
+    /// The most parked events of a group. At the limit, a key is held instead.
+    pub group_parked_max: u32,
 }
 
 /// The number of limits that decide outcomes. Snapshots identify each of them by a number.
-pub(crate) const NUMBERED: usize = 12;
+pub(crate) const NUMBERED: usize = 15;
 
 impl Limits {
     /// The limits of this log version.
@@ -81,6 +87,9 @@ impl Limits {
         hunts_max: 100_000,
         players_per_hunt_max: 1_000_000,
         unlocked_bytes_per_entry: 1 << 20,
+        groups_max: 256,
+        group_keys_max: 65_536,
+        group_parked_max: 10_000,
     };
 }
 
@@ -103,6 +112,9 @@ const _: () = {
     // One new result cannot evict all others.
     assert!(limits.unlocked_bytes_per_entry < limits.result_budget_bytes / 8);
 };
+
+/// The number of shares of a group, which is also its most workers.
+pub const SHARES: usize = 256;
 
 /// The most clues of a hunt.
 pub const CLUES_MAX: usize = 4_096;

@@ -218,6 +218,18 @@ impl Machine {
         &self.scratch.rejected
     }
 
+    /// Returns whether the last entry had an accepted event that is not `Custom`.
+    #[must_use]
+    pub fn last_had_topics(&self) -> bool {
+        self.scratch.topics != crate::topics::TopicSet::default()
+    }
+
+    /// Returns whether the last entry had an operator's change of a group.
+    #[must_use]
+    pub fn last_controlled_group(&self) -> bool {
+        self.scratch.controlled_group
+    }
+
     /// Finishes the entry's record, and marks the entry as applied.
     fn finish(&mut self, log_id: LogId, first_offset: u64, results: Vec<CommandResult>) -> Applied {
         let view = &mut self.view;

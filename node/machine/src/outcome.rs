@@ -8,6 +8,7 @@ use thiserror::Error;
 use crate::codec::batch::{Body, Events};
 use crate::codec::runs::{Positioned, Run, RunReader};
 use crate::effect::{Effects, EventNames};
+use crate::groups::{GroupRefusal, Stale};
 use crate::{ExpectedRevision, LogId, PartitionId, RejectReason};
 
 /// The result of applying one entry.
@@ -55,6 +56,8 @@ pub enum CommandResult {
     Level(u32),
     /// The number of partitions from now on: the one requested, or one that was set before.
     Partitions(u32),
+    /// The number of groups, keys or parked events that a group's command has changed.
+    Group(Result<u64, GroupRefusal>),
 }
 
 /// The result of a batch.
@@ -72,7 +75,7 @@ pub enum BatchResult {
         /// from the log. The index is always known for the session's last batch.
         ///
         /// `None` if the index is no longer known. Such a batch was either applied, or
-        /// refused because an expected revision did not hold.
+        /// refused because an expected revision or an acknowledgement did not hold.
         log_index: Option<u64>,
     },
     /// The batch was not applied, and this attempt never will be.
@@ -170,6 +173,16 @@ pub enum Refusal {
         /// The cluster's number of partitions.
         partitions: u32,
     },
+    /// An acknowledgement is void. The sequence is used up: a retry gets the same answer.
+    #[error(
+        "acknowledgement {position} is void: {why}; the batch was not applied, and its sequence is used up; drop that delivery with its events, and send the rest under the next sequence"
+    )]
+    AckStale {
+        /// The position of the first such acknowledgement in the batch, from 0.
+        position: u32,
+        /// The reason.
+        why: Stale,
+    },
 }
 
 /// The outcomes of an applied batch: compact, and cheap to clone.
@@ -210,6 +223,8 @@ pub(crate) enum StoredOutcome {
         /// The position of that hunt among the batch's hunts.
         position: u32,
     },
+    /// An acknowledgement was void.
+    AckStale { position: u32, why: Stale },
 }
 
 impl StoredOutcome {
@@ -220,7 +235,7 @@ impl StoredOutcome {
     pub(crate) fn fits(&self, body: &Body<'_>) -> bool {
         let (hunts, sent) = (body.hunts.len(), body.events.remaining());
         match self {
-            Self::Dropped => true,
+            Self::Dropped | Self::AckStale { .. } => true,
             Self::Plain { events, .. } => hunts == 1 && *events == sent,
             Self::Outcomes(encoded) => Positioned::decode(encoded).is_ok_and(|outcomes| {
                 outcomes.base_revisions.len() == hunts && outcomes.events == u64::from(sent)
@@ -325,6 +340,7 @@ impl<'a> Outcomes<'a> {
             }
             StoredOutcome::Dropped
             | StoredOutcome::RevisionMismatch { .. }
+            | StoredOutcome::AckStale { .. }
             | StoredOutcome::NotHere { .. } => Self(Source::Plain {
                 offset: 0,
                 revision: 0,

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
 
+use crate::groups::{ConsumerGroup, Groups};
 use crate::level::FIRST_LEVEL;
 use crate::names::Names;
 use crate::sessions::{SessionInfo, Sessions};
+use crate::topics::Topics;
 use crate::{
     Digest, DigestCheck, EntryIndex, Hunt, Limits, LogId, PartitionId, PlayerRef, Scoreboard,
     ScoreboardRow,
@@ -27,6 +29,8 @@ pub struct View {
     pub(crate) end_offset: u64,
     pub(crate) hunts: Hunts,
     pub(crate) sessions: Sessions,
+    pub(crate) groups: Groups,
+    pub(crate) topics: Topics,
     pub(crate) digests: Digests,
     /// The limits. They are part of the state because they affect the outcomes of later
     /// entries.
@@ -44,6 +48,8 @@ impl View {
             end_offset: 0,
             hunts: Hunts::default(),
             sessions: Sessions::default(),
+            groups: Groups::default(),
+            topics: Topics::default(),
             digests: Digests::default(),
             limits,
         }
@@ -181,6 +187,17 @@ impl View {
         limit: usize,
     ) -> impl Iterator<Item = SessionInfo<'_>> {
         self.sessions.after(after).take(limit)
+    }
+
+    /// Returns the group with this name.
+    #[must_use]
+    pub fn group(&self, name: &str) -> Option<&Arc<ConsumerGroup>> {
+        self.groups.by_name.get(name)
+    }
+
+    /// Returns the groups, ordered by name.
+    pub fn groups(&self) -> impl Iterator<Item = &Arc<ConsumerGroup>> {
+        self.groups.by_name.values()
     }
 
     /// Returns the log indexes of the entries that added events to a hunt.

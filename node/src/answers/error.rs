@@ -8,6 +8,7 @@ use crate::cluster::{InitError, MemberError};
 use crate::limits;
 use crate::partition::{AdminError, ReadEventsError, ReadIndexError, WriteError};
 use crate::wire::InvalidRequest;
+use huntlog_machine::groups::GroupRefusal;
 use huntlog_machine::{Refusal, SessionRefusal};
 use huntlog_raft::{NodeId, PartitionId};
 
@@ -136,6 +137,20 @@ pub(crate) enum ApiError {
         /// The player.
         player: String,
     },
+    /// The state machine refuses a change of a group.
+    #[error("group `{group}`: {refusal}")]
+    Group {
+        group: String,
+        refusal: GroupRefusal,
+    },
+    /// Another process has taken a worker's name.
+    #[error("another process has taken the name `{worker}` in group `{group}`")]
+    WorkerFenced { group: String, worker: String },
+    /// A worker's stream has lost its host.
+    #[error(
+        "the stream is detached: the leader has changed, the group was reset, the lease has ended, or the worker has a newer stream"
+    )]
+    WorkerDetached,
     /// A resource of the node is used up.
     #[error("{}", resource.shortage())]
     TooMuch {
@@ -222,6 +237,15 @@ pub(crate) enum ApiError {
     Dropped,
 }
 
+impl ApiError {
+    pub(crate) fn unknown_group(group: &str) -> Self {
+        Self::Group {
+            group: group.to_owned(),
+            refusal: GroupRefusal::Unknown,
+        }
+    }
+}
+
 /// The reason why a caller is not authenticated. Each message says what to do next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unauthenticated {
@@ -272,6 +296,8 @@ pub(crate) enum Resource {
     SubscribingConnections,
     /// Bytes of answers that clients have not received yet.
     Answers,
+    /// The workers of one group.
+    GroupWorkers,
 }
 
 impl Resource {
@@ -286,6 +312,7 @@ impl Resource {
                 limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX >> 20
             ),
             Self::PartitionShare => "one partition's appends may hold no more of a connection or a stream than they leave free".to_owned(),
+            Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
             Self::Watchers => format!(
                 "this node takes {} watchers of the cluster, and {} on one connection",
                 limits::CLUSTER_WATCHERS_MAX,

@@ -5,4 +5,4 @@ mod status;
 mod table;
 
 pub(crate) use error::{ApiError, Resource, Unauthenticated};
-pub(crate) use status::Operation;
+pub(crate) use status::{Operation, partly_done};

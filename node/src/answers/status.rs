@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 
+use huntlog_machine::groups::GroupRefusal;
 use huntlog_machine::{Refusal, SessionRefusal};
 use huntlog_proto::v1::Disposition;
 use huntlog_proto::{ERROR_DOMAIN, v1};
@@ -20,7 +21,7 @@ use crate::limits;
 use crate::partition::{
     AdminError, ReadEventsError, ReadIndexError, TimeJump, WriteError, time_in_words,
 };
-use crate::wire::FieldFault;
+use crate::wire::{FieldFault, stale_name};
 
 /// The metadata key that says whether a write was applied (its disposition).
 const DISPOSITION: &str = "disposition";
@@ -123,6 +124,63 @@ impl ApiError {
     }
 }
 
+/// Joins the results of a change in several partitions. If any has failed, the error is the first
+/// one's, and names the partitions that are done and those that are not.
+pub(crate) fn partly_done<T>(
+    results: impl Iterator<Item = (u32, Result<T, Status>)>,
+) -> Result<Vec<T>, Status> {
+    let (mut values, mut done, mut not_done, mut failures) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for (partition, result) in results {
+        if result.is_ok() {
+            &mut done
+        } else {
+            &mut not_done
+        }
+        .push(partition.to_string());
+        match result {
+            Ok(value) => values.push(value),
+            Err(status) => failures.push(status),
+        }
+    }
+    let Some(first) = failures.first() else {
+        return Ok(values);
+    };
+    let mut details = first.get_error_details();
+    let Some(mut info) = details
+        .error_info()
+        .cloned()
+        .filter(|_| done.len() + not_done.len() > 1)
+    else {
+        return Err(first.clone());
+    };
+    let is_untouched = |status: &Status| {
+        let info = status.get_details_error_info();
+        info.is_some_and(|info| {
+            info.metadata
+                .get(DISPOSITION)
+                .is_some_and(|it| it == "NOT_APPLIED")
+        })
+    };
+    if !done.is_empty() || !failures.iter().all(is_untouched) {
+        info.metadata
+            .insert(DISPOSITION.to_owned(), "UNKNOWN".to_owned());
+    }
+    let message = format!(
+        "done in partitions [{}], not in [{}]; the same request finishes the rest. In partition {}: {}",
+        done.join(","),
+        not_done.join(","),
+        not_done[0],
+        first.message()
+    );
+    info.metadata
+        .insert("partitions_done".to_owned(), done.join(","));
+    info.metadata
+        .insert("partitions_not_done".to_owned(), not_done.join(","));
+    details.set_error_info(info.reason, info.domain, info.metadata);
+    Err(Status::with_error_details(first.code(), message, details))
+}
+
 /// Returns the faults that fit into an answer's headers. If some do not fit, the last item
 /// says how many.
 fn violations(faults: Vec<FieldFault>) -> Vec<FieldViolation> {
@@ -221,6 +279,21 @@ impl Told {
             }
             .with("leader_id", leader)
             .with("leader_address", address),
+            // Groups.
+            ApiError::Group { group, refusal } => match refusal {
+                GroupRefusal::Unknown => table::GROUP_UNKNOWN,
+                GroupRefusal::Exists => table::GROUP_EXISTS,
+                GroupRefusal::GroupsFull | GroupRefusal::KeysFull => table::GROUPS_FULL,
+                GroupRefusal::Fixed => table::GROUP_FIXED,
+                GroupRefusal::BeyondEnd => table::GROUP_BEYOND_END,
+                GroupRefusal::Outdated => table::WORKER_DETACHED,
+            }
+            .with("group", group),
+            ApiError::WorkerFenced { group, worker } => table::WORKER_FENCED
+                .with("group", group)
+                .with("worker", worker),
+            ApiError::WorkerDetached => table::WORKER_DETACHED.into(),
+
             // The caller's rights.
             ApiError::Unauthenticated(_) => table::UNAUTHENTICATED.into(),
             ApiError::Forbidden {
@@ -367,6 +440,9 @@ impl Told {
                 partition,
                 partitions,
             } => Self::not_here(hunt, *partition, *partitions),
+            Refusal::AckStale { position, why } => table::ACK_STALE
+                .with("ack", position)
+                .with("why", stale_name(*why)),
             Refusal::SessionUnknown => table::SESSION_UNKNOWN.into(),
             Refusal::RevisionMismatch {
                 hunt,

@@ -86,6 +86,16 @@ table! {
     SESSION_UNKNOWN: SessionUnknown, FailedPrecondition, NOT, NEVER, "";
     REVISION_MISMATCH: RevisionMismatch, FailedPrecondition, NOT, NEVER, "";
 
+    // Groups.
+    GROUP_UNKNOWN: GroupUnknown, NotFound, NOT, NEVER, "create it, or look at the list of groups";
+    GROUP_EXISTS: GroupExists, AlreadyExists, NOT, NEVER, "update it, or choose another name";
+    GROUPS_FULL: GroupsFull, FailedPrecondition, NOT, NEVER, "delete a group, or deal with its held keys, first";
+    GROUP_FIXED: Invalid, InvalidArgument, NOT, NEVER, "create another group";
+    GROUP_BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "name an offset of the log";
+    ACK_STALE: AckStale, FailedPrecondition, NOT, NEVER, "";
+    WORKER_FENCED: WorkerFenced, FailedPrecondition, NOT, NEVER, "stop this process, or give it another name";
+    WORKER_DETACHED: WorkerDetached, Unavailable, UNKNOWN, SOON, "attach again, with what is in hand and what is not confirmed";
+
     // Reads.
     NO_READ_INDEX: Unreachable, Unavailable, NOT, SOON, "retry, or ask for a stale read";
     NO_LEADER_TO_READ: NoLeader, Unavailable, NOT, SOON, "retry, or ask for a stale read";

@@ -278,7 +278,7 @@ async fn open_session_here(
             fresh,
         )),
         CommandResult::SessionRefused(refusal) => Err(refusal.into()),
-        CommandResult::Batch(_) | CommandResult::Level(_) | CommandResult::Partitions(_) => {
+        _ => {
             unreachable!("an opening is answered as an opening")
         }
     }

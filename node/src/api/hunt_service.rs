@@ -4,20 +4,19 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use huntlog_ids::partition_of;
-use huntlog_machine::View;
 use huntlog_proto::v1;
 use huntlog_proto::v1::hunt_service_server::HuntService;
 use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
-use super::reading::{read_mark, staleness};
+use super::reading::read_view;
 use crate::answers::{ApiError, Operation};
 use crate::gate::{Call, NodeContext};
 use crate::limits;
 use crate::wire::{
     InvalidRequest, ReadLevel, Sight, clue_stats_to_proto, consistency_from_proto, fill_page,
     find_hunt, find_player, hunt_id, hunt_to_proto, merge_by_id, page, page_size_within, player_id,
-    player_to_proto, row_to_proto, summary_to_proto, timestamp_of_ms,
+    player_to_proto, row_to_proto, summary_to_proto,
 };
 
 /// The `HuntService` of a node.
@@ -29,28 +28,6 @@ impl HuntApi {
     /// Creates the service for `context`.
     pub(crate) fn new(context: Arc<NodeContext>) -> Self {
         Self { context }
-    }
-
-    /// Returns a state that is recent enough for a query. It is an immutable view, so that
-    /// a long answer does not hold up apply.
-    async fn view(
-        &self,
-        partition: PartitionId,
-        consistency: Option<v1::Consistency>,
-        call: &Call,
-    ) -> Result<(View, v1::AsOf), ApiError> {
-        let partition = self.context.to_read(partition)?;
-        let level = consistency_from_proto(consistency);
-        read_mark(&partition, level, call).await?;
-        let staleness = staleness(&partition, level).await;
-        let view = partition.replica().machine().view().clone();
-        let as_of = v1::AsOf {
-            partition: view.partition().0,
-            offset: view.end_offset(),
-            time: Some(timestamp_of_ms(view.time_ms())),
-            staleness,
-        };
-        Ok((view, as_of))
     }
 
     /// Returns the partition of `hunt`. The partition `named` in the request only has to exist, so
@@ -80,7 +57,7 @@ impl HuntApi {
         hunt_id(&request.hunt)?;
         call.caller.check_hunt(&request.hunt, "hunt")?;
         let partition = self.route_query(&request.hunt, request.partition)?;
-        let (view, as_of) = self.view(partition, request.consistency, &call).await?;
+        let (view, as_of) = read_view(&self.context, partition, request.consistency, &call).await?;
         let hunt = find_hunt(&view, &request.hunt).ok_or(ApiError::HuntUnknown(request.hunt))?;
         let mut hunt = hunt_to_proto(hunt);
         Sight::of(&call.caller.identity).redact_definition(&mut hunt.definition);
@@ -107,7 +84,7 @@ impl HuntApi {
             let message = "an offset belongs to one partition, so `every_partition` allows none";
             return Err(InvalidRequest::of_field("consistency.stale.min_offset", message).into());
         }
-        let view_of = |id| self.view(PartitionId(id), request.consistency, &call);
+        let view_of = |id| read_view(&self.context, PartitionId(id), request.consistency, &call);
         let views = try_join_all(partitions.into_iter().map(view_of)).await?;
         let (views, mut as_of_partitions): (Vec<_>, Vec<_>) = views.into_iter().unzip();
 
@@ -141,7 +118,7 @@ impl HuntApi {
         player_id(&request.hunt, &request.player)?;
         call.caller.check_hunt(&request.hunt, "hunt")?;
         let partition = self.route_query(&request.hunt, request.partition)?;
-        let (view, as_of) = self.view(partition, request.consistency, &call).await?;
+        let (view, as_of) = read_view(&self.context, partition, request.consistency, &call).await?;
         let Some(hunt) = find_hunt(&view, &request.hunt) else {
             return Err(ApiError::HuntUnknown(request.hunt));
         };
@@ -166,7 +143,7 @@ impl HuntApi {
         call.caller.check_hunt(&request.hunt, "hunt")?;
         let size = page_size_within(request.page_size, limits::SCOREBOARD_ROWS_MAX)?;
         let partition = self.route_query(&request.hunt, request.partition)?;
-        let (view, as_of) = self.view(partition, request.consistency, &call).await?;
+        let (view, as_of) = read_view(&self.context, partition, request.consistency, &call).await?;
         let hunt = find_hunt(&view, &request.hunt).ok_or(ApiError::HuntUnknown(request.hunt))?;
         let scoreboard = hunt.scoreboard(request.skip, size);
         Ok(v1::GetScoreboardResponse {

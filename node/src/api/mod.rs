@@ -11,15 +11,18 @@ mod cluster_watch;
 mod debug_service;
 mod event_service;
 mod forward_read;
+mod group_service;
 mod health_service;
 mod hunt_service;
 mod member_calls;
 mod page_sender;
 mod reading;
+mod work_stream;
 
 pub(crate) use admin_service::AdminApi;
 pub(crate) use debug_service::DebugApi;
 pub(crate) use event_service::EventApi;
+pub(crate) use group_service::GroupApi;
 pub(crate) use health_service::HealthApi;
 pub(crate) use hunt_service::HuntApi;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use huntlog_ids::partition_of;
 use huntlog_machine::history::Filter;
+use huntlog_machine::{RELEASE_0_5, View};
 use huntlog_proto::encoded::PageHead;
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
@@ -21,7 +22,7 @@ use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
 use crate::telemetry::Metrics;
 use crate::wire::{
     FieldFault, InvalidRequest, ReadLevel, Sight, consistency_from_proto, filter_from_proto,
-    settle_filter,
+    settle_filter, timestamp_of_ms,
 };
 
 /// Waits until this node's state is recent enough for a read of `level`. Returns how much
@@ -49,6 +50,28 @@ pub(super) async fn read_mark(
                 end,
             }),
     }
+}
+
+/// Returns a state that is recent enough for a query. It is an immutable view, so that
+/// a long answer does not hold up apply.
+pub(super) async fn read_view(
+    context: &NodeContext,
+    partition: PartitionId,
+    consistency: Option<v1::Consistency>,
+    call: &Call,
+) -> Result<(View, v1::AsOf), ApiError> {
+    let partition = context.to_read(partition)?;
+    let level = consistency_from_proto(consistency);
+    read_mark(&partition, level, call).await?;
+    let staleness = staleness(&partition, level).await;
+    let view = partition.replica().machine().view().clone();
+    let as_of = v1::AsOf {
+        partition: view.partition().0,
+        offset: view.end_offset(),
+        time: Some(timestamp_of_ms(view.time_ms())),
+        staleness,
+    };
+    Ok((view, as_of))
 }
 
 /// Returns how old a stale answer can be; `None` for linearizable reads.
@@ -104,7 +127,7 @@ pub(super) async fn start_read(
     }
     let staleness = staleness(&partition, level).await;
     let replica = partition.replica().clone();
-    let filter = look_up_ids(filter, &partition);
+    let filter = look_up_ids(filter, &partition)?;
     let reader = match EventReader::new(replica, request.from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
@@ -181,7 +204,7 @@ pub(super) async fn start_subscribe(
     );
     let from_offset = first_offset(&partition, start, &call).await?;
     let replica = partition.replica().clone();
-    let filter = look_up_ids(filter, &partition);
+    let filter = look_up_ids(filter, &partition)?;
     let reader = match EventReader::new(replica.clone(), from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
@@ -241,10 +264,14 @@ fn check_hunts_here(filter: &Filter, partition: &Partition) -> Result<(), ApiErr
 
 /// Looks up the filter's ids in this node's state. For each id that is not found, adds its
 /// Unicode composed form (NFC) to the filter.
-fn look_up_ids(filter: Filter, partition: &Partition) -> Filter {
+fn look_up_ids(filter: Filter, partition: &Partition) -> Result<Filter, ApiError> {
+    // The read may be passed on, and a node of an earlier release would drop the effects.
+    if !filter.effects.is_empty() {
+        partition.check_level(RELEASE_0_5)?;
+    }
     // Clone the view and unlock the machine: apply must not wait for a large filter.
     let view = partition.replica().machine().view().clone();
-    settle_filter(filter, &view)
+    Ok(settle_filter(filter, &view))
 }
 
 fn missing_start() -> InvalidRequest {

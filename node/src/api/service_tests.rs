@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use huntlog_proto::encoded::event_service_server::EventServiceServer;
+use huntlog_proto::encoded::group_service_server::GroupServiceServer;
 use huntlog_proto::v1;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::admin_service_server::AdminServiceServer;
@@ -29,6 +30,7 @@ use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
 use crate::gate::{
     Acceptor, AccessLayer, NodeContext, RequestsLayer, RpcLayer, Security, connections,
 };
+use crate::groups::Hosts;
 use crate::limits;
 use crate::partition::{LogClock, Partition, PartitionParts, SnapshotEvery};
 use crate::partitions::Partitions;
@@ -221,6 +223,10 @@ async fn serve(
                 .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX),
         )
         .add_service(v1::debug_service_server::DebugServiceServer::new(debug))
+        .add_service(GroupServiceServer::new(GroupApi::new(
+            context.clone(),
+            Arc::new(Hosts::new(0)),
+        )))
         .add_service(HuntServiceServer::new(HuntApi::new(context.clone())))
         .add_service(AdminServiceServer::new(AdminApi::new(
             context.clone(),
@@ -240,6 +246,7 @@ fn batch(epoch: u64, sequence: u64, events: Vec<v1::Event>) -> v1::Batch {
         sequence,
         events,
         expected_revisions: Vec::new(),
+        acks: Vec::new(),
     }
 }
 

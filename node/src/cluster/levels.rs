@@ -9,9 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use huntlog_machine::{
-    CommandResult, FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_4, encode_raise_level,
-};
+use huntlog_machine::{CommandResult, FIRST_LEVEL, LevelRange, RELEASE_0_4, encode_raise_level};
 use huntlog_proto::peer;
 
 use super::hello::{greet_member, levels_told};
@@ -19,12 +17,7 @@ use super::member_error::MemberError;
 use super::members::{Change, MemberChanger};
 use crate::limits;
 use crate::partition::Partition;
-use huntlog_raft::{GroupState, Members, NodeId, Stopped};
-
-const _: () = assert!(
-    LATEST_LEVEL == RELEASE_0_4,
-    "several partitions begin at level 4; `finalize` has to bring a later level to all of them"
-);
+use huntlog_raft::{GroupState, Members, NodeId, PartitionId, Stopped};
 
 /// Outcome of raising the feature level.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -130,8 +123,8 @@ impl MemberChanger {
         futures::future::join_all(questions).await
     }
 
-    /// Waits briefly for every member to apply `level`, so that clients can use it on every
-    /// node. Returns the members that have not applied it in time.
+    /// Waits briefly for every member to apply `level` in every partition, so that clients can use
+    /// it on every node. Returns the members that have not applied it in time.
     async fn wait_for_level(
         &self,
         partition: &Partition,
@@ -141,15 +134,25 @@ impl MemberChanger {
         let started = Instant::now();
         loop {
             let answers = self.greet_all(members).await.into_iter();
-            let behind: Vec<NodeId> = answers
+            let mut behind: Vec<NodeId> = answers
                 .filter(|(_, answer)| {
                     let answer = answer.as_ref().ok();
-                    let levels = answer.into_iter().flat_map(|answer| &answer.levels);
-                    let mut here = levels.filter(|told| told.partition == partition.id().0);
-                    here.next().is_none_or(|told| told.feature_level < level)
+                    answer.is_none_or(|answer| {
+                        answer.levels.is_empty()
+                            || answer.levels.iter().any(|told| told.feature_level < level)
+                    })
                 })
                 .map(|(id, _)| id)
                 .collect();
+            if self
+                .state()
+                .partitions()
+                .all()
+                .values()
+                .any(|own| own.level() < level)
+            {
+                behind.push(partition.group().node_id());
+            }
             if behind.is_empty() || started.elapsed() > limits::HELLO_TIMEOUT {
                 return behind;
             }
@@ -242,7 +245,13 @@ async fn wait_to_lead(partition: &Partition) -> Result<(), Stopped> {
 pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc<Partition>) {
     if partition.count() > 1 {
         // No need to ask the members: a release without this level cannot join such a cluster.
-        return partition.found_partition().await;
+        let founding = changer
+            .state()
+            .identity()
+            .founding_level()
+            .unwrap_or(RELEASE_0_4);
+        partition.found_partition(founding.max(RELEASE_0_4)).await;
+        return follow_first_partition(&changer, &partition).await;
     }
     while wait_to_lead(&partition).await.is_ok() {
         let founding = changer.state().identity().founding_level();
@@ -259,6 +268,32 @@ pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc
         if let Err(error) = raised {
             tracing::info!(%error, founding, "the level at which the cluster was formed is not in force yet");
             tokio::time::sleep(limits::RETRY_DELAY_UNAVAILABLE).await;
+        }
+    }
+}
+
+/// Brings `partition` to the level of partition 0, whenever this node leads it. An operator
+/// finalizes partition 0, which proves that every member reads the level.
+async fn follow_first_partition(changer: &MemberChanger, partition: &Partition) {
+    let Ok(first) = changer.state().partitions().get(PartitionId(0)) else {
+        return;
+    };
+    while partition.id() != first.id()
+        && partition.level() < changer.state().identity().local().levels.max
+    {
+        let deadline = Instant::now() + limits::MEMBER_CHANGE_TIMEOUT;
+        if !first
+            .replica()
+            .wait_level(partition.level() + 1, deadline)
+            .await
+        {
+            continue;
+        }
+        if wait_to_lead(partition).await.is_err() {
+            return;
+        }
+        if partition.level() < first.level() && raise(partition, first.level(), ()).await.is_err() {
+            tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::{self, Debug};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use huntlog_access::{Forbidden, Identity};
+use huntlog_access::{Forbidden, Identity, Permission};
 use huntlog_proto::v1;
 use huntlog_raft::NodeId;
 use tonic::{Request, Status};
@@ -103,6 +103,30 @@ impl Caller {
     pub(crate) fn check_session(&self, session: &str) -> Result<(), ApiError> {
         let checked = self.identity.check_session(session);
         checked.map_err(|lack| self.forbid(lack, Some("session".to_owned())))
+    }
+
+    /// Checks that the caller may work for a group under this name. A worker both reads and writes,
+    /// and the scope of its sessions says for which groups.
+    pub(crate) fn check_worker(&self, group: &str, worker: &str) -> Result<(), ApiError> {
+        let may_read = self.identity.check_permission(Permission::Read);
+        may_read.map_err(|lack| self.forbid(lack, None))?;
+        let in_scope = self
+            .identity
+            .check_session(&format!("group/{group}/{worker}"));
+        in_scope.map_err(|lack| self.forbid(lack, Some("attach.worker".to_owned())))
+    }
+
+    /// Checks that the hunts of a group's filter are in scope. An empty list stands for all hunts.
+    pub(crate) fn check_group_hunts(&self, hunts: &[String]) -> Result<(), ApiError> {
+        if hunts.is_empty() && !self.identity.hunts.is_everything() {
+            return Err(self.forbid(
+                Forbidden::Hunt("*".to_owned()),
+                Some("attach.group".to_owned()),
+            ));
+        }
+        hunts
+            .iter()
+            .try_for_each(|hunt| self.check_hunt(hunt, "attach.group"))
     }
 
     /// Checks that the caller may append all of `batch`.

@@ -37,12 +37,17 @@ impl RemoteNode {
 
     /// Builds a request that is marked as forwarded.
     pub(crate) fn request<Q>(&self, peers: &Peers, caller: &Caller, message: Q) -> Request<Q> {
+        self.request_as(peers, &caller.identity.name, message)
+    }
+
+    /// Builds a request that is marked as forwarded for the identity `name`.
+    pub(crate) fn request_as<Q>(&self, peers: &Peers, name: &str, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         let own = peers.identity();
         let headers = request.metadata_mut();
         add_header(headers, FORWARDED_BY, &own.node_id.to_string());
         add_header(headers, CLUSTER_ID_HEADER, &own.cluster_id);
-        add_header(headers, FORWARDED_FOR, &caller.identity.name);
+        add_header(headers, FORWARDED_FOR, name);
         add_header(headers, FORWARDED_TO, &self.node.uuid);
         request
     }

@@ -102,6 +102,11 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
+    /// Returns the most bytes of events that one group keeps in memory before their delivery.
+    fn look_ahead_bytes(&self) -> usize {
+        limits::LOOK_AHEAD_BYTES_MAX
+    }
+
     /// Returns the limits of this cluster's state machines. They must be the same on all
     /// its nodes, and must never change.
     fn machine_limits(&self) -> Limits {

@@ -22,6 +22,7 @@ use crate::cluster::{
 };
 use crate::config::Config;
 use crate::gate::NodeContext;
+use crate::groups::{Hosts, watch_groups};
 use crate::host::Host;
 use crate::partition::{Budgets, LogClock, Partition, PartitionParts, Retention, SnapshotEvery};
 use crate::telemetry::{Condition, Job};
@@ -33,6 +34,7 @@ pub(super) struct BringUp {
     pub(super) storage: Storage,
     pub(super) context: Arc<NodeContext>,
     pub(super) changer: Arc<MemberChanger>,
+    pub(super) hosts: Arc<Hosts>,
 }
 
 impl BringUp {
@@ -138,6 +140,11 @@ impl BringUp {
             PartitionId(0) => tasks.spawn(changer().finish_changes(partition())),
             _ => tasks.spawn(reconcile_members(cluster.clone(), partition())),
         }
+        tasks.spawn(
+            self.hosts
+                .clone()
+                .host_groups(self.context.clone(), partition()),
+        );
         let aside = partition();
         tasks.spawn(async move { aside.lead().avoid_leadership().await });
         let successor = partition();
@@ -152,6 +159,7 @@ impl BringUp {
             cluster.clone(),
             self.context.health().clone(),
         ));
+        tasks.spawn(watch_groups(self.context.clone()));
         tasks.spawn(await_partitions(self.context.health().clone()));
         let cool_down = Duration::from_secs(self.config.cluster.balance_after_seconds);
         if !cool_down.is_zero() {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use huntlog_proto::FILE_DESCRIPTOR_SET;
 use huntlog_proto::encoded::event_service_server::EventServiceServer;
+use huntlog_proto::encoded::group_service_server::GroupServiceServer;
 use huntlog_proto::peer::peer_service_server::PeerServiceServer;
 use huntlog_proto::v1::admin_service_server::AdminServiceServer;
 use huntlog_proto::v1::debug_service_server::DebugServiceServer;
@@ -20,21 +21,23 @@ use tonic_health::pb::health_server::HealthServer;
 
 use super::error::NodeError;
 use super::tasks::Tasks;
-use crate::api::{AdminApi, DebugApi, EventApi, HealthApi, HuntApi};
+use crate::api::{AdminApi, DebugApi, EventApi, GroupApi, HealthApi, HuntApi};
 use crate::cluster::MemberChanger;
 use crate::gate::{
     Acceptor, AccessLayer, Capacity, ForwardGuard, NodeContext, RequestsLayer, RpcLayer, Security,
     connections,
 };
+use crate::groups::Hosts;
 use crate::host::{Listen, Port};
 use crate::limits;
 use crate::peer_port::PeerServer;
 use crate::telemetry::RpcPort;
 
 /// The services of the client port.
-const SERVICES: [&str; 7] = [
+const SERVICES: [&str; 8] = [
     "huntlog.v1.EventService",
     "huntlog.v1.HuntService",
+    "huntlog.v1.GroupService",
     "huntlog.v1.AdminService",
     "huntlog.v1.DebugService",
     "grpc.health.v1.Health",
@@ -55,7 +58,7 @@ impl GrpcServers {
         security: &Arc<Security>,
         capacity: Capacity,
         context: Arc<NodeContext>,
-        changer: Arc<MemberChanger>,
+        (changer, hosts): (Arc<MemberChanger>, Arc<Hosts>),
         stop: CancellationToken,
         tasks: &mut Tasks,
     ) -> Result<Self, NodeError> {
@@ -70,7 +73,7 @@ impl GrpcServers {
 
         // The client port.
         let question = limits::QUESTION_BYTES_MAX;
-        let public = public_routes(&context, &changer)
+        let public = public_routes(&context, &changer, &hosts)
             .add_service(DebugServiceServer::new(debug).max_decoding_message_size(question))
             .add_service(HealthServer::new(health).max_decoding_message_size(question))
             .add_service(reflection().build_v1()?.max_decoding_message_size(question))
@@ -107,7 +110,7 @@ impl GrpcServers {
         ));
 
         // The peer port, which also serves the client requests that peers forward.
-        let peers = forwarded_routes(&context, &changer).add_service(
+        let peers = forwarded_routes(&context, &changer, &hosts).add_service(
             PeerServiceServer::new(PeerServer::new(
                 changer.state().clone(),
                 context.health().clone(),
@@ -174,24 +177,42 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
     })
 }
 
-fn public_routes(context: &Arc<NodeContext>, changer: &Arc<MemberChanger>) -> Routes {
+fn public_routes(
+    context: &Arc<NodeContext>,
+    changer: &Arc<MemberChanger>,
+    hosts: &Arc<Hosts>,
+) -> Routes {
     Routes::new(events(context))
         .add_service(hunts(context))
+        .add_service(groups(context, hosts))
         .add_service(admin(context, changer))
 }
 
 /// Returns the same routes as [`public_routes`], but only for requests that other nodes
 /// forward to this one.
-fn forwarded_routes(context: &Arc<NodeContext>, changer: &Arc<MemberChanger>) -> Routes {
+fn forwarded_routes(
+    context: &Arc<NodeContext>,
+    changer: &Arc<MemberChanger>,
+    hosts: &Arc<Hosts>,
+) -> Routes {
     let guard = ForwardGuard::new(context.peers().clone());
     Routes::new(InterceptedService::new(events(context), guard.clone()))
         .add_service(InterceptedService::new(hunts(context), guard.clone()))
+        .add_service(InterceptedService::new(
+            groups(context, hosts),
+            guard.clone(),
+        ))
         .add_service(InterceptedService::new(admin(context, changer), guard))
 }
 
 fn hunts(context: &Arc<NodeContext>) -> HuntServiceServer<HuntApi> {
     HuntServiceServer::new(HuntApi::new(context.clone()))
         .max_decoding_message_size(limits::QUESTION_BYTES_MAX)
+}
+
+fn groups(context: &Arc<NodeContext>, hosts: &Arc<Hosts>) -> GroupServiceServer<GroupApi> {
+    GroupServiceServer::new(GroupApi::new(context.clone(), hosts.clone()))
+        .max_decoding_message_size(limits::WORK_MESSAGE_BYTES_MAX)
 }
 
 fn admin(context: &Arc<NodeContext>, changer: &Arc<MemberChanger>) -> AdminServiceServer<AdminApi> {

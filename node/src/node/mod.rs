@@ -11,6 +11,7 @@ use crate::admin_http::AdminServer;
 use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
 use crate::config::Config;
 use crate::gate::{Audit, Capacity, NodeContext, Policy, Security, secure_dialer};
+use crate::groups::Hosts;
 use crate::host::{Computer, Host, Port};
 use crate::limits;
 use crate::partitions::Partitions;
@@ -147,12 +148,13 @@ impl Node {
         ));
         let cluster = Arc::new(ClusterState::new(identity, peers, partitions));
         let changer = Arc::new(MemberChanger::new(cluster.clone()));
+        let hosts = Arc::new(Hosts::new(host.look_ahead_bytes()));
         let servers = GrpcServers::start(
             [client_port, peer_port],
             &security,
             capacity,
             context.clone(),
-            changer.clone(),
+            (changer.clone(), hosts.clone()),
             stop.clone(),
             &mut tasks,
         )?;
@@ -163,6 +165,7 @@ impl Node {
             storage: storage.clone(),
             context: context.clone(),
             changer,
+            hosts,
         };
         tasks.spawn(bring_up.run());
         Ok(Self {

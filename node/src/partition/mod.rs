@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use huntlog_machine::{
-    ApplyError, Digest, DigestCheck, EncodedCommand, FIRST_LEVEL, RELEASE_0_4, encode_partitions,
+    ApplyError, Digest, DigestCheck, EncodedCommand, FIRST_LEVEL, encode_partitions,
     encode_raise_level,
 };
 use huntlog_planted::{Bug, is_planted};
@@ -306,9 +306,9 @@ impl Partition {
     }
 
     /// Founds this partition, in a cluster with several. Whenever this node leads, it raises the
-    /// feature level, then proposes the number of partitions. Returns once that is applied, or when
+    /// feature level to `level`, then proposes the number of partitions. Returns once that is applied, or when
     /// Raft stops.
-    pub async fn found_partition(&self) {
+    pub async fn found_partition(&self, level: u32) {
         let mut group = self.group.watch();
         while group
             .wait_for(|state| state.leads().then_some(()))
@@ -316,8 +316,8 @@ impl Partition {
             .is_ok()
             && !self.is_founded()
         {
-            let command = match self.level() < RELEASE_0_4 {
-                true => encode_raise_level(RELEASE_0_4),
+            let command = match self.level() < level {
+                true => encode_raise_level(level),
                 false => encode_partitions(self.count),
             };
             let applied = async { self.proposer.submit(command, None).ok()?.await.ok()?.ok() };
@@ -377,6 +377,17 @@ impl Partition {
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
         self.check_level(command.level())?;
         self.proposer.submit(command, trace)
+    }
+
+    /// Writes `command` with the next entry that is proposed anyway, or with one of its own once
+    /// `patience` is over.
+    pub(crate) async fn write_patiently(
+        &self,
+        command: EncodedCommand,
+        patience: Duration,
+    ) -> WriteResult {
+        self.check_level(command.level())?;
+        self.proposer.write_patiently(command, patience).await
     }
 
     /// Returns the feature level in force, as far as this node has applied the log.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use huntlog_machine::history::Filter;
 use huntlog_machine::{ApplyError, DigestCheck, Machine};
 use huntlog_planted::{Bug, is_planted};
 use huntlog_storage::PartitionLog;
@@ -40,6 +41,10 @@ pub struct Replica {
     pub(super) earliest_read: Mutex<Option<(u64, u64)>>,
     /// The next offset of each subscriber.
     subscribers: Mutex<Vec<Weak<AtomicU64>>>,
+    /// The end offset after the last entry with an indexed topic.
+    topics_end: watch::Sender<u64>,
+    /// Notified when an operator has changed a group.
+    group_versions: watch::Sender<()>,
 }
 
 impl Replica {
@@ -71,6 +76,8 @@ impl Replica {
             budgets,
             earliest_read: Mutex::default(),
             subscribers: Mutex::default(),
+            topics_end: watch::Sender::new(0),
+            group_versions: watch::Sender::new(()),
         }
     }
 
@@ -230,6 +237,35 @@ impl Replica {
         Ok(mark)
     }
 
+    /// Waits until the log may have an event from `offset` on that matches `filter`. A reader of
+    /// rare kinds is not woken by `Custom` events.
+    pub(crate) async fn wait_for_events(&self, filter: &Filter, offset: u64) {
+        // The senders are part of this replica, so the waits cannot fail.
+        if filter.is_of_topics() {
+            let _ = self
+                .topics_end
+                .subscribe()
+                .wait_for(|end| *end > offset)
+                .await;
+        } else {
+            let _ = self
+                .tail
+                .watch()
+                .wait_for(|mark| mark.end_offset > offset)
+                .await;
+        }
+    }
+
+    /// Returns a watch that changes whenever an operator's change of a group is applied.
+    pub(crate) fn watch_group_versions(&self) -> watch::Receiver<()> {
+        self.group_versions.subscribe()
+    }
+
+    /// Returns the log's time as it is now, which goes on between entries.
+    pub(crate) fn log_time_ms(&self) -> u64 {
+        self.now_ms().unwrap_or_else(|_| self.tail.mark().time_ms)
+    }
+
     /// Returns the clock that entries are stamped by.
     pub(crate) fn clock(&self) -> &LogClock {
         &self.clock
@@ -304,6 +340,12 @@ impl ApplyObserver for Replica {
             self.metrics.rejected(*reason).inc();
         }
         self.tail.push(entry, mark_of(machine));
+        if machine.last_had_topics() {
+            self.topics_end.send_replace(machine.view().end_offset());
+        }
+        if machine.last_controlled_group() {
+            self.group_versions.send_replace(());
+        }
     }
 
     fn failed(&self, error: &ApplyError) {
@@ -319,6 +361,7 @@ impl ApplyObserver for Replica {
         self.bytes_in_snapshot.store(0, Ordering::Relaxed);
         self.metrics.snapshot(SnapshotKind::Installed).inc();
         self.tail.reset(mark_of(machine));
+        self.group_versions.send_replace(());
     }
 
     fn snapshot_begun(&self) {

@@ -19,6 +19,7 @@ use prometheus_client::{
 
 use super::{
     attempts::Attempts,
+    group_metrics::{GroupFamilies, GroupMetrics},
     health::{Health, HealthState},
     labels::Job,
     measures::{Seconds, Sizes},
@@ -198,6 +199,7 @@ pub struct Metrics {
     disks: DiskFamilies,
     listings: Listings,
     partitions: PartitionFamilies,
+    groups: GroupFamilies,
     /// The lock that lets only one scraper encode the metrics at a time.
     scraping: tokio::sync::Mutex<()>,
 }
@@ -227,6 +229,7 @@ impl Metrics {
             disks: DiskFamilies::register(registry),
             listings: Listings::register(registry),
             partitions: PartitionFamilies::register(registry),
+            groups: GroupFamilies::register(registry),
             scraping: tokio::sync::Mutex::default(),
             registry: root,
         }
@@ -236,6 +239,16 @@ impl Metrics {
     /// begin at 0.
     pub fn partition(&self, partition: PartitionId) -> PartitionMetrics {
         self.partitions.handles(partition)
+    }
+
+    /// Returns the handles of a hosted group's metrics, which are exposed from now on.
+    pub fn group(&self, partition: PartitionId, group: &str) -> GroupMetrics {
+        self.groups.handles(partition, group)
+    }
+
+    /// Removes the metrics of a group that this node no longer hosts.
+    pub fn forget_group(&self, partition: PartitionId, group: &str) {
+        self.groups.remove(partition, group);
     }
 
     /// Marks a partition as quarantined, and removes the gauges of its stopped replica.

@@ -4,6 +4,7 @@ pub use huntlog_conditions::Condition;
 
 pub use self::{
     attempts::Attempts,
+    group_metrics::GroupMetrics,
     health::{Health, HealthState, Trouble},
     labels::{ForwardResult, Job, ProposalResult, RpcPort, SnapshotKind},
     line_rate::LineRate,
@@ -18,6 +19,7 @@ pub use self::{
 };
 
 mod attempts;
+mod group_metrics;
 mod health;
 mod labels;
 mod line_rate;

@@ -37,6 +37,7 @@ impl Method {
             "/Subscribe",
             "/Watch",
             "/WatchCluster",
+            "/Work",
         ];
         streams.iter().any(|name| self.0.ends_with(name))
     }

@@ -5,13 +5,14 @@ use std::fmt;
 
 use huntlog_machine::{
     Batch, EncodedCommand, Event, EventKind, EventType, ExpectedRevision, FIRST_LEVEL,
-    HuntDefinition, RELEASE_0_3, encode_batch,
+    HuntDefinition, RELEASE_0_3, RELEASE_0_5, encode_batch,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
 
 use super::definition::definition_from_proto;
 use super::faults::{Faults, InvalidRequest};
+use super::group::acks_from_proto;
 use super::time::timestamp_from_proto;
 use crate::limits;
 
@@ -36,8 +37,9 @@ pub struct NamedCommand {
 pub fn batch_command(batch: v1::Batch) -> Result<NamedCommand, InvalidRequest> {
     let mut faults = Faults::default();
     check_sizes(&batch, &mut faults);
+    let acks = acks_from_proto(&batch, &mut faults);
     let batch = faults.join(batch_from_proto(batch))?;
-    let command = encode_batch(&batch);
+    let command = encode_batch(&batch).with_acks(&acks);
     named(batch, command)
 }
 
@@ -72,7 +74,8 @@ pub fn level_needed(batch: &v1::Batch) -> u32 {
         Some(Kind::HuntCreated(created)) if rule(created) > Some(1) => RELEASE_0_3,
         _ => FIRST_LEVEL,
     });
-    levels.max().unwrap_or(FIRST_LEVEL)
+    let of_acks = (!batch.acks.is_empty()).then_some(RELEASE_0_5);
+    levels.chain(of_acks).max().unwrap_or(FIRST_LEVEL)
 }
 
 /// Checks the size of each event of a request, and their total size.

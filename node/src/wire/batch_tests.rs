@@ -29,6 +29,7 @@ fn batch(events: Vec<v1::Event>) -> v1::Batch {
         sequence: 7,
         events,
         expected_revisions: Vec::new(),
+        acks: Vec::new(),
     }
 }
 

@@ -42,6 +42,7 @@ fn play(events: Vec<v1::Event>) -> Played {
         sequence: 1,
         events,
         expected_revisions: Vec::new(),
+        acks: Vec::new(),
     })
     .expect("the batch is valid");
     let mut builder = EntryBuilder::new(START_MS + 1_500, None);

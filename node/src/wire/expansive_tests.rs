@@ -99,6 +99,7 @@ impl Replica {
             sequence,
             events,
             expected_revisions: Vec::new(),
+            acks: Vec::new(),
         };
         let command = match self.machine.view().level() < RELEASE_0_3 {
             true => batch_command(batch),

@@ -1,7 +1,7 @@
 //! The consistency and the filter of a read.
 
-use huntlog_machine::EventType;
 use huntlog_machine::history::Filter;
+use huntlog_machine::{EffectType, EventType};
 use huntlog_proto::v1;
 
 use super::faults::{Faults, InvalidRequest};
@@ -34,42 +34,92 @@ pub fn consistency_from_proto(consistency: Option<v1::Consistency>) -> ReadLevel
 /// # Errors
 /// Returns every fault, with the path of its field.
 pub fn filter_from_proto(filter: Option<v1::Filter>) -> Result<Filter, InvalidRequest> {
-    let Some(filter) = filter else {
-        return Ok(Filter::default());
-    };
     let mut faults = Faults::default();
-    let count = filter.hunts.len() + filter.players.len() + filter.types.len();
-    if count > limits::FILTER_VALUES_MAX {
-        faults.add(
-            "filter",
-            format!(
-                "{count} hunts, players and types are too many, at most {} are possible",
-                limits::FILTER_VALUES_MAX
-            ),
+    let filter = check_filter(filter, limits::FILTER_VALUES_MAX, "filter", &mut faults);
+    faults.finish(filter)
+}
+
+/// Converts the filter at `path`, which may have `values_max` values.
+pub(super) fn check_filter(
+    filter: Option<v1::Filter>,
+    values_max: usize,
+    path: &str,
+    faults: &mut Faults,
+) -> Filter {
+    let v1::Filter {
+        hunts,
+        players,
+        types,
+        effects,
+    } = filter.unwrap_or_default();
+    let count = hunts.len() + players.len() + types.len() + effects.len();
+    if count > values_max {
+        let message = format!(
+            "{count} hunts, players and types are too many, at most {values_max} are possible"
         );
-        return faults.finish(Filter::default());
+        faults.add(path, message);
+        return Filter::default();
     }
-    for (position, hunt) in filter.hunts.iter().enumerate() {
-        faults.id(hunt, format_args!("filter.hunts[{position}]"));
-    }
-    for (position, player) in filter.players.iter().enumerate() {
-        faults.id(player, format_args!("filter.players[{position}]"));
-    }
-    let mut types = Vec::with_capacity(filter.types.len());
-    for (position, number) in filter.types.into_iter().enumerate() {
-        match u8::try_from(number).ok().and_then(EventType::from_number) {
-            Some(event_type) => types.push(event_type),
-            None => faults.add(
-                format_args!("filter.types[{position}]"),
-                format!("this node knows no type of events with number {number}"),
-            ),
+    for (field, ids) in [("hunts", &hunts), ("players", &players)] {
+        for (position, id) in ids.iter().enumerate() {
+            faults.id(id, format_args!("{path}.{field}[{position}]"));
         }
     }
-    faults.finish(Filter {
-        hunts: filter.hunts,
-        players: filter.players,
-        types,
-    })
+    Filter {
+        hunts,
+        players,
+        types: known(
+            types,
+            EventType::from_number,
+            &format!("{path}.types"),
+            "events",
+            faults,
+        ),
+        effects: known(
+            effects,
+            EffectType::from_number,
+            &format!("{path}.effects"),
+            "effects",
+            faults,
+        ),
+    }
+}
+
+/// Converts the numbers of a list of kinds.
+fn known<T>(
+    numbers: Vec<i32>,
+    kind_of: fn(u8) -> Option<T>,
+    path: &str,
+    what: &str,
+    faults: &mut Faults,
+) -> Vec<T> {
+    let kind = |(position, number): (usize, i32)| {
+        let kind = u8::try_from(number).ok().and_then(kind_of);
+        if kind.is_none() {
+            let message = format!("this node knows no type of {what} with number {number}");
+            faults.add(format_args!("{path}[{position}]"), message);
+        }
+        kind
+    };
+    numbers.into_iter().enumerate().filter_map(kind).collect()
+}
+
+/// Converts a filter back to the contract's type.
+pub fn filter_to_proto(filter: &Filter) -> v1::Filter {
+    v1::Filter {
+        hunts: filter.hunts.clone(),
+        players: filter.players.clone(),
+        types: filter
+            .types
+            .iter()
+            .map(|kind| kind.number().into())
+            .collect(),
+        effects: filter
+            .effects
+            .iter()
+            .map(|kind| kind.number().into())
+            .collect(),
+    }
 }
 
 #[cfg(test)]
@@ -99,6 +149,7 @@ mod tests {
                 v1::EventType::ClueAttempted.into(),
                 v1::EventType::Custom.into(),
             ],
+            effects: vec![1],
         }))
         .expect("valid");
         assert_eq!(filter.hunts, ["h"]);
@@ -112,6 +163,7 @@ mod tests {
             hunts: vec!["h".to_owned(), String::new()],
             players: vec!["p\n".to_owned()],
             types: vec![0, 1, 16, -1, 257],
+            effects: Vec::new(),
         }))
         .expect_err("most of it is wrong");
         let paths: Vec<_> = error.0.iter().map(|fault| fault.path.as_str()).collect();

@@ -150,6 +150,7 @@ prop_compose! {
                 sequence,
                 events: events.collect(),
                 expected_revisions: expected_revisions.collect(),
+acks: Vec::new(),
             }),
         }
     }

@@ -21,6 +21,7 @@ use v1::event::Kind;
 use super::batch::{NamedCommand, batch_from_proto, check_sizes, named};
 use super::definition::answered_bytes;
 use super::faults::{Faults, InvalidRequest};
+use super::group::acks_from_proto;
 use crate::limits;
 
 /// Whether a batch has nothing for [`settled_batch_command`] to check or change.
@@ -94,13 +95,14 @@ pub fn settled_batch_command(
         faults = Faults::default();
     }
     check_sizes(&requested, &mut faults);
+    let acks = acks_from_proto(&requested, &mut faults);
     let requested = faults.join(batch_from_proto(requested))?;
     let settled = batch_from_proto(settled)?;
     if !is_repeated {
         check_definitions(&settled)?;
     }
     let command = encode_settled_batch(&settled, &requested);
-    named(settled, command)
+    named(settled, command.with_acks(&acks))
 }
 
 /// Checks the sizes of definitions now that their answers are hashed.
@@ -281,7 +283,7 @@ pub fn settle_filter(filter: Filter, view: &View) -> Filter {
     Filter {
         players: with_composed(filter.players, is_player),
         hunts: with_composed(filter.hunts, |id| view.hunt(id).is_some()),
-        types: filter.types,
+        ..filter
     }
 }
 

@@ -203,7 +203,7 @@ fn filters_find_ids_as_given_first() {
         let filter = Filter {
             hunts: hunts.iter().map(ToString::to_string).collect(),
             players: vec![DECOMPOSED.to_owned()],
-            types: Vec::new(),
+            ..Filter::default()
         };
         settle_filter(filter, fed.machine.view())
     };

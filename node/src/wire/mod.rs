@@ -14,6 +14,7 @@ mod faults;
 mod filter;
 #[cfg(test)]
 mod fuzz;
+mod group;
 mod ids;
 mod member;
 mod outcome;
@@ -29,7 +30,13 @@ pub use batch::{NamedCommand, batch_command, batch_from_proto, level_needed};
 pub use committed::encode_committed;
 pub use definition::definition_to_proto;
 pub use faults::{FieldFault, InvalidRequest};
-pub use filter::{ReadLevel, consistency_from_proto, filter_from_proto};
+pub use filter::{ReadLevel, consistency_from_proto, filter_from_proto, filter_to_proto};
+pub(crate) use group::{
+    Attach, GroupOrder, GroupRequest, Outcome, Position, Receipt, attach_from_proto, control_order,
+    create_order, delete_order, duration_of_ms, gap_to_proto, group_name, key_status_to_proto,
+    parked_to_proto, policy_to_proto, receipt_to_proto, settlements_from_proto, stale_name,
+    update_order, workers_to_proto,
+};
 pub use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_command};
 pub use member::{members_from_proto, node_from_proto};
 pub use outcome::{append_response, effect_to_proto};

@@ -3,7 +3,7 @@
 use huntlog_access::{Forbidden, Identity, Role};
 use huntlog_machine::history::CommittedEvent;
 use huntlog_machine::{DecodeError, KindRef};
-use huntlog_proto::encoded::Events;
+use huntlog_proto::encoded::{Events, WorkPage};
 use huntlog_proto::v1::{self, effect::Effect, event::Kind};
 use huntlog_raft::PartitionId;
 use prost::Message as _;
@@ -30,6 +30,10 @@ pub(crate) fn check_scopes(
     for (at, expected) in expected.enumerate() {
         let hunt = identity.check_hunt(&expected.hunt);
         hunt.map_err(|lack| (lack, format!("batch.expected_revisions[{at}].hunt")))?;
+    }
+    for (at, ack) in batch.acks.iter().take(limits::BATCH_ACKS_MAX).enumerate() {
+        let hunt = identity.check_hunt(&ack.hunt);
+        hunt.map_err(|lack| (lack, format!("batch.acks[{at}].hunt")))?;
     }
     for (at, event) in batch
         .events
@@ -151,17 +155,39 @@ impl<'a> Sight<'a> {
     /// Adds `committed` to `events`, omitting what the identity may not see. Returns the number of
     /// events added.
     pub(crate) fn add_decoded(self, mut committed: v1::CommittedEvent, events: &mut Events) -> u64 {
+        let is_seen = self.redact_event(&mut committed);
+        if is_seen {
+            events.add(|out| committed.encode_raw(out));
+        }
+        is_seen.into()
+    }
+
+    /// Removes from a worker's deliveries what the identity may not see. A worker attaches only to a
+    /// group whose hunts are all in its scope, so no event is left out.
+    pub(crate) fn redact_deliveries(self, page: WorkPage) -> WorkPage {
+        if self.identity.answers {
+            return page;
+        }
+        let mut response = page.into_response();
+        for delivery in &mut response.deliveries {
+            delivery.events.retain_mut(|event| self.redact_event(event));
+        }
+        response.into()
+    }
+
+    /// Removes the parts that the identity may not see. Returns whether it may see the event.
+    fn redact_event(self, committed: &mut v1::CommittedEvent) -> bool {
         let Some(v1::Event {
             hunt,
             kind: Some(kind),
             ..
         }) = &mut committed.event
         else {
-            return 0;
+            return false;
         };
         if !self.identity.reaches_hunt(hunt) || self.public && !is_public(kind, &committed.effects)
         {
-            return 0;
+            return false;
         }
         match kind {
             Kind::ClueAttempted(attempt) if !self.identity.answers => {
@@ -179,8 +205,7 @@ impl<'a> Sight<'a> {
             (committed.session, committed.sequence) = Default::default();
             committed.redacted = true;
         }
-        events.add(|out| committed.encode_raw(out));
-        1
+        true
     }
 
     /// Removes the hashes of the right answers, unless the identity may see answers. Answers are

@@ -30,6 +30,7 @@ fn batch(events: Vec<v1::Event>) -> v1::Batch {
         sequence: 1,
         events,
         expected_revisions: Vec::new(),
+        acks: Vec::new(),
     }
 }
 

@@ -74,6 +74,9 @@ pub(crate) struct FilterArguments {
     /// Only events of these kinds, such as clue_attempted.
     #[arg(long = "type", value_name = "KIND")]
     pub kind: Vec<String>,
+    /// Only events with these effects, such as clue_solved. With --type: either.
+    #[arg(long)]
+    pub effect: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]

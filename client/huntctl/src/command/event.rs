@@ -297,7 +297,12 @@ async fn append(
 /// Reads the events of a file, one per line.
 fn read_events(path: &Path) -> Result<Vec<proto::Event>, Failure> {
     let bytes = input::read(path).map_err(Failure::input(path.display()))?;
-    let text = input::text(&bytes).map_err(|fault| Failure::Usage(fault.to_string()))?;
+    parse_events(&bytes)
+}
+
+/// Parses events, one JSON object per line.
+pub(crate) fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, Failure> {
+    let text = input::text(bytes).map_err(|fault| Failure::Usage(fault.to_string()))?;
     text.lines()
         .enumerate()
         .filter(|(_, line)| !line.trim().is_empty())
@@ -314,16 +319,24 @@ fn parse(text: &str) -> Result<proto::Event, String> {
         .map_err(|e: document::DocumentError| e.to_string())
 }
 
-fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, Failure> {
-    let types = arguments.kind.iter().map(|name| {
-        let wire = format!("EVENT_TYPE_{}", name.to_ascii_uppercase().replace('-', "_"));
-        proto::EventType::from_str_name(&wire)
-            .filter(|kind| *kind != proto::EventType::Unspecified)
-            .map(i32::from)
-            .ok_or_else(|| Failure::Usage(format!("{name:?} is no kind of event")))
-    });
+pub(crate) fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, Failure> {
+    let numbers = |names: Vec<String>, what: &str, number_of: fn(&str) -> Option<i32>| {
+        let number = |name: String| {
+            let wire = format!("{what}_TYPE_{name}")
+                .to_ascii_uppercase()
+                .replace('-', "_");
+            let number = number_of(&wire).filter(|number| *number != 0);
+            number.ok_or_else(|| Failure::Usage(format!("{name:?} is no kind of {what}")))
+        };
+        names.into_iter().map(number).collect::<Result<Vec<_>, _>>()
+    };
     Ok(proto::Filter {
-        types: types.collect::<Result<_, _>>()?,
+        types: numbers(arguments.kind, "event", |name| {
+            Some(proto::EventType::from_str_name(name)?.into())
+        })?,
+        effects: numbers(arguments.effect, "effect", |name| {
+            Some(proto::EffectType::from_str_name(name)?.into())
+        })?,
         hunts: arguments.hunt,
         players: arguments.player,
     })

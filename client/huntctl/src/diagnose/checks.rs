@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use huntlog_conditions::Condition;
-use huntlog_conditions::thresholds::REFUSALS;
+use huntlog_conditions::thresholds::{GROUP_LAG_SECONDS, REFUSALS};
 
 use super::finding::{Evidence, Finding, about_partitions};
 use super::sample::{NodeSample, Replicas, Sample};
@@ -33,6 +33,7 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         let found = all.filter_map(|it| Some((it.newest.partition, check(&it)?)));
         Vec::from_iter(about_partitions(found).map(Evidence::of_cluster))
     };
+    let groups = |gauge, most, what| nodes(&|it| node::groups_above(it, gauge, most, what));
     let lately = |counter, most, what| nodes(&|it| node::counted_lately(it, counter, most, what));
 
     // The check of each condition.
@@ -75,6 +76,12 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         UnknownOutcomes => nodes(&node::unknown_outcomes),
         SubscriberLagging => nodes(&node::subscriber_lagging),
         SubscribersDropped => lately("huntlog_subscribers_dropped_total", 0.0, "disconnected"),
+        GroupLagging => groups("huntlog_group_lag_seconds", GROUP_LAG_SECONDS, "s behind"),
+        GroupKeysHeld => groups("huntlog_group_held_keys", 0.0, "keys held"),
+        GroupEventsParked => groups("huntlog_group_parked_events", 0.0, "events parked"),
+        GroupStalled => groups("huntlog_group_stalled", 0.0, "stalled"),
+        GroupGap => groups("huntlog_group_gap_offsets", 0.0, "offsets deleted"),
+        GroupDiffers => nodes(&|it| it.report_of(condition)),
         NearLimit => nodes(&node::near_limit),
         Insecure
         | TlsPermissive

@@ -230,6 +230,23 @@ pub(super) fn subscriber_lagging(node: &NodeSample) -> Option<String> {
     }))
 }
 
+/// Names the groups whose `gauge` is above `most` in a partition that the node leads.
+pub(super) fn groups_above(
+    node: &NodeSample,
+    gauge: &str,
+    most: f64,
+    what: &str,
+) -> Option<String> {
+    let mut above = node.metrics.by_label(gauge, "group");
+    above.retain(|(_, value)| *value > most);
+    above.sort_by(|one, other| one.0.cmp(other.0).then(other.1.total_cmp(&one.1)));
+    above.dedup_by_key(|(group, _)| *group);
+    let texts = above
+        .iter()
+        .map(|(group, value)| format!("{group}: {value:.0} {what}"));
+    texts.reduce(|all, next| format!("{all}; {next}"))
+}
+
 fn limit_of(node: &NodeSample, what: &str) -> Option<f64> {
     node.metrics.with_label("what", what).sum("huntlog_limit")
 }

@@ -34,6 +34,46 @@ const COLUMNS: [(&str, &str); 12] = [
     ("HEALTH", "health"),
 ];
 
+const GROUP_COLUMNS: [(&str, &str); 7] = [
+    ("GROUP", "group"),
+    ("LAG#", "lag_events"),
+    ("OLDEST S#", "lag_seconds"),
+    ("DONE/S#", "done_per_second"),
+    ("WORKERS#", "workers"),
+    ("HELD#", "held_keys"),
+    ("PARKED#", "parked_events"),
+];
+
+/// Returns the figures of each group, over the partitions whose leaders have answered.
+fn groups_of(sample: &Sample) -> Vec<Value> {
+    let nodes = || sample.nodes.iter();
+    let names = nodes().flat_map(|node| node.metrics.by_label("huntlog_group_workers", "group"));
+    let names: std::collections::BTreeSet<_> = names.map(|(name, _)| name).collect();
+    let row = |name: &str| {
+        let all = |gauge: &'static str| {
+            let series = nodes().flat_map(move |node| node.metrics.by_label(gauge, "group"));
+            series
+                .filter(move |(group, _)| *group == name)
+                .map(|(_, value)| value)
+        };
+        let whole = |value: f64| format!("{value:.0}").parse::<u64>().ok();
+        let done = nodes().filter(|node| node.added_seconds > 0.0).map(|node| {
+            let added = node.added.with_label("group", name);
+            added.value("huntlog_group_deliveries_done_total").max(0.0) / node.added_seconds
+        });
+        json!({
+            "group": name,
+            "lag_events": whole(all("huntlog_group_lag_events").sum()),
+            "lag_seconds": all("huntlog_group_lag_seconds").fold(0.0, f64::max),
+            "done_per_second": done.sum::<f64>(),
+            "workers": whole(all("huntlog_group_workers").fold(0.0, f64::max)),
+            "held_keys": whole(all("huntlog_group_held_keys").sum()),
+            "parked_events": whole(all("huntlog_group_parked_events").sum()),
+        })
+    };
+    names.into_iter().map(row).collect()
+}
+
 pub(crate) async fn run(
     mut sampler: Sampler,
     format: Format,
@@ -71,7 +111,9 @@ fn print_sample(sample: &Sample, format: Format) -> Result<(), Failure> {
     }
     let cluster = health_at(None, &findings);
     if format == Format::Json {
-        return output::json(&json!({"nodes": rows, "health": cluster}));
+        return output::json(
+            &json!({"nodes": rows, "groups": groups_of(sample), "health": cluster}),
+        );
     }
     let mut columns = COLUMNS;
     if sample
@@ -83,6 +125,10 @@ fn print_sample(sample: &Sample, format: Format) -> Result<(), Failure> {
         leader.for_each(|column| *column = ("LEADS#", "partitions_led"));
     }
     output::table_of_json(&columns, &rows)?;
+    let groups = groups_of(sample);
+    if !groups.is_empty() {
+        output::table_of_json(&GROUP_COLUMNS, &groups)?;
+    }
     for Evidence { address, text, .. } in partial_answers(sample) {
         output::line(&format!("{}: {text}", address.unwrap_or_default()))?;
     }

@@ -266,6 +266,7 @@ impl Worker {
                 sequence: appends[0].seq,
                 events: events(&appends),
                 expected_revisions: Vec::new(),
+                acks: Vec::new(),
             }),
         };
         let node = self.stage.node(&mut self.random);

@@ -4,6 +4,7 @@ mod answers;
 mod claim;
 mod clients;
 mod drain;
+mod group;
 mod key;
 mod keys;
 mod log;
@@ -27,6 +28,7 @@ pub(crate) struct Load {
     log: Option<log::Log>,
     claim: Option<claim::Claims>,
     sessions: Option<sessions::Sessions>,
+    group: Option<group::GroupLoad>,
     clients: Clients,
 }
 
@@ -38,6 +40,10 @@ impl Load {
         match stage.plan.workload {
             Workload::Log | Workload::Membership | Workload::Spread => {
                 load.log = Some(log::Log::new(stage, rate))
+            }
+            Workload::Group => {
+                load.log = Some(log::Log::new(stage, rate));
+                load.group = Some(group::GroupLoad::start(stage));
             }
             Workload::Claim => load.claim = Some(claim::Claims::new(stage, rate)),
             Workload::Sessions => load.sessions = Some(sessions::Sessions::new(stage, rate)),
@@ -62,7 +68,11 @@ impl Load {
     /// Waits for every client to finish its open operations, but not past the deadline.
     pub(crate) async fn finish(&mut self, stage: &Stage, deadline: Instant) -> Vec<Finding> {
         stage.stop();
-        self.clients.finish(deadline).await
+        let mut findings = self.clients.finish(deadline).await;
+        if let Some(mut group) = self.group.take() {
+            findings.extend(group.finish(deadline).await);
+        }
+        findings
     }
 
     /// Reads every key in full and drains every subscription, giving up at the deadline. Called

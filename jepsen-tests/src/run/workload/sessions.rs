@@ -173,6 +173,7 @@ impl Program {
             sequence: seq,
             events: vec![value_event(&append, PADDING_BYTES)],
             expected_revisions: Vec::new(),
+            acks: Vec::new(),
         };
         let patience = patience(&mut self.random, PATIENCE);
         let open = self.client.invoke(Op::Append(append.clone()));

@@ -3,6 +3,7 @@
 
 mod claimer;
 mod collector;
+mod grouped;
 mod kept;
 mod operator;
 mod prober;
@@ -30,6 +31,7 @@ use tokio::sync::watch;
 
 pub(super) use claimer::{Claimer, Disk as ClaimerDisk};
 pub(super) use collector::Collector;
+pub(super) use grouped::{GroupRole, Grouped};
 pub(super) use operator::{Operator, Order, State as OperatorState};
 pub(super) use prober::Prober;
 pub(super) use producer::{Disk as ProducerDisk, Producer, TIMEOUTS as PRODUCER_TIMEOUTS};
@@ -316,6 +318,11 @@ pub(super) trait Program: Send + Sync + 'static {
     fn is_workload(&self) -> bool {
         true
     }
+    /// Asks whether the process may be stopped for a while, and tells the program that it will be.
+    fn agrees_to_stand_still(&self) -> bool {
+        false
+    }
+
     /// Returns the program's name, for messages.
     fn name(&self) -> String;
 }

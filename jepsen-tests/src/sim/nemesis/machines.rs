@@ -142,7 +142,7 @@ impl Nemesis {
         Some(Hit::Now(vec![id]))
     }
 
-    /// Crashes a client's process. It is started again later.
+    /// Crashes a client's process. It is started again later. A worker may only stand still.
     pub(super) fn crash_client(&mut self, world: &mut World) -> Option<Hit> {
         let crashable: Vec<u64> = world
             .clients
@@ -156,6 +156,16 @@ impl Nemesis {
             return None;
         }
         let number = *self.random.pick(&crashable);
+        if self.random.one_in(2) && world.clients[&number].program.agrees_to_stand_still() {
+            let (now, client) = (world.now, world.clients.get_mut(&number)?);
+            client.process.as_mut()?.pause(now);
+            client.back_at = Some(
+                now + self
+                    .random
+                    .within(&(Duration::from_secs(1)..Duration::from_secs(6))),
+            );
+            return Some(Hit::Now(Vec::new()));
+        }
         world.crash_client(number);
         let back = self
             .random

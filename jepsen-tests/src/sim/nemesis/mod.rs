@@ -204,9 +204,7 @@ impl Nemesis {
         }
         let clients: Vec<u64> = world.clients.keys().copied().collect();
         for number in clients {
-            if world.clients[&number].process.is_none() {
-                world.start_client(number);
-            }
+            world.start_client(number);
         }
         // If finalizing has begun, the upgrade must be completed: the operator keeps retrying
         // while any node is old.

@@ -23,6 +23,11 @@ pub(in crate::sim) fn earlier_release(random: &mut Random) -> LevelRange {
 }
 
 impl Nemesis {
+    /// Makes healing complete the upgrade, in a world that has one.
+    pub(in crate::sim) fn insist_on_upgrade(&mut self, world: &World) {
+        self.ends_upgraded = world.setup.upgraded_from.is_some();
+    }
+
     /// Draws the feature levels that a new node reads.
     pub(super) fn levels_of_newcomer(&mut self, world: &World) -> LevelRange {
         let earlier = world.setup.upgraded_from;

@@ -261,8 +261,18 @@ impl World {
         number
     }
 
+    /// Starts a client's process, or lets it go on if it stands still.
     pub(super) fn start_client(&mut self, number: u64) {
         self.place(0);
+        if let Some(ClientMachine {
+            process: Some(process),
+            back_at,
+            ..
+        }) = self.clients.get_mut(&number)
+        {
+            *back_at = None;
+            process.resume(self.now);
+        }
         if let Some(client) = self.clients.get_mut(&number)
             && client.process.is_none()
         {

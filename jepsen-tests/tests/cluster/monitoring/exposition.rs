@@ -12,9 +12,9 @@ use super::ward::{CALM, Ward};
 use crate::hostile::{create_hunt, open, request};
 use crate::support::get;
 
-/// All allowed labels. Each has low cardinality, and no value comes from a client.
-const LABELS: &str = "cluster cluster_id code file_system hash key kind le limit method node_id \
-    partition peer port reason result task version what which";
+/// All allowed labels. Each has low cardinality. Only `group` has values that an operator chooses.
+const LABELS: &str = "cluster cluster_id code file_system group hash key kind le limit method \
+    node_id partition peer port reason result task version what which";
 
 /// Returns the ways in which an exposition breaks the conventions of Prometheus, or ours.
 fn lint(text: &str) -> Vec<String> {
@@ -140,6 +140,7 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
     create_hunt(&mut follower).await;
     let epoch = open(&mut follower, "writer").await.epoch;
     ward.order("hunt list").await;
+    ward.order("group create idle --effect hunt_won").await;
     let text = get(&admin, "/metrics").await;
     assert_eq!(lint(&text), [""; 0]);
     assert!(text.len() < 300_000, "{} bytes", text.len());

@@ -1,13 +1,17 @@
 //! Conditions of the service that clients get, and the log of slow requests.
 
 use huntlog_client::proto::{SubscribeRequest, subscribe_request::Start};
+use huntlog_client::{NotDone, WorkerOptions, event, partition_of};
 use huntlog_conditions::Condition::*;
 use huntlog_jepsen::{Cluster, Injection};
 use serde_json::Value;
 use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::ward::{CALM, Ward, run_huntctl};
 use crate::disk_faults::is_possible;
+use crate::groups::Stage;
+use crate::groups::operating::start_with_gap;
 use crate::hostile::{create_hunt, open, request};
 
 const SLOW_SYNC: &str = "fdatasync:delay_enter=600000";
@@ -148,4 +152,59 @@ async fn a_subscriber_takes_nothing() {
     let _unread = events.subscribe(from_start).await.expect("opened");
     ward.finds(SubscriberLagging, "events behind").await;
     ward.finds(SubscribersDropped, "1 disconnected").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_group_fails_at_more_keys_than_it_can_list() {
+    let cluster = Cluster::prepare(1, CALM).and_then(|it| it.with_partitions(2));
+    let stage = Stage::of(cluster.expect("files"), "--max-deliveries 1").await;
+    stage.append(&["h0", "h1"], "poison").await;
+    let mut worker = stage.worker("w");
+    worker.next().await.end(Err(NotDone::retry("no")));
+    worker
+        .next()
+        .await
+        .end(Err(NotDone::Park("never".to_owned())));
+    stage.order("create half --partition 1").await;
+
+    // Each player is a key. The first 10,000 events are parked, and the other keys are held.
+    stage.order("create crowd --ordering player").await;
+    let producer = stage
+        .client
+        .at(partition_of("h2", 2))
+        .session("crowd")
+        .await
+        .expect("opened");
+    for thousand in 0..76 {
+        let events = (0..1_000).map(|n| event::custom("h2", &format!("{thousand}-{n}"), "t", ""));
+        producer
+            .append_batch(events.collect())
+            .await
+            .expect("queued")
+            .await
+            .expect("appended");
+    }
+    let crowd = stage.client.worker("crowd", WorkerOptions::default());
+    let _crowd = AbortOnDropHandle::new(tokio::spawn(
+        crowd.run(async |_| Err(NotDone::Park("no".to_owned()))),
+    ));
+
+    let ward = Ward::watch(stage.cluster).await;
+    ward.finds(GroupDiffers, "half").await;
+    ward.finds(GroupKeysHeld, " g: ").await;
+    ward.finds(GroupEventsParked, " g: ").await;
+    ward.finds(GroupStalled, "crowd: ").await;
+    assert_eq!(
+        ward.order("group keys crowd").await[0]["reason"],
+        "PARKED_FULL: no"
+    );
+    ward.finds(GroupLagging, " g: ").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn retention_overtakes_a_group() {
+    let ward = Ward::watch(start_with_gap().await.0.cluster).await;
+    ward.finds(GroupGap, " g: ").await;
 }

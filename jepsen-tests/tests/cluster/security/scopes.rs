@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use huntlog_client::{AppendError, CallError, Cause, Start, StartAll, event, partition_of};
+use huntlog_client::{
+    AppendError, CallError, Cause, Done, Start, StartAll, WorkerOptions, event, partition_of,
+};
 use huntlog_jepsen::write_access;
 use huntlog_proto::v1::{self, ErrorReason, append_stream_response::Result as Answer};
 use tonic::Code;
@@ -44,11 +46,16 @@ async fn one_foreign_part_refuses_the_whole_batch() {
         let sound = callers
             .first_batch(&format!("game/{node}"), positions("a-1", 128))
             .await;
-        let [mut foreign, mut spying, mut ending] = [(); 3].map(|()| sound.clone());
+        let [mut foreign, mut spying, mut ending, mut settling] = [(); 4].map(|()| sound.clone());
         foreign.events[127].hunt = "b-1".into();
         spying.expected_revisions = vec![event::expect_revision("b-1", 4)];
         ending.events[64] = event::hunt_finished("a-1");
+        settling.acks = vec![v1::Receipt {
+            hunt: "b-1".into(),
+            ..Default::default()
+        }];
         let cases = [
+            (&settling, "hunts", "batch.acks[0].hunt"),
             (&foreign, "hunts", "batch.events[127].hunt"),
             (&spying, "hunts", "batch.expected_revisions[0].hunt"),
             (&ending, "lifecycle", "batch.events[64].kind"),
@@ -268,4 +275,58 @@ async fn nodes_with_different_files_warn_and_each_enforces_its_own() {
     for node in [strict, lenient] {
         callers.await_condition(node, "access_differs", false).await;
     }
+}
+
+#[tokio::test]
+async fn a_worker_needs_its_session_the_right_to_read_and_all_hunts_of_its_group() {
+    let worker = (
+        "worker",
+        "roles = ['producer', 'reader']\nhunts = ['a-*']\nsessions = ['group/*']",
+    );
+    let callers = Callers::start(3, &[GAME, worker, ("blind", "roles = ['producer']")]).await;
+    callers.append_events(running_hunt("a-1")).await;
+    for (group, hunts) in [("own", vec!["a-1".to_owned()]), ("all", Vec::new())] {
+        let filter = Some(v1::Filter {
+            hunts,
+            ..Default::default()
+        });
+        let request = v1::CreateGroupRequest {
+            group: group.to_owned(),
+            policy: Some(v1::GroupPolicy {
+                filter,
+                ..Default::default()
+            }),
+            start: Some(v1::LogPosition {
+                position: Some(v1::log_position::Position::Offset(0)),
+            }),
+            partitions: Vec::new(),
+        };
+        callers
+            .client(1, "root")
+            .create_group(request)
+            .await
+            .expect("created");
+    }
+    for node in [callers.leader, callers.follower] {
+        for (identity, group) in [("game", "own"), ("blind", "own"), ("worker", "all")] {
+            let worker = callers
+                .client(node, identity)
+                .worker(group, WorkerOptions::default());
+            let ended = worker.run(async |delivery| panic!("{delivery:?}")).await;
+            assert!(
+                matches!(&ended, Err(CallError::Refused(it)) if it.reason == ErrorReason::Forbidden),
+                "{identity}: {ended:?}"
+            );
+        }
+    }
+    let handled = tokio_util::sync::CancellationToken::new();
+    let worker = callers
+        .client(callers.follower, "worker")
+        .worker("own", WorkerOptions::default());
+    let worker = worker.until(handled.clone().cancelled_owned());
+    let handler = move |_| {
+        handled.cancel();
+        std::future::ready(Ok(Done::default()))
+    };
+    worker.run(handler).await.expect("admitted");
 }

@@ -154,6 +154,18 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
                  and delta(huntlog_subscriber_lag_events_max[5m]) >= 0"
             ),
         ),
+        GroupLagging => (
+            "5m",
+            &format!("max by (job, group) (huntlog_group_lag_seconds) > {GROUP_LAG_SECONDS}"),
+        ),
+        GroupKeysHeld => ("5m", "sum by (job, group) (huntlog_group_held_keys) > 0"),
+        GroupEventsParked => (
+            "5m",
+            "sum by (job, group) (huntlog_group_parked_events) > 0",
+        ),
+        GroupStalled => ("5m", "max by (job, group) (huntlog_group_stalled) > 0"),
+        GroupGap => ("5m", "sum by (job, group) (huntlog_group_gap_offsets) > 0"),
+        GroupDiffers => ("5m", &format!("max by (job) ({reported})")),
         SubscribersDropped => ("0m", "increase(huntlog_subscribers_dropped_total[10m]) > 0"),
         NearLimit => (
             "5m",

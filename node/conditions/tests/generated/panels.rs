@@ -234,4 +234,27 @@ const HUNTS: &[PanelRow] = &[
             "huntlog_reads{@}")
             .runbook(NearLimit),
     ]),
+    ("Groups", &[
+        graph("Lag in events", "short", "{{group}}, partition {{partition}}",
+            "huntlog_group_lag_events{@}")
+            .runbook(GroupLagging),
+        graph("Oldest event not settled", "s", "{{group}}, partition {{partition}}",
+            "huntlog_group_lag_seconds{@}")
+            .above(GROUP_LAG_SECONDS).runbook(GroupLagging),
+        graph("Deliveries done", "cps", "{{group}}",
+            "sum by (group) (rate(huntlog_group_deliveries_done_total{@}[~]))"),
+        graph("Deliveries failed", "cps", "{{group}}",
+            "sum by (group) (rate(huntlog_group_deliveries_failed_total{@}[~]))"),
+        graph("Workers", "short", "{{group}}", "max by (group) (huntlog_group_workers{@})"),
+        graph("Leases ended", "cps", "{{group}}",
+            "sum by (group) (rate(huntlog_group_leases_ended_total{@}[~]))"),
+        graph("Keys that wait for a retry", "short", "{{group}}",
+            "sum by (group) (huntlog_group_retrying_keys{@})")
+            .runbook(GroupStalled),
+        graph("Keys held", "short", "{{group}}", "sum by (group) (huntlog_group_held_keys{@})")
+            .above(1.0).runbook(GroupKeysHeld),
+        graph("Events parked", "short", "{{group}}",
+            "sum by (group) (huntlog_group_parked_events{@})")
+            .above(1.0).runbook(GroupEventsParked),
+    ]),
 ];

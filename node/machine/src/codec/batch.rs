@@ -6,6 +6,9 @@
 //!              | 3 level release:str                        raising the level
 //!              | 4 session:str epoch sequence hash:8 body   a batch known by another hash
 //!              | 5 count                                    setting the number of partitions
+//!              | 6 group-command                            see `groups`
+//!              | 7 session:str epoch sequence hash:8 acks:bytes body
+//!                                                           a batch with acknowledgements
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision
 //! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
@@ -17,12 +20,13 @@
 
 use bytes::Bytes;
 use huntlog_ids::PARTITIONS_MAX;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::event::{EventRef, KindRef, put_event};
 use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
-use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_4, release_of};
+use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
+use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, release_of};
 use crate::{Batch, ExpectedRevision};
 
 const BATCH: u8 = 1;
@@ -30,6 +34,8 @@ const OPEN_SESSION: u8 = 2;
 const RAISE_LEVEL: u8 = 3;
 const BATCH_KNOWN_AS: u8 = 4;
 const PARTITIONS: u8 = 5;
+const GROUP: u8 = 6;
+const BATCH_WITH_ACKS: u8 = 7;
 
 /// A command as it is written to the log. It is encoded where the request arrives, so
 /// that the proposer only copies bytes.
@@ -59,6 +65,35 @@ impl EncodedCommand {
         self.level
     }
 
+    /// Returns this batch with acknowledgements, which are applied with its events or not at all.
+    ///
+    /// # Panics
+    /// When the command is not a batch.
+    #[must_use]
+    pub fn with_acks(self, acks: &[Ack]) -> Self {
+        if acks.is_empty() {
+            return self;
+        }
+        let Ok(CommandRef::Batch(batch)) = CommandRef::decode(&self.bytes) else {
+            panic!("only a batch has acknowledgements");
+        };
+        let mut encoded = Vec::new();
+        put_acks(&mut encoded, acks);
+        let mut out = Vec::with_capacity(self.bytes.len() + encoded.len() + 16);
+        out.put_u8(BATCH_WITH_ACKS);
+        out.put_str(batch.session);
+        out.put_varint(batch.epoch);
+        out.put_varint(batch.sequence);
+        out.put_raw(&xxh3_64_with_seed(&encoded, batch.payload_hash()).to_le_bytes());
+        out.put_bytes(&encoded);
+        out.put_raw(batch.body);
+        Self {
+            bytes: out.into(),
+            events: self.events,
+            level: self.level.max(RELEASE_0_5),
+        }
+    }
+
     /// Wraps a command that another node has encoded, after checking it.
     ///
     /// # Errors
@@ -67,7 +102,9 @@ impl EncodedCommand {
         let (events, level) = match CommandRef::decode(&bytes)? {
             CommandRef::OpenSession { .. } | CommandRef::RaiseLevel { .. } => (0, FIRST_LEVEL),
             CommandRef::Partitions { .. } => (0, RELEASE_0_4),
+            CommandRef::Group(bytes) => GroupCommand::decode(bytes).map(|_| (0, RELEASE_0_5))?,
             CommandRef::Batch(batch) => {
+                batch.acks()?;
                 let body = Body::decode(batch.body)?;
                 (body.events.remaining, batch.level().max(body.validate()?))
             }
@@ -210,6 +247,18 @@ pub fn encode_partitions(count: u32) -> EncodedCommand {
     EncodedCommand::decode(out.into()).expect("the configuration admits no other count")
 }
 
+/// Encodes a command that changes a group.
+#[must_use]
+pub fn encode_group_command(command: &GroupCommand) -> EncodedCommand {
+    let mut out = vec![GROUP];
+    command.put(&mut out);
+    EncodedCommand {
+        bytes: out.into(),
+        events: 0,
+        level: RELEASE_0_5,
+    }
+}
+
 /// Reads a number of partitions.
 pub(crate) fn read_partition_count(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
     let what = "number of partitions";
@@ -246,6 +295,8 @@ pub enum CommandRef<'a> {
         /// The new number of partitions; ignored if a number above 1 is already set.
         count: u32,
     },
+    /// A [`GroupCommand`], still encoded.
+    Group(&'a [u8]),
 }
 
 /// A batch, borrowed from an entry.
@@ -259,6 +310,8 @@ pub struct BatchRef<'a> {
     pub sequence: u64,
     /// The hash that earlier feature levels give this batch, if they encode it differently.
     known_as: Option<u64>,
+    /// The encoded acknowledgements; empty if there are none.
+    acks: &'a [u8],
     pub(crate) body: &'a [u8],
 }
 
@@ -270,7 +323,7 @@ impl<'a> CommandRef<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         match reader.u8("command")? {
-            tag @ (BATCH | BATCH_KNOWN_AS) => Ok(Self::Batch(BatchRef {
+            tag @ (BATCH | BATCH_KNOWN_AS | BATCH_WITH_ACKS) => Ok(Self::Batch(BatchRef {
                 session: reader.str("session")?,
                 epoch: reader.varint("epoch")?,
                 sequence: reader.varint("sequence")?,
@@ -278,8 +331,17 @@ impl<'a> CommandRef<'a> {
                     BATCH => None,
                     _ => Some(u64::from_le_bytes(reader.array("hash")?)),
                 },
+                acks: match tag {
+                    BATCH_WITH_ACKS => Some(reader.bytes("acknowledgements")?)
+                        .filter(|acks| !acks.is_empty())
+                        .ok_or(DecodeError::Truncated {
+                            what: "acknowledgements",
+                        })?,
+                    _ => &[],
+                },
                 body: reader.rest(),
             })),
+            GROUP => Ok(Self::Group(reader.rest())),
             OPEN_SESSION => {
                 let name = reader.str("session")?;
                 let nonce = reader.bytes("nonce")?;
@@ -328,6 +390,14 @@ impl<'a> BatchRef<'a> {
             .collect())
     }
 
+    /// Returns the deliveries that the batch acknowledges.
+    ///
+    /// # Errors
+    /// When the bytes are damaged.
+    pub fn acks(&self) -> Result<Vec<Ack>, DecodeError> {
+        read_acks(self.acks)
+    }
+
     /// Returns the batch's events, in order.
     ///
     /// # Errors
@@ -344,10 +414,13 @@ impl<'a> BatchRef<'a> {
 
     /// Returns the feature level that the batch's head needs.
     pub(crate) fn level(&self) -> u32 {
-        self.known_as.map_or(FIRST_LEVEL, |_| RELEASE_0_3)
+        match self.acks.is_empty() {
+            true => self.known_as.map_or(FIRST_LEVEL, |_| RELEASE_0_3),
+            false => RELEASE_0_5,
+        }
     }
 
-    /// Returns an owned copy of the batch.
+    /// Returns an owned copy of the batch, without its acknowledgements.
     ///
     /// # Errors
     /// When the bytes are damaged.

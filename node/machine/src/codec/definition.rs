@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{DecodeError, Put, Reader};
-use crate::{AnswerRule, Clue, Hint, HuntDefinition, Timestamp, Treasure};
+use crate::{AnswerRule, Clue, Hint, HuntDefinition, Treasure};
 
 /// A definition, not yet decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,11 +17,11 @@ impl EncodedDefinition<'_> {
     pub fn decode(&self) -> Result<HuntDefinition, DecodeError> {
         let mut reader = Reader::new(self.0);
         let definition = HuntDefinition {
-            title: string(&mut reader, "title")?,
-            clues: list(&mut reader, "clues", read_clue)?,
-            treasures: list(&mut reader, "treasures", read_treasure)?,
-            starts_at: optional_timestamp(&mut reader)?,
-            ends_at: optional_timestamp(&mut reader)?,
+            title: reader.string("title")?,
+            clues: reader.list("clues", read_clue)?,
+            treasures: reader.list("treasures", read_treasure)?,
+            starts_at: reader.option("time", Reader::timestamp)?,
+            ends_at: reader.option("time", Reader::timestamp)?,
             max_players: reader.varint_u32("most players")?,
             answer_rule: read_answer_rule(&mut reader)?,
         };
@@ -95,16 +95,16 @@ fn put_strings(out: &mut Vec<u8>, strings: &[String]) {
 
 fn read_clue(reader: &mut Reader<'_>) -> Result<Clue, DecodeError> {
     Ok(Clue {
-        id: string(reader, "clue")?,
-        title: string(reader, "title")?,
-        requires: list(reader, "requirements", |r| string(r, "clue"))?,
+        id: reader.string("clue")?,
+        title: reader.string("title")?,
+        requires: reader.list("requirements", |r| r.string("clue"))?,
         points: reader.varint_u32("points")?,
         answer_salt: Bytes::copy_from_slice(reader.bytes("answer salt")?),
-        answer_hashes: list(reader, "answer hashes", |r| r.array("answer hash"))?,
+        answer_hashes: reader.list("answer hashes", |r| r.array("answer hash"))?,
         max_attempts: reader.varint_u32("most attempts")?,
-        hints: list(reader, "hints", |r| {
+        hints: reader.list("hints", |r| {
             Ok(Hint {
-                id: string(r, "hint")?,
+                id: r.string("hint")?,
                 cost: r.varint_u32("cost")?,
             })
         })?,
@@ -113,38 +113,10 @@ fn read_clue(reader: &mut Reader<'_>) -> Result<Clue, DecodeError> {
 
 fn read_treasure(reader: &mut Reader<'_>) -> Result<Treasure, DecodeError> {
     Ok(Treasure {
-        id: string(reader, "treasure")?,
-        title: string(reader, "title")?,
+        id: reader.string("treasure")?,
+        title: reader.string("title")?,
         limit: reader.varint_u32("limit")?,
         points: reader.varint_u32("points")?,
-        requires: list(reader, "requirements", |r| string(r, "clue"))?,
+        requires: reader.list("requirements", |r| r.string("clue"))?,
     })
-}
-
-fn string(reader: &mut Reader<'_>, what: &'static str) -> Result<String, DecodeError> {
-    reader.str(what).map(str::to_owned)
-}
-
-fn optional_timestamp(reader: &mut Reader<'_>) -> Result<Option<Timestamp>, DecodeError> {
-    match reader.u8("time")? {
-        0 => Ok(None),
-        1 => reader.timestamp().map(Some),
-        tag => Err(DecodeError::UnknownTag { what: "time", tag }),
-    }
-}
-
-/// Reads a list. The vector is not preallocated, because the count may be damaged. It is shrunk
-/// to fit, because a hunt's definition stays in memory.
-fn list<'a, T>(
-    reader: &mut Reader<'a>,
-    what: &'static str,
-    mut item: impl FnMut(&mut Reader<'a>) -> Result<T, DecodeError>,
-) -> Result<Vec<T>, DecodeError> {
-    let count = reader.count(what)?;
-    let mut items = Vec::new();
-    for _ in 0..count {
-        items.push(item(reader)?);
-    }
-    items.shrink_to_fit();
-    Ok(items)
 }

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use super::batch::{Body, CommandRef, EncodedCommand};
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
-use crate::level::{FIRST_LEVEL, RELEASE_0_4};
+use crate::groups::GroupCommand;
+use crate::level::{FIRST_LEVEL, RELEASE_0_4, RELEASE_0_5};
 use crate::{Digest, DigestCheck};
 
 const VERSION: u8 = 1;
@@ -69,6 +70,7 @@ impl EntryBuilder {
         match CommandRef::decode(bytes).expect("encoded by this crate") {
             CommandRef::OpenSession { .. }
             | CommandRef::RaiseLevel { .. }
+            | CommandRef::Group(_)
             | CommandRef::Partitions { .. } => {
                 self.directory.put_len(0);
             }
@@ -251,7 +253,12 @@ impl<'a> EntryRef<'a> {
             if let CommandRef::Partitions { .. } = command {
                 needs.level = needs.level.max(RELEASE_0_4);
             }
+            if let CommandRef::Group(bytes) = command {
+                GroupCommand::decode(bytes)?;
+                needs.level = needs.level.max(RELEASE_0_5);
+            }
             if let CommandRef::Batch(batch) = command {
+                batch.acks()?;
                 let body = Body::decode(batch.body)?;
                 for index in 0..body.hunts.len() {
                     let Some(global) = listed.next()? else {

@@ -111,6 +111,28 @@ pub(crate) trait Put {
         self.put_bytes(text.as_bytes());
     }
 
+    fn put_flag(&mut self, flag: bool) {
+        self.put_u8(flag.into());
+    }
+
+    /// Appends a flag, and the value if there is one.
+    fn put_option<T>(&mut self, value: Option<T>, put: impl FnOnce(&mut Self, T)) {
+        self.put_flag(value.is_some());
+        if let Some(value) = value {
+            put(self, value);
+        }
+    }
+
+    /// Appends the number of items, then each item.
+    fn put_list<I>(&mut self, items: I, mut put: impl FnMut(&mut Self, I::Item))
+    where
+        I: IntoIterator<IntoIter: ExactSizeIterator>,
+    {
+        let items = items.into_iter();
+        self.put_len(items.len());
+        items.for_each(|item| put(self, item));
+    }
+
     fn put_timestamp(&mut self, time: Timestamp) {
         self.put_zigzag(time.seconds);
         self.put_varint(time.nanos.into());
@@ -222,6 +244,42 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn str(&mut self, what: &'static str) -> Result<&'a str, DecodeError> {
         std::str::from_utf8(self.bytes(what)?).map_err(|_| DecodeError::NotUtf8 { what })
+    }
+
+    pub(crate) fn string(&mut self, what: &'static str) -> Result<String, DecodeError> {
+        self.str(what).map(str::to_owned)
+    }
+
+    pub(crate) fn flag(&mut self, what: &'static str) -> Result<bool, DecodeError> {
+        match self.u8(what)? {
+            0 => Ok(false),
+            1 => Ok(true),
+            tag => Err(DecodeError::UnknownTag { what, tag }),
+        }
+    }
+
+    /// Reads a flag, and a value if the flag is set.
+    pub(crate) fn option<T>(
+        &mut self,
+        what: &'static str,
+        value: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, DecodeError> {
+        self.flag(what)?.then(|| value(self)).transpose()
+    }
+
+    /// Reads a list. The vector is not preallocated, because the count may be damaged. It is shrunk
+    /// to fit, because a hunt's definition stays in memory.
+    pub(crate) fn list<T>(
+        &mut self,
+        what: &'static str,
+        mut item: impl FnMut(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, DecodeError> {
+        let mut items = Vec::new();
+        for _ in 0..self.count(what)? {
+            items.push(item(self)?);
+        }
+        items.shrink_to_fit();
+        Ok(items)
     }
 
     pub(crate) fn timestamp(&mut self) -> Result<Timestamp, DecodeError> {

@@ -12,7 +12,7 @@ use crate::codec::entry::{Commands, EncodedCommandRef, EntryRef};
 use crate::codec::event::{EventRef, KindRef};
 use crate::codec::runs::{Run, RunReader};
 use crate::effect::{Effects, EventNames};
-use crate::{DecodeError, EventType};
+use crate::{DecodeError, EffectType, EventType};
 use record::{ClockEvent, ClockEvents, RecordRef, RecordedResult, Results};
 
 /// The origin of an event.
@@ -55,6 +55,8 @@ pub struct Filter {
     pub players: Vec<String>,
     /// Kinds of events.
     pub types: Vec<EventType>,
+    /// Kinds of effects. Together with `types`, an event has to match only one of the two.
+    pub effects: Vec<EffectType>,
 }
 
 impl Filter {
@@ -66,9 +68,13 @@ impl Filter {
 
     /// Returns whether an event matches.
     #[must_use]
-    pub fn matches(&self, event: &EventRef<'_>) -> bool {
-        self.wants_hunt(event.hunt)
-            && (self.types.is_empty() || self.types.contains(&event.kind.event_type()))
+    pub fn matches(&self, committed: &CommittedEvent<'_>) -> bool {
+        let (event, mut effects) = (&committed.event, committed.effects);
+        let has_topic = (self.types.is_empty() && self.effects.is_empty())
+            || self.types.contains(&event.kind.event_type())
+            || effects.any(|effect| self.effects.contains(&effect.effect_type()));
+        has_topic
+            && self.wants_hunt(event.hunt)
             && (self.players.is_empty() || self.players.iter().any(|wanted| wanted == event.player))
     }
 }
@@ -86,6 +92,7 @@ static MATCH_ALL: Filter = Filter {
     hunts: Vec::new(),
     players: Vec::new(),
     types: Vec::new(),
+    effects: Vec::new(),
 };
 
 /// Returns the accepted events of an entry that match a filter, from an offset on and in
@@ -284,7 +291,7 @@ impl<'a> CommittedEvents<'a> {
     }
 
     fn is_wanted(&self, committed: &CommittedEvent<'_>) -> bool {
-        committed.offset >= self.from_offset && self.filter.matches(&committed.event)
+        committed.offset >= self.from_offset && self.filter.matches(committed)
     }
 }
 

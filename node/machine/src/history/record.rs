@@ -13,10 +13,11 @@
 
 use bytes::Bytes;
 use huntlog_planted::machine as planted;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::codec::runs::{RunReader, RunWriter, copy_runs};
 use crate::codec::{DecodeError, Put, Reader};
+use crate::groups::{GroupRefusal, Stale};
 use crate::hunt::{JUST_PUT, Length, UnlockedNames, without_names};
 use crate::limits::RECORD_RESULTS_BYTES_MAX;
 use crate::sessions::Opened;
@@ -38,6 +39,8 @@ const SESSION_CONTENDED: u8 = 10;
 const LEVEL: u8 = 11;
 const PARTITIONS: u8 = 12;
 const NOT_HERE: u8 = 13;
+const GROUP: u8 = 14;
+const ACK_STALE: u8 = 15;
 
 /// The head of a record, which readers need before they decode the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +100,8 @@ pub(crate) struct RecordWriter {
     last: Vec<u8>,
     repeated: u64,
     current: Vec<u8>,
-    /// Hashes of the batches applied: part of the digest, not of the record.
+    /// Hashes of the batches applied, and of the changes of groups:
+    /// part of the digest, not of the record.
     payloads: Vec<u8>,
     covered: Vec<u8>,
 }
@@ -167,6 +171,23 @@ impl RecordWriter {
         self.fold();
     }
 
+    pub(crate) fn ack_stale(&mut self, position: u32, why: Stale) {
+        self.current.put_u8(ACK_STALE);
+        self.current.put_varint(position.into());
+        self.current.put_varint(why as u64);
+        self.fold();
+    }
+
+    /// Records a command of a group. The digest also covers what it has `changed`.
+    pub(crate) fn group(&mut self, result: Result<u64, GroupRefusal>, changed: &[u8]) {
+        self.current.put_u8(GROUP);
+        self.current
+            .put_varint(result.map_or_else(|refusal| refusal as u64, |_| 0));
+        self.current.put_varint(result.unwrap_or(0));
+        self.fold();
+        self.payloads.put_raw(&xxh3_64(changed).to_le_bytes());
+    }
+
     /// Records a duplicate. `kept` indicates whether its original outcome is still stored.
     pub(crate) fn duplicate(&mut self, kept: bool) {
         let tag = if kept { DUPLICATE } else { DUPLICATE_DROPPED };
@@ -188,8 +209,10 @@ impl RecordWriter {
             }
             Refusal::SessionUnknown => out.put_u8(SESSION_UNKNOWN),
             // Only a retry of a refused batch gets here. The original refusal is recorded by
-            // `revision_mismatch` or `not_here`.
-            Refusal::RevisionMismatch { .. } | Refusal::NotHere { .. } => out.put_u8(DUPLICATE),
+            // `revision_mismatch`, `not_here` or `ack_stale`.
+            Refusal::RevisionMismatch { .. }
+            | Refusal::NotHere { .. }
+            | Refusal::AckStale { .. } => out.put_u8(DUPLICATE),
         }
         self.fold();
     }
@@ -517,7 +540,7 @@ fn read_result<'a>(reader: &mut Reader<'a>) -> Result<RecordedResult<'a>, Decode
         SEQUENCE_GAP | FENCED | LEVEL | PARTITIONS | NOT_HERE => {
             reader.varint("result")?;
         }
-        REVISION_MISMATCH => {
+        REVISION_MISMATCH | GROUP | ACK_STALE => {
             reader.varint("result")?;
             reader.varint("result")?;
         }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use roaring::RoaringBitmap;
 
-use crate::codec::DecodeError;
+use crate::codec::{DecodeError, Put, Reader};
 
-/// The log indexes of the entries that added events to a hunt, ascending.
+/// The log indexes of the entries that concern a hunt or a topic, ascending.
 ///
 /// Roaring bitmaps of 65,536 indexes each, shared between clones: taking a view of a hunt
 /// with millions of entries copies nothing, and adding an index copies at most the last
@@ -83,12 +83,24 @@ impl EntryIndex {
             .chain(std::iter::once((self.last_block, self.last.as_ref())))
     }
 
-    pub(crate) fn block_count(&self) -> usize {
-        self.sealed.len() + 1
+    /// Appends the index, for snapshots.
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_len(self.sealed.len() + 1);
+        for (block, bitmap) in self.encoded_blocks() {
+            out.put_varint(block);
+            out.put_bytes(&bitmap);
+        }
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let blocks = reader.list("entry index", |reader| {
+            Ok((reader.varint("block")?, reader.bytes("bitmap")?))
+        })?;
+        Self::from_blocks(&blocks)
     }
 
     /// Returns the number and the serialized bitmap of each block, for snapshots.
-    pub(crate) fn encoded_blocks(&self) -> impl Iterator<Item = (u64, Vec<u8>)> {
+    fn encoded_blocks(&self) -> impl Iterator<Item = (u64, Vec<u8>)> {
         self.blocks().map(|(block, bitmap)| {
             // Snapshots need a canonical form, because a restored replica can hold the same set
             // in different roaring containers.
@@ -101,7 +113,7 @@ impl EntryIndex {
         })
     }
 
-    pub(crate) fn from_blocks(blocks: &[(u64, &[u8])]) -> Result<Self, DecodeError> {
+    fn from_blocks(blocks: &[(u64, &[u8])]) -> Result<Self, DecodeError> {
         let damaged = DecodeError::Contradiction {
             what: "entry index",
         };

@@ -44,6 +44,9 @@ pub struct Hunt {
     /// The number of players who have solved every clue.
     pub(crate) finishers: u32,
     pub(crate) entries: EntryIndex,
+    /// The entries with an event of this hunt that is not `Custom`, whether it was accepted or
+    /// rejected. Kept from feature level 5 on.
+    pub(crate) changes: EntryIndex,
 }
 
 /// The position of an event in the log.
@@ -70,6 +73,7 @@ impl Hunt {
                 .collect(),
             finishers: 0,
             entries: EntryIndex::default(),
+            changes: EntryIndex::default(),
             rules: Arc::new(rules),
         }
     }

@@ -61,6 +61,7 @@ impl StoredOutcome {
             Self::Dropped
             | Self::Plain { .. }
             | Self::RevisionMismatch { .. }
+            | Self::AckStale { .. }
             | Self::NotHere { .. } => 0,
         }
     }

@@ -8,13 +8,13 @@
 //! how the head frame begins. In version 1 it begins with all the limits. In version 2 it
 //! begins with the level, the first release that reads that level, and a list of the
 //! limits that are not at their defaults. The head frame ends with the number of partitions if
-//! there are several.
+//! there are several. From level 5 on it always has that number, and then the first indexed entry.
 //!
-//! Frames come in the order of their kinds, except that a hunt is followed by the rest of
-//! its winners and by its players. The last frame carries a hash over everything before
-//! it: the full-state hash, equal on all replicas that have applied the same entries. A
-//! snapshot does not depend on whether its machine reached the state by replay or from
-//! another snapshot.
+//! Frames come in the order of their kinds, except that a hunt is followed by the rest of its
+//! winners and by its players, and that topics and groups come before the digests. The last frame
+//! carries a hash over everything before it: the full-state hash, equal on all replicas that have
+//! applied the same entries. A snapshot does not depend on whether its machine reached the state by
+//! replay or from another snapshot.
 
 mod restore;
 mod write;
@@ -24,7 +24,8 @@ use std::io;
 use thiserror::Error;
 
 use crate::codec::{DecodeError, Put, Reader};
-use crate::level::{FIRST_LEVEL, RELEASE_0_3};
+use crate::groups::Stale;
+use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_5};
 use crate::outcome::StoredOutcome;
 use crate::sessions::StoredResult;
 use crate::{Digest, LevelRange, Limits, limits};
@@ -56,6 +57,14 @@ enum Frame {
     /// A treasure's winners that did not fit into the preceding hunt's frame. Written at
     /// feature level 3 and above.
     Winners = 8,
+    /// The entries of one topic. Like the next three, written at feature level 5 and above.
+    Topic = 9,
+    /// One group. Groups are ordered by name.
+    Group = 10,
+    /// One listed key of the preceding group.
+    GroupKey = 11,
+    /// One parked event of the preceding group.
+    GroupParked = 12,
 }
 
 impl Frame {
@@ -69,6 +78,10 @@ impl Frame {
             Self::Digests,
             Self::End,
             Self::Winners,
+            Self::Topic,
+            Self::Group,
+            Self::GroupKey,
+            Self::GroupParked,
         ]
         .into_iter()
         .find(|frame| *frame as u8 == tag)
@@ -153,7 +166,14 @@ fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
         hunts_max,
         players_per_hunt_max,
         unlocked_bytes_per_entry,
+        groups_max,
+        group_keys_max,
+        group_parked_max,
     } = limits;
+    let of_groups = |position: usize, value: u32| match level < RELEASE_0_5 {
+        true => DEFAULTS[position],
+        false => value.into(),
+    };
     [
         (*max_sessions).into(),
         *session_idle_ms,
@@ -170,6 +190,9 @@ fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
             true => DEFAULTS[11],
             false => *unlocked_bytes_per_entry,
         },
+        of_groups(12, *groups_max),
+        of_groups(13, *group_keys_max),
+        of_groups(14, *group_parked_max),
     ]
 }
 
@@ -188,6 +211,9 @@ const DEFAULTS: [u64; limits::NUMBERED] = [
     100_000,
     1_000_000,
     u64::MAX,
+    256,
+    65_536,
+    10_000,
 ];
 
 /// Appends all limits in order, in the format of version 1.
@@ -263,6 +289,7 @@ const PLAIN: u8 = 1;
 const OUTCOMES: u8 = 2;
 const REVISION_MISMATCH: u8 = 3;
 const NOT_HERE: u8 = 4;
+const ACK_STALE: u8 = 5;
 
 fn put_result(out: &mut Vec<u8>, result: &StoredResult) {
     out.put_raw(&result.payload_hash.to_le_bytes());
@@ -292,6 +319,11 @@ fn put_result(out: &mut Vec<u8>, result: &StoredResult) {
             out.put_varint((*expectation).into());
             out.put_varint(*actual);
         }
+        StoredOutcome::AckStale { position, why } => {
+            out.put_u8(ACK_STALE);
+            out.put_varint((*position).into());
+            out.put_u8(*why as u8);
+        }
         StoredOutcome::NotHere { position } => {
             out.put_u8(NOT_HERE);
             out.put_varint((*position).into());
@@ -315,6 +347,14 @@ fn read_result(reader: &mut Reader<'_>) -> Result<StoredResult, DecodeError> {
             REVISION_MISMATCH => StoredOutcome::RevisionMismatch {
                 expectation: reader.varint_u32("expectation")?,
                 actual: reader.varint("revision")?,
+            },
+            ACK_STALE => StoredOutcome::AckStale {
+                position: reader.varint_u32("acknowledgement")?,
+                why: Stale::from_number(reader.u8("acknowledgement")?).ok_or(
+                    DecodeError::OutOfRange {
+                        what: "acknowledgement",
+                    },
+                )?,
             },
             NOT_HERE => StoredOutcome::NotHere {
                 position: reader.varint_u32("hunt")?,

@@ -16,8 +16,9 @@ use super::{
 use crate::codec::batch::read_partition_count;
 use crate::codec::definition::EncodedDefinition;
 use crate::codec::{DecodeError, Reader};
+use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Hunt, LastSolve, Player, PlayerStatus, Rules};
-use crate::level::{FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, release_of};
+use crate::level::{FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, RELEASE_0_5, release_of};
 use crate::sessions::{Queued, ResultQueue, Session, Sessions};
 use crate::view::{Digests, Hunts};
 use crate::{Digest, HuntState, Limits, LogId, Machine, PartitionId, View};
@@ -57,6 +58,7 @@ struct Parts {
     /// The hunt whose players are being read.
     hunt: Option<Hunt>,
     hunts: Hunts,
+    groups: Vec<ConsumerGroup>,
     sessions: Vec<Session>,
     results: ResultQueue,
     idle_clock_ms: u64,
@@ -92,7 +94,7 @@ impl Parts {
         };
         let mut view = View::new(PartitionId(reader.varint_u32("partition")?), limits.clone());
         view.level = level;
-        if flag(&mut reader)? {
+        if reader.flag("flag")? {
             view.last_applied = Some(LogId {
                 term: reader.varint("term")?,
                 node_id: NodeId(reader.varint("node id")?),
@@ -105,6 +107,7 @@ impl Parts {
             view,
             hunt: None,
             hunts: Hunts::default(),
+            groups: Vec::new(),
             sessions: Vec::new(),
             idle_clock_ms: reader.varint("idle clock")?,
             uses: reader.varint("uses")?,
@@ -114,18 +117,24 @@ impl Parts {
         if level >= RELEASE_0_4 && !reader.is_empty() {
             parts.view.partition_count = read_partition_count(&mut reader)?;
         }
+        if level >= RELEASE_0_5 {
+            parts.view.topics.first_index = Some(reader.varint("first indexed entry")?);
+        }
         reader.finish("head")?;
         Ok(parts)
     }
 
     fn add(&mut self, kind: Frame, mut reader: Reader<'_>) -> Result<(), DecodeError> {
+        let is_indexed = self.view.topics.first_index.is_some();
         let in_order = match kind {
             Frame::Head | Frame::End => false,
             Frame::Hunt => matches!(self.stage, Frame::Head | Frame::Hunt | Frame::Player),
             Frame::Winners => self.stage == Frame::Hunt,
             Frame::Player => self.hunt.is_some(),
             Frame::Session | Frame::Result => self.stage as u8 <= kind as u8,
-            Frame::Digests => (self.stage as u8) < kind as u8,
+            Frame::Topic | Frame::Group => self.stage != Frame::Digests && is_indexed,
+            Frame::GroupKey | Frame::GroupParked => self.stage == Frame::Group,
+            Frame::Digests => self.stage != Frame::Digests,
         };
         if !in_order {
             return contradiction("order of frames");
@@ -133,11 +142,26 @@ impl Parts {
         if !matches!(kind, Frame::Winners | Frame::Player) {
             self.close_hunt()?;
         }
-        if kind != Frame::Winners {
+        if !matches!(kind, Frame::Winners | Frame::GroupKey | Frame::GroupParked) {
             self.stage = kind;
         }
         match kind {
-            Frame::Hunt => self.hunt = Some(read_hunt(&mut reader)?),
+            Frame::Hunt => self.hunt = Some(read_hunt(&mut reader, is_indexed)?),
+            Frame::Topic => {
+                let (topic, entries) = (reader.u8("topic")?, EntryIndex::read(&mut reader)?);
+                self.view.topics.entries.insert(topic, entries);
+            }
+            Frame::Group => self.groups.push(ConsumerGroup::read_head(&mut reader)?),
+            Frame::GroupKey => self
+                .groups
+                .last_mut()
+                .expect("checked above")
+                .read_key(&mut reader)?,
+            Frame::GroupParked => self
+                .groups
+                .last_mut()
+                .expect("checked above")
+                .read_parked(&mut reader)?,
             Frame::Winners => {
                 let hunt = self.hunt.as_mut().expect("checked above");
                 let treasure = index(&mut reader, "treasure", hunt.winners.len())?;
@@ -207,6 +231,12 @@ impl Parts {
             return Err(DecodeError::Contradiction { what: "digests" }.into());
         }
         self.view.hunts = self.hunts;
+        for group in self.groups {
+            self.view
+                .groups
+                .by_name
+                .insert(Arc::clone(&group.name), Arc::new(group));
+        }
         planted::dedup_wiped_by_restart(&mut self.sessions);
         let (sessions, session_index) =
             Sessions::restore(self.sessions, self.results, self.idle_clock_ms, self.uses);
@@ -233,14 +263,6 @@ fn read_level(reader: &mut Reader<'_>) -> Result<u32, RestoreError> {
     }
 }
 
-fn flag(reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
-    match reader.u8("flag")? {
-        0 => Ok(false),
-        1 => Ok(true),
-        tag => Err(DecodeError::UnknownTag { what: "flag", tag }),
-    }
-}
-
 /// Reads the number of the first result. Numbers start at 1. A number of 2^63 or more means
 /// corruption: even with a result every nanosecond, reaching it would take 292 years.
 fn first_result(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
@@ -259,7 +281,7 @@ fn index(reader: &mut Reader<'_>, what: &'static str, len: usize) -> Result<usiz
         .ok_or(DecodeError::OutOfRange { what })
 }
 
-fn read_hunt(reader: &mut Reader<'_>) -> Result<Hunt, DecodeError> {
+fn read_hunt(reader: &mut Reader<'_>, has_changes: bool) -> Result<Hunt, DecodeError> {
     let id = reader.str("hunt")?;
     let definition = EncodedDefinition(reader.bytes("definition")?).decode()?;
     let Ok(rules) = Rules::new(definition) else {
@@ -275,11 +297,10 @@ fn read_hunt(reader: &mut Reader<'_>) -> Result<Hunt, DecodeError> {
     for winners in &mut hunt.winners {
         add_winners(winners, reader)?;
     }
-    let mut blocks = Vec::new();
-    for _ in 0..reader.count("entry index")? {
-        blocks.push((reader.varint("block")?, reader.bytes("bitmap")?));
+    hunt.entries = EntryIndex::read(reader)?;
+    if has_changes {
+        hunt.changes = EntryIndex::read(reader)?;
     }
-    hunt.entries = EntryIndex::from_blocks(&blocks)?;
     Ok(hunt)
 }
 
@@ -314,11 +335,11 @@ fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>) -> Result<(), DecodeErro
     );
     player.status = status;
     player.points = reader.varint("points")?;
-    if flag(reader)? {
+    if reader.flag("flag")? {
         player.last_solve = Some(LastSolve {
             offset: reader.varint("offset")?,
             time_ms: reader.varint("time")?,
-            occurred_at: if flag(reader)? {
+            occurred_at: if reader.flag("flag")? {
                 Some(reader.timestamp()?)
             } else {
                 None
@@ -358,7 +379,7 @@ fn read_session(reader: &mut Reader<'_>) -> Result<Session, DecodeError> {
         last_sequence: reader.varint("sequence")?,
         used_ms: reader.varint("idle clock")?,
         used: reader.varint("uses")?,
-        fresh: flag(reader)?,
+        fresh: reader.flag("flag")?,
         newest: reader.varint("newest result")?,
         last: read_result(reader)?,
     })

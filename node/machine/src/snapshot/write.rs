@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{Frame, MAGIC, VERSION_1, VERSION_2, put_limit_list, put_limits, put_result};
 use crate::codec::Put;
 use crate::codec::definition::put_definition;
+use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
 use crate::level::{LEVELS, RELEASE_0_3, release_of};
 use crate::limits::WINNERS_PER_FRAME_MAX;
@@ -33,7 +34,12 @@ impl View {
             false => WINNERS_PER_FRAME_MAX,
         };
         for hunt in self.hunts.iter() {
-            put_hunt(&mut frames, hunt, winners_max)?;
+            put_hunt(
+                &mut frames,
+                hunt,
+                winners_max,
+                self.topics.first_index.is_some(),
+            )?;
             for player in hunt.players.values() {
                 frames.frame(Frame::Player, |frame| put_player(frame, player))?;
             }
@@ -48,6 +54,17 @@ impl View {
                 put_result(frame, &queued.result);
                 frame.put_varint(queued.previous);
             })?;
+        }
+        for (topic, entries) in &self.topics.entries {
+            frames.frame(Frame::Topic, |frame| {
+                frame.put_u8(*topic);
+                entries.put(frame);
+            })?;
+        }
+        let mut groups = self.groups();
+        planted::snapshot_without_groups(&mut groups);
+        for group in groups {
+            put_group(&mut frames, group)?;
         }
         frames.frame(Frame::Digests, |frame| {
             frame.put_varint(self.digests.first);
@@ -88,8 +105,11 @@ impl View {
         out.put_varint(self.sessions.idle_clock_ms());
         out.put_varint(self.sessions.uses());
         out.put_varint(self.sessions.results().first());
-        if self.partition_count > 1 {
+        if self.partition_count > 1 || self.topics.first_index.is_some() {
             out.put_varint(self.partition_count.into());
+        }
+        if let Some(first_index) = self.topics.first_index {
+            out.put_varint(first_index);
         }
     }
 }
@@ -99,6 +119,7 @@ fn put_hunt<W: Write>(
     frames: &mut FrameWriter<'_, W>,
     hunt: &Hunt,
     winners_max: usize,
+    has_changes: bool,
 ) -> io::Result<()> {
     let mut left = winners_max;
     let mut further: Vec<_> = hunt.winners.iter().map(|winners| winners.iter()).collect();
@@ -109,10 +130,9 @@ fn put_hunt<W: Write>(
             left -= count;
             put_winners(frame, winners.by_ref().take(count));
         }
-        frame.put_len(hunt.entries.block_count());
-        for (block, bitmap) in hunt.entries.encoded_blocks() {
-            frame.put_varint(block);
-            frame.put_bytes(&bitmap);
+        hunt.entries.put(frame);
+        if has_changes {
+            hunt.changes.put(frame);
         }
     })?;
     for (treasure, winners) in further.iter_mut().enumerate() {
@@ -122,6 +142,19 @@ fn put_hunt<W: Write>(
                 put_winners(frame, winners.by_ref().take(winners_max));
             })?;
         }
+    }
+    Ok(())
+}
+
+fn put_group<W: Write>(frames: &mut FrameWriter<'_, W>, group: &ConsumerGroup) -> io::Result<()> {
+    frames.frame(Frame::Group, |frame| group.put_head(frame))?;
+    for key in group.keys(None) {
+        frames.frame(Frame::GroupKey, |frame| ConsumerGroup::put_key(frame, key))?;
+    }
+    for parked in group.parked_from(0) {
+        frames.frame(Frame::GroupParked, |frame| {
+            ConsumerGroup::put_parked(frame, parked)
+        })?;
     }
     Ok(())
 }

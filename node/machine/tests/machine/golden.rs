@@ -15,6 +15,7 @@
 //! | `open SESSION [nonce=]` | an entry that opens a session |
 //! | `append SESSION [seq=] [epoch=] [expect=HUNT:REVISION] EVENT...` | an entry with a batch; `seq` and `epoch` default to the next and the latest |
 //! | `level [N]` | an entry that raises the feature level; without N, the one in force |
+//! | `group` | see `group_scripts` |
 //! | `tick MS`, `blank` | an entry without commands; one of Raft's own |
 //! | `begin`, `commit` | gather the commands between them into one entry |
 //! | `hunt`, `player`, `scoreboard`, `session`, `sessions`, `hunts`, `history`, `due`, `digest` | queries |
@@ -27,13 +28,14 @@
 use huntlog_ids::PartitionId;
 
 use crate::support::{Replica, attempt, claim, create, event, register};
-use crate::text;
+use crate::{group_scripts, text};
 use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command, Context};
+use huntlog_machine::groups::GroupCommand;
 use huntlog_machine::{
     Batch, Clue, EncodedCommand, Event, EventKind, EventOutcome, ExpectedRevision, Hint,
     HuntDefinition, Limits, Machine, ScoreboardRow, Timestamp, Treasure, answer_hash, derived_salt,
-    encode_batch, encode_open_session, encode_raise_level, history,
+    encode_batch, encode_group_command, encode_open_session, encode_raise_level, history,
 };
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -43,8 +45,13 @@ use std::path::Path;
 test_each_file::test_each_path! { in "node/machine/tests/scripts" as scripts => run }
 
 fn run(path: &Path) {
+    let mut limits = small_limits();
+    // Limits are part of a state's hash, which the older scripts show.
+    if path.ends_with("groups") {
+        (limits.groups_max, limits.group_parked_max) = (2, 1);
+    }
     let mut runner = Runner {
-        replica: Replica::with_limits(small_limits()),
+        replica: Replica::with_limits(limits),
         ..Runner::default()
     };
     goldenscript::run(&mut runner, path).expect("a sound script");
@@ -81,7 +88,7 @@ impl Default for Runner {
     }
 }
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+pub(crate) type Outcome<T> = Result<T, Box<dyn Error>>;
 
 impl goldenscript::Runner for Runner {
     type Command = Command;
@@ -143,8 +150,22 @@ impl Runner {
                 Ok(self.submit(encode_raise_level(level.parse()?)))
             }
             "append" => {
+                let ack = args
+                    .take_key("ack")
+                    .map(group_scripts::parse_ack)
+                    .transpose()?;
                 let batch = self.batch(args)?;
-                Ok(self.submit(encode_batch(&batch)))
+                Ok(self.submit(encode_batch(&batch).with_acks(ack.as_slice())))
+            }
+            "group" => {
+                let group = positional(args)?.to_owned();
+                let state = self.replica.machine.view().group(&group);
+                let Some(verb) = args.next_pos() else {
+                    return group_scripts::describe(state.ok_or("no such group")?);
+                };
+                let change =
+                    group_scripts::parse_change(verb, state.map_or(0, |it| it.version), args)?;
+                Ok(self.submit(encode_group_command(&GroupCommand { group, change })))
             }
             _ => self.query(name, args),
         }
@@ -455,7 +476,7 @@ impl Runner {
                 let filter = history::Filter {
                     hunts: list(args.take_key("hunt")),
                     players: list(args.take_key("player")),
-                    types: Vec::new(),
+                    ..history::Filter::default()
                 };
                 let from = number(args.take_key("from"), 0)?;
                 for logged in &self.replica.log {
@@ -487,18 +508,18 @@ fn scoreboard_row(row: &ScoreboardRow<'_>) -> String {
     )
 }
 
-fn positional<'a>(args: &mut ArgumentConsumer<'a>) -> Outcome<&'a str> {
+pub(crate) fn positional<'a>(args: &mut ArgumentConsumer<'a>) -> Outcome<&'a str> {
     Ok(args.next_pos().ok_or("an argument is missing")?)
 }
 
-fn number<T: std::str::FromStr>(text: Option<&str>, default: T) -> Outcome<T>
+pub(crate) fn number<T: std::str::FromStr>(text: Option<&str>, default: T) -> Outcome<T>
 where
     T::Err: Error + 'static,
 {
     Ok(text.map(str::parse).transpose()?.unwrap_or(default))
 }
 
-fn list(text: Option<&str>) -> Vec<String> {
+pub(crate) fn list(text: Option<&str>) -> Vec<String> {
     text.map(|text| text.split(',').map(str::to_owned).collect())
         .unwrap_or_default()
 }

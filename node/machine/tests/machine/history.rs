@@ -4,7 +4,7 @@ use crate::model;
 use crate::support::{Logged, Replica, batch, create, custom, event, small_definition};
 use crate::text;
 use huntlog_machine::history::{self, CommittedEvent, Filter, RecordHeader};
-use huntlog_machine::{EventKind, EventType, encode_batch, encode_open_session};
+use huntlog_machine::{EffectType, EventKind, EventType, encode_batch, encode_open_session};
 use proptest::prelude::*;
 use proptest::sample::subsequence;
 
@@ -16,6 +16,7 @@ static MATCH_ALL: Filter = Filter {
     hunts: Vec::new(),
     players: Vec::new(),
     types: Vec::new(),
+    effects: Vec::new(),
 };
 
 fn read<'a>(log: &'a [Logged], from: u64, filter: &'a Filter) -> Vec<CommittedEvent<'a>> {
@@ -38,13 +39,22 @@ fn any_filter() -> impl Strategy<Value = Filter> {
         Just(Vec::new()),
         subsequence(EventType::ALL.to_vec(), 1..EventType::ALL.len()),
     ];
-    (some(&["g", "h", "nowhere"]), some(&["p", "q"]), types).prop_map(|(hunts, players, types)| {
-        Filter {
+    let effects = prop_oneof![
+        Just(Vec::new()),
+        subsequence(EffectType::ALL.to_vec(), 1..3)
+    ];
+    (
+        some(&["g", "h", "nowhere"]),
+        some(&["p", "q"]),
+        types,
+        effects,
+    )
+        .prop_map(|(hunts, players, types, effects)| Filter {
             hunts,
             players,
             types,
-        }
-    })
+            effects,
+        })
 }
 
 proptest! {
@@ -72,13 +82,23 @@ proptest! {
             let from = (everything.len() as f64 * part) as u64;
             let expected: Vec<_> = everything
                 .iter()
-                .filter(|event| event.offset >= from && filter.matches(&event.event))
+                .filter(|event| event.offset >= from && filter.matches(event))
                 .collect();
             let read = read(&replica.log, from, &filter);
             prop_assert_eq!(
                 read.iter().map(text::committed).collect::<Vec<_>>(),
                 expected.into_iter().map(text::committed).collect::<Vec<_>>()
             );
+            // A reader that follows the indexes gets the same events.
+            let view = replica.machine.view();
+            let (mut next, mut followed) = (0, Vec::new());
+            while let Some(index) = view.next_concerned(&filter, next) {
+                let Some(logged) = replica.log.get(index as usize) else { break };
+                let events = self::read(std::slice::from_ref(logged), from, &filter);
+                followed.extend(events.iter().map(text::committed));
+                next = index + 1;
+            }
+            prop_assert_eq!(followed, read.iter().map(text::committed).collect::<Vec<_>>());
         }
         // The entries listed in a hunt's entry index contain all of the hunt's events.
         for hunt in ["g", "h"] {

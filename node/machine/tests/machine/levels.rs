@@ -7,13 +7,14 @@
 
 use huntlog_ids::{NodeId, PartitionId};
 
-use crate::model;
 use crate::support::{Replica, announce, batch, create, custom, small_definition};
+use crate::{groups, model};
 use bytes::Bytes;
+use huntlog_machine::groups::GroupCommand;
 use huntlog_machine::{
     ApplyError, CommandRef, CommandResult, EncodedCommand, EntryRef, FIRST_LEVEL, LATEST_LEVEL,
-    LevelRange, Limits, LogId, Machine, RestoreError, encode_batch, encode_partitions,
-    encode_raise_level, encode_reopen_session, release_of,
+    LevelRange, Limits, LogId, Machine, RestoreError, encode_batch, encode_group_command,
+    encode_partitions, encode_raise_level, encode_reopen_session, release_of,
 };
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
@@ -69,6 +70,10 @@ fn write_the_fixture() {
             }
         };
         let mut replica = raised;
+        if partitions == 1 {
+            let acts = groups::any_acts().new_tree(&mut runner).expect("one");
+            groups::run(&mut replica, out.len() % 2 == 0, &acts.current());
+        }
         replica.blank();
         let tick = replica.entry(10_000_000, &[]);
         replica.apply_entry(tick).expect("sound");
@@ -85,7 +90,12 @@ fn write_the_fixture() {
 /// Encodes the same command with this release.
 fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
     match *command {
-        CommandRef::Batch(batch) => encode_batch(&batch.to_owned().expect("sound")),
+        CommandRef::Batch(batch) => {
+            encode_batch(&batch.to_owned().expect("sound")).with_acks(&batch.acks().expect("sound"))
+        }
+        CommandRef::Group(bytes) => {
+            encode_group_command(&GroupCommand::decode(bytes).expect("sound"))
+        }
         CommandRef::OpenSession { name, nonce, epoch } => encode_reopen_session(name, nonce, epoch),
         CommandRef::Partitions { count } => encode_partitions(count),
         CommandRef::RaiseLevel { level, release } => {

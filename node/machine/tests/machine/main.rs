@@ -12,6 +12,8 @@ mod codec;
 mod digests;
 mod expansive;
 mod golden;
+mod group_scripts;
+mod groups;
 mod history;
 mod levels;
 mod model;

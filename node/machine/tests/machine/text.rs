@@ -60,6 +60,8 @@ pub(crate) fn result(result: &CommandResult) -> Vec<String> {
             "opened epoch={epoch} last_sequence={last_sequence} fresh={fresh}"
         )],
         CommandResult::SessionRefused(refusal) => vec![format!("refused {refusal:?}")],
+        CommandResult::Group(Ok(changed)) => vec![format!("changed {changed}")],
+        CommandResult::Group(Err(refusal)) => vec![format!("refused {refusal:?}")],
         CommandResult::Level(level) => vec![format!("level {level}")],
         CommandResult::Partitions(count) => vec![format!("partitions {count}")],
         CommandResult::Batch(BatchResult::Refused(refusal)) => vec![format!("refused {refusal:?}")],

@@ -74,6 +74,8 @@ pub(crate) struct EventReader {
     /// The next entry, if it is still in memory from the last message, with its permit from
     /// the readers' shared budget.
     kept: Option<(ReadEntry, OwnedSemaphorePermit)>,
+    /// The size of the entries that have been passed so far.
+    read_bytes: usize,
 }
 
 /// An entry and its record, which holds the results of applying the entry.
@@ -115,12 +117,18 @@ impl EventReader {
             next_index,
             next_offset: offset,
             kept: None,
+            read_bytes: 0,
         })
     }
 
     /// Returns the offset to resume from: every matching event below it has been delivered.
     pub(crate) fn next_offset(&self) -> u64 {
         self.next_offset
+    }
+
+    /// Returns the size of the entries that have been passed so far, without those skipped unread.
+    pub(crate) fn read_bytes(&self) -> usize {
+        self.read_bytes
     }
 
     /// Passes the matching events up to `end` to `sink`, in order and each with its log index.
@@ -170,6 +178,7 @@ impl EventReader {
                     return Ok(false);
                 }
                 self.next_index = entry.index + 1;
+                self.read_bytes += entry.data.len();
             }
             if last {
                 return Ok(self.next_index >= end.next_index);
@@ -179,23 +188,21 @@ impl EventReader {
         Ok(true)
     }
 
-    /// Skips entries that concern none of the filter's hunts, if the filter names any. Returns
-    /// false when no entry is left before `end_index`.
+    /// Skips the entries that the indexes of hunts and of topics rule out. Returns false when no
+    /// entry is left before `end_index`.
     fn skip_to_concerned(&mut self, end_index: u64) -> bool {
-        if !self.filter.hunts.is_empty() && self.next_index < end_index {
-            let machine = self.replica.machine();
+        let Filter {
+            hunts,
+            types,
+            effects,
+            ..
+        } = &self.filter;
+        if hunts.len() + types.len() + effects.len() > 0 && self.next_index < end_index {
             let next = self
-                .filter
-                .hunts
-                .iter()
-                .filter_map(|hunt| {
-                    machine
-                        .view()
-                        .hunt_entries(hunt)?
-                        .iter_from(self.next_index)
-                        .next()
-                })
-                .min();
+                .replica
+                .machine()
+                .view()
+                .next_concerned(&self.filter, self.next_index);
             self.next_index = next.unwrap_or(end_index).min(end_index);
         }
         self.next_index < end_index

@@ -228,6 +228,33 @@ impl Proposer {
         command: EncodedCommand,
         trace: Option<Box<AppendTrace>>,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
+        self.enqueue(command, trace)
+            .inspect(|_| self.shared.wake.notify_one())
+    }
+
+    /// Writes `command` with the next entry that is proposed anyway, or with one of its own once
+    /// `patience` is over.
+    pub(in crate::partition) async fn write_patiently(
+        &self,
+        command: EncodedCommand,
+        patience: Duration,
+    ) -> WriteResult {
+        let mut answer = self.enqueue(command, None)?;
+        if !patience.is_zero()
+            && let Ok(answer) = tokio::time::timeout(patience, &mut answer).await
+        {
+            return answer.unwrap_or(Err(WriteError::NodeFailed));
+        }
+        self.shared.wake.notify_one();
+        answer.await.unwrap_or(Err(WriteError::NodeFailed))
+    }
+
+    /// Queues `command` without waking the proposer.
+    fn enqueue(
+        &self,
+        command: EncodedCommand,
+        trace: Option<Box<AppendTrace>>,
+    ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
         let budget = self.reserve_append(command.bytes().len())?;
         let (answer, receiver) = oneshot::channel();
         let submitted = Instant::now();
@@ -244,8 +271,6 @@ impl Proposer {
             return Err(WriteError::Stopping);
         }
         queue.waiting.push_back(submission);
-        drop(queue);
-        self.shared.wake.notify_one();
         Ok(receiver)
     }
 
@@ -562,13 +587,14 @@ fn kind_of(result: &CommandResult) -> ProposalResult {
         CommandResult::Batch(BatchResult::Applied(_))
         | CommandResult::SessionOpened { .. }
         | CommandResult::Level(_)
+        | CommandResult::Group(Ok(_))
         | CommandResult::Partitions(_) => ProposalResult::Applied,
         CommandResult::Batch(BatchResult::Duplicate(_) | BatchResult::DuplicateDropped { .. }) => {
             ProposalResult::Duplicate
         }
-        CommandResult::Batch(BatchResult::Refused(_)) | CommandResult::SessionRefused(_) => {
-            ProposalResult::Refused
-        }
+        CommandResult::Batch(BatchResult::Refused(_))
+        | CommandResult::SessionRefused(_)
+        | CommandResult::Group(Err(_)) => ProposalResult::Refused,
     }
 }
 

@@ -53,10 +53,12 @@ pub(crate) enum ClusterCommand {
     /// Open many connections to the first endpoint at once, ask for the node's status on each,
     /// and hold them all open.
     Connect(ConnectArguments),
+    /// Let the workers of a group consume a backlog, or follow a steady load.
+    Group(GroupArguments),
 }
 
 /// The cluster to measure, and the conditions on its figures.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct CommonArguments {
     /// Start a cluster of this many nodes for the benchmark, with the huntlog-node beside
     /// this binary, and remove it at the end. The nodes inherit environment variables such
@@ -249,6 +251,48 @@ pub(crate) struct ConnectArguments {
     pub at_once: Option<u16>,
 }
 
+#[derive(Debug, Clone, Args)]
+pub(crate) struct GroupArguments {
+    #[command(flatten)]
+    pub common: CommonArguments,
+    /// The number of events in the backlog.
+    #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    pub events: u64,
+    /// Append this many events a second while the workers run, instead of a backlog before.
+    #[arg(long, conflicts_with = "events", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    pub rate: Option<u64>,
+    /// The duration of the measurement at that rate.
+    #[arg(long, default_value = "10s", value_parser = parse_duration)]
+    pub duration: Duration,
+    /// The size of an event's payload, in bytes.
+    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(16..=16_384))]
+    pub event_bytes: u32,
+    /// The number of hunts that the events are spread over.
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=3_000))]
+    pub hunts: u32,
+    /// The number of workers, each with connections of its own; 0 measures the load alone.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(0..=256))]
+    pub workers: u16,
+    /// The most deliveries that a worker has in hand.
+    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4_096))]
+    pub credit: u32,
+    /// The most events in one delivery.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
+    pub key_batch: u32,
+    /// Append one event with the acknowledgement of each.
+    #[arg(long)]
+    pub append: bool,
+    /// Make the 20 players of each hunt the keys, and let this percentage of them fail for ever.
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=95))]
+    pub failing: Option<u8>,
+    /// The number of further groups, each with a worker, on a kind of event that does not occur.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=255))]
+    pub idle_groups: u16,
+    /// The number of times to kill the leader meanwhile. The events have to last for that long.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=1_000))]
+    pub kills: u16,
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct DiskArguments {
     /// A directory on the disk, such as a node's data_dir. The benchmark briefly needs 128
@@ -310,6 +354,7 @@ impl ClusterCommand {
             Self::Failover(arguments) => &arguments.common,
             Self::Restart(arguments) => &arguments.common,
             Self::Connect(arguments) => &arguments.common,
+            Self::Group(arguments) => &arguments.common,
         }
     }
 
@@ -319,7 +364,11 @@ impl ClusterCommand {
             Self::Append(arguments) => Some(&arguments.load),
             Self::E2e(arguments) => Some(&arguments.load),
             Self::Mix(arguments) => Some(&arguments.load),
-            Self::Read(_) | Self::Failover(_) | Self::Restart(_) | Self::Connect(_) => None,
+            Self::Read(_)
+            | Self::Failover(_)
+            | Self::Restart(_)
+            | Self::Connect(_)
+            | Self::Group(_) => None,
         }
     }
 
@@ -336,6 +385,7 @@ impl ClusterCommand {
             ],
             Self::Failover(_) => &[figures::FAILOVERS],
             Self::Restart(_) => &[figures::RESTARTS],
+            Self::Group(_) => &[figures::GROUPS, figures::NODES],
             Self::Connect(_) => &[figures::CONNECTIONS],
         };
         sets.iter().copied().flatten().collect()
@@ -363,7 +413,10 @@ impl ClusterCommand {
                 need_spawn("failover kills leaders", common, 3)?;
             }
             Self::Restart(_) => need_spawn("restart kills nodes", common, 3)?,
-            Self::Read(_) | Self::Connect(_) => {}
+            Self::Group(arguments) if arguments.kills > 0 => {
+                need_spawn("--kills kills leaders", common, 3)?
+            }
+            Self::Read(_) | Self::Connect(_) | Self::Group(_) => {}
         }
         Ok(())
     }

@@ -83,6 +83,20 @@ pub(super) const DELIVERIES: &[Kind] = kinds! {
     "undelivered" Count "events acknowledged that a subscriber did not receive";
 };
 
+/// Figures of a group.
+pub(super) const GROUPS: &[Kind] = kinds! {
+    "settled" PerSecond "events done, until that is in the log; failing keys left out";
+    "delivery_p50" Millis "from when an append was due until its handler begins";
+    "delivery_p99" Millis "";
+    "p50" Millis "until an append of the load is acknowledged";
+    "p99" Millis "";
+    "pause_median" Millis "no handler began, after the leader was killed";
+    "pause_max" Millis "the longest";
+    "beyond_failover_median" Millis "that pause, less the time until an append was acknowledged";
+    "beyond_failover_max" Millis "the longest";
+    "redelivered" Count "events that a handler got twice";
+};
+
 /// Figures of readers.
 pub(super) const READS: &[Kind] = kinds! {
     "read" PerSecond "events read, all readers together";

@@ -13,6 +13,7 @@ mod connect;
 mod disk;
 mod failover;
 mod figures;
+mod group;
 mod history;
 mod load;
 mod observe;
@@ -79,6 +80,7 @@ async fn of_cluster(
             under_load::run(&target, runs, &bench.load, subscribers, bench.readers).await
         }
         ClusterCommand::Connect(bench) => connect::run(&target, bench).await,
+        ClusterCommand::Group(bench) => group::run(&mut target, bench).await,
         ClusterCommand::Read(bench) => history::read(&target, bench).await,
         ClusterCommand::Failover(bench) => failover::run(&mut target, bench).await,
         ClusterCommand::Restart(bench) => history::restart(&mut target, bench).await,

@@ -1,0 +1,254 @@
+//! The arguments of `huntctl group`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use crate::command::args::FilterArguments;
+use crate::time::{parse_duration, parse_time};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupCommand {
+    /// Create a group in every partition. It starts at the end of the log by default. Safe to
+    /// repeat.
+    #[command(mut_arg("partition", |it| it.help("Create it only there, for a start at an offset. Workers need it in every partition")))]
+    Create {
+        group: String,
+        #[command(flatten)]
+        filter: FilterArguments,
+        /// The events that stay in order.
+        #[arg(long, value_enum, default_value = "hunt")]
+        ordering: Ordering,
+        #[command(flatten)]
+        policy: PolicyArguments,
+        #[command(flatten)]
+        start: PositionArguments,
+    },
+    /// Change the settings that are named, and give every partition the same. Safe to repeat.
+    Update {
+        group: String,
+        #[command(flatten)]
+        policy: PolicyArguments,
+    },
+    /// Show a group's settings, lag and workers. Exits with 3 if its partitions differ.
+    Get { group: String },
+    /// List all groups, with their lag.
+    List,
+    /// Show a group's lag and pace until interrupted.
+    Watch {
+        group: String,
+        /// The time between two lines.
+        #[arg(long, value_parser = parse_duration, default_value = "1s")]
+        interval: Duration,
+        /// Stop once nothing is left to do.
+        #[arg(long)]
+        until_done: bool,
+    },
+    /// Delete a group, with its progress and its parked events. Safe to repeat.
+    Delete { group: String },
+    /// Stop a group's deliveries.
+    Pause {
+        group: String,
+        #[arg(long, default_value = "")]
+        reason: String,
+    },
+    /// End a pause.
+    Resume { group: String },
+    /// Deliver everything from another position on. Attempts and holds are forgotten.
+    #[command(group = clap::ArgGroup::new("to").required(true).args(["beginning", "end", "to_offset", "to_time"]))]
+    Reset {
+        group: String,
+        #[command(flatten)]
+        to: PositionArguments,
+        /// Only this partition; by default all.
+        #[arg(long)]
+        partition: Option<u32>,
+        /// Change nothing, and count the events that would be delivered.
+        #[arg(long)]
+        dry_run: bool,
+        /// The id that a failed run has named, to finish that run.
+        #[arg(long, value_name = "ID")]
+        request_id: Option<u64>,
+    },
+    /// List the keys that wait for a retry or are held.
+    Keys {
+        group: String,
+        /// List the keys that are merely in work too.
+        #[arg(long)]
+        all: bool,
+    },
+    /// Stop the deliveries of a key.
+    Hold {
+        #[command(flatten)]
+        key: KeyArguments,
+        #[arg(long, default_value = "")]
+        reason: String,
+    },
+    /// End a key's hold or backoff, and forget its failed attempts.
+    Release(KeyArguments),
+    /// Settle a key's failing event without a handler, and release the key.
+    Skip {
+        #[command(flatten)]
+        key: KeyArguments,
+        /// The offset of the last event to skip; by default the event that has failed.
+        #[arg(long)]
+        through: Option<u64>,
+    },
+    /// Show, replay and discard parked events.
+    #[command(subcommand)]
+    Parked(ParkedCommand),
+    /// Run a command for each delivery: a durable handler in any language.
+    #[command(after_help = WORK_HELP)]
+    Work(WorkArguments),
+}
+
+const WORK_HELP: &str = "\
+The command gets the delivery's events on standard input, one JSON object a line, and
+HUNTLOG_GROUP, HUNTLOG_OFFSET, HUNTLOG_ATTEMPT and HUNTLOG_FENCE in its environment.
+
+Its exit status:
+  0   done
+  75  retry, after the group's backoff
+  69  unavailable: the attempt is not counted, and the worker rests
+  65  park the event
+Any other end is a retry. The last 200 bytes of standard error are kept as the reason.
+
+--timeout limits each run [default: 1m]: its process group gets SIGTERM, and SIGKILL 5 s later.
+SIGTERM or Ctrl-C lets the running commands finish; a second one kills them.";
+
+#[derive(Debug, Args)]
+pub(crate) struct WorkArguments {
+    pub group: String,
+    /// The command with its arguments, quoted as in a shell. For pipes, use sh -c '...'.
+    #[arg(long, value_name = "COMMAND")]
+    pub exec: String,
+    /// The most commands that run at a time.
+    #[arg(short, long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=2_048))]
+    pub jobs: u16,
+    /// The worker's name; by default a random one. A restart under the same name gets its keys at
+    /// once, without waiting for the lease to end.
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Append the events that the command prints, one JSON object a line, exactly once.
+    #[arg(long)]
+    pub append: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ParkedCommand {
+    /// List the parked events.
+    List { group: String },
+    /// Show one parked event with its content.
+    Show {
+        group: String,
+        offset: u64,
+        /// The event's partition.
+        #[arg(long, default_value_t = 0)]
+        partition: u32,
+    },
+    /// Give parked events one more attempt. If it fails, they stay parked.
+    Replay(SelectionArguments),
+    /// Forget parked events.
+    Discard {
+        #[command(flatten)]
+        selection: SelectionArguments,
+        /// Why they need no handler, for the audit log.
+        #[arg(long)]
+        reason: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SelectionArguments {
+    pub group: String,
+    /// Only the events at these offsets.
+    #[arg(long)]
+    pub offset: Vec<u64>,
+    /// Only the events of this hunt.
+    #[arg(long)]
+    pub hunt: Option<String>,
+    /// Only the events whose reason contains this text.
+    #[arg(long, value_name = "TEXT")]
+    pub reason_contains: Option<String>,
+    /// The most events in each partition, oldest first; by default all.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: Option<u32>,
+    /// Only this partition; by default all.
+    #[arg(long)]
+    pub partition: Option<u32>,
+    /// The id that a failed run has named, to finish that run.
+    #[arg(long, value_name = "ID")]
+    pub request_id: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct KeyArguments {
+    pub group: String,
+    pub hunt: String,
+    /// The player, if the group's ordering is by player.
+    pub player: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+pub(crate) struct PositionArguments {
+    /// The first event that is still kept.
+    #[arg(long)]
+    pub beginning: bool,
+    /// After the last event.
+    #[arg(long)]
+    pub end: bool,
+    /// This offset, which belongs to one partition.
+    #[arg(long, value_name = "OFFSET", visible_alias = "from-offset")]
+    pub to_offset: Option<u64>,
+    /// The first event committed at this time or later, such as 2027-03-16T19:00:00Z.
+    #[arg(long, value_parser = parse_time, value_name = "TIME", visible_alias = "from-time")]
+    pub to_time: Option<prost_types::Timestamp>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PolicyArguments {
+    /// The time for which a silent worker keeps its keys, 2s to 5m [new groups: 10s].
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    pub lease: Option<Duration>,
+    /// The most attempts at one event; 0 means no limit [new groups: 10].
+    #[arg(long)]
+    pub max_deliveries: Option<u32>,
+    /// The delay after the first failed attempt [new groups: 1s].
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    pub backoff: Option<Duration>,
+    /// The longest delay [new groups: 10m].
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    pub backoff_max: Option<Duration>,
+    /// Each delay as a percentage of the one before [new groups: 200].
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..))]
+    pub backoff_factor: Option<u32>,
+    /// The most that jitter takes off a delay [new groups: 20].
+    #[arg(long, value_name = "PERCENT")]
+    pub jitter: Option<u32>,
+    /// The fate of an event whose last attempt fails [new groups: hold].
+    #[arg(long, value_enum)]
+    pub on_exhausted: Option<OnExhausted>,
+    /// The most deliveries that one worker has in hand [new groups: 256].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub max_in_flight: Option<u32>,
+    /// The most events in one delivery [new groups: 1].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub key_batch: Option<u32>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Ordering {
+    /// Those of one hunt.
+    Hunt,
+    /// Those of one player in a hunt.
+    Player,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum OnExhausted {
+    /// The key waits for an operator, and its order is kept.
+    Hold,
+    /// The event is parked, and the key goes on.
+    Park,
+}

@@ -1,0 +1,386 @@
+//! The commands that show groups, their keys and their parked events.
+
+use std::time::Duration;
+
+use huntlog_client::{Client, proto};
+use serde_json::{Value, json};
+
+use crate::command::hunt::as_of;
+use crate::document::{self, short_name};
+use crate::failure::Failure;
+use crate::output::{self, Format};
+use crate::time::format_time_if;
+
+const PAGE: u32 = 1_000;
+
+/// Each column's heading, and its key in JSON.
+const FIGURES: [(&str, &str); 7] = [
+    ("LAG#", "lag_events"),
+    ("OLDEST S#", "lag_seconds"),
+    ("WORKERS#", "workers"),
+    ("RETRYING#", "retrying_keys"),
+    ("HELD#", "held_keys"),
+    ("PARKED#", "parked_events"),
+    ("STATE", "state"),
+];
+
+pub(super) async fn fetch(
+    client: &Client,
+    group: &str,
+) -> Result<proto::GetGroupResponse, Failure> {
+    Ok(client
+        .get_group(proto::GetGroupRequest {
+            group: group.to_owned(),
+            consistency: None,
+        })
+        .await?)
+}
+
+fn seconds(duration: Option<prost_types::Duration>) -> f64 {
+    duration.map_or(0.0, |it| {
+        (it.seconds as f64 * 1e3 + f64::from(it.nanos / 1_000_000)) / 1e3
+    })
+}
+
+/// Returns the figures of some partitions together.
+fn figures(states: &[proto::GroupPartition]) -> Value {
+    let lags = || states.iter().filter_map(|state| state.lag);
+    let sum = |count: fn(&proto::GroupPartition) -> u32| {
+        states.iter().map(count).map(u64::from).sum::<u64>()
+    };
+    let workers = states
+        .iter()
+        .flat_map(|state| &state.workers)
+        .map(|it| &it.worker);
+    let paused = states.iter().find_map(|state| state.paused.as_ref());
+    let marks = [
+        paused.map(|reason| format!("paused {reason}").trim_end().to_owned()),
+        states
+            .iter()
+            .any(|it| it.stalled)
+            .then(|| "stalled".to_owned()),
+        states
+            .iter()
+            .any(|it| it.gap.is_some())
+            .then(|| "gap".to_owned()),
+        lags()
+            .any(|lag| lag.estimated)
+            .then(|| "lag estimated".to_owned()),
+    ];
+    json!({
+        "lag_events": lags().map(|lag| lag.events).sum::<u64>(),
+        "lag_seconds": lags().map(|lag| seconds(lag.age)).fold(0.0, f64::max),
+        "workers": workers.collect::<std::collections::BTreeSet<_>>().len(),
+        "retrying_keys": sum(|it| it.retrying_keys),
+        "held_keys": sum(|it| it.held_keys),
+        "parked_events": sum(|it| it.parked_events),
+        "state": marks.into_iter().flatten().collect::<Value>(),
+    })
+}
+
+fn policy_json(policy: &proto::GroupPolicy) -> Value {
+    let filter = policy.filter.clone().unwrap_or_default();
+    json!({
+        "hunts": filter.hunts,
+        "players": filter.players,
+        "types": filter.types().map(|it| short_name(it.as_str_name(), "EVENT_TYPE_")).collect::<Value>(),
+        "effects": filter.effects().map(|it| short_name(it.as_str_name(), "EFFECT_TYPE_")).collect::<Value>(),
+        "ordering": short_name(policy.ordering().as_str_name(), "KEY_ORDERING_"),
+        "lease_seconds": seconds(policy.lease),
+        "max_deliveries": policy.max_deliveries,
+        "backoff_seconds": seconds(policy.backoff_initial),
+        "backoff_max_seconds": seconds(policy.backoff_max),
+        "backoff_factor_percent": policy.backoff_factor_percent,
+        "jitter_percent": policy.backoff_jitter_percent,
+        "on_exhausted": short_name(policy.on_exhausted().as_str_name(), "ON_EXHAUSTED_"),
+        "max_in_flight": policy.max_in_flight,
+        "key_batch": policy.key_batch,
+    })
+}
+
+fn partition_json(state: &proto::GroupPartition) -> Value {
+    let mut row = figures(std::slice::from_ref(state));
+    row["partition"] = state.as_of.map(|it| it.partition).into();
+    row["as_of"] = as_of(state.as_of.as_ref());
+    row["settled_offset"] = state.settled_offset.into();
+    row["shares"] = state
+        .workers
+        .iter()
+        .map(|it| (it.worker.clone(), it.shares))
+        .collect();
+    row["gap"] = state
+        .gap
+        .map(|gap| json!({"from_offset": gap.from_offset, "to_offset": gap.to_offset}))
+        .into();
+    row
+}
+
+/// Returns what is wrong with a group's partitions, each with its remedy.
+fn differences(group: &proto::GetGroupResponse) -> Vec<String> {
+    let mut found = Vec::from_iter(
+        group
+            .unread_partitions
+            .iter()
+            .map(|(id, why)| format!("partition {id} was not read: {why}")),
+    );
+    found.sort();
+    for (partitions, what) in [
+        (
+            &group.missing_partitions,
+            "lack the group: repeat `group create` or `group delete`",
+        ),
+        (
+            &group.differing_partitions,
+            "differ from the first: repeat `group update`, `pause` or `resume`",
+        ),
+    ] {
+        found.extend((!partitions.is_empty()).then(|| format!("partitions {partitions:?} {what}")));
+    }
+    found
+}
+
+fn print_rows(format: Format, columns: &[(&str, &str)], rows: Vec<Value>) -> Result<(), Failure> {
+    match format {
+        Format::Json => output::json(&rows.into()),
+        Format::Table => output::table_of_json(columns, &rows),
+    }
+}
+
+pub(super) async fn get(client: &Client, format: Format, name: &str) -> Result<(), Failure> {
+    let group = fetch(client, name).await?;
+    let policy = policy_json(&group.policy.clone().unwrap_or_default());
+    let rows: Vec<_> = group.partitions.iter().map(partition_json).collect();
+    if format == Format::Json {
+        let mut whole = figures(&group.partitions);
+        (whole["group"], whole["policy"], whole["partitions"]) = (name.into(), policy, rows.into());
+        whole["missing_partitions"] = json!(group.missing_partitions);
+        whole["differing_partitions"] = json!(group.differing_partitions);
+        output::json(&whole)?;
+    } else {
+        let settings = policy
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(_, value)| **value != json!([]));
+        let settings =
+            settings.map(|(key, value)| format!("{key}={}", value.to_string().replace('"', "")));
+        output::line(&format!("{name}: {}", Vec::from_iter(settings).join(" ")))?;
+        output::table_of_json(
+            &[
+                &[
+                    ("PARTITION#", "partition"),
+                    ("SETTLED TO#", "settled_offset"),
+                ],
+                &FIGURES[..],
+            ]
+            .concat(),
+            &rows,
+        )?;
+        for (state, gap) in group
+            .partitions
+            .iter()
+            .filter_map(|state| Some((state.as_of?, state.gap?)))
+        {
+            let (partition, from, last) = (state.partition, gap.from_offset, gap.to_offset - 1);
+            output::line(&format!(
+                "partition {partition}: retention deleted offsets {from} to {last} before they were settled"
+            ))?;
+        }
+    }
+    match differences(&group) {
+        found if found.is_empty() => Ok(()),
+        found => Err(Failure::Refused(found.join("\n"))),
+    }
+}
+
+pub(super) async fn list(client: &Client, format: Format) -> Result<(), Failure> {
+    let mut rows = Vec::new();
+    for name in client
+        .list_groups(proto::ListGroupsRequest::default())
+        .await?
+        .groups
+    {
+        let group = fetch(client, &name).await?;
+        output::warn(&Vec::from_iter(
+            differences(&group).iter().map(|it| format!("{name}: {it}")),
+        ));
+        let mut row = figures(&group.partitions);
+        row["group"] = name.into();
+        rows.push(row);
+    }
+    print_rows(
+        format,
+        &[&[("GROUP", "group")], &FIGURES[..]].concat(),
+        rows,
+    )
+}
+
+pub(super) async fn watch(
+    client: &Client,
+    format: Format,
+    name: &str,
+    interval: Duration,
+    until_done: bool,
+) -> Result<(), Failure> {
+    let mut pace = tokio::time::interval(interval);
+    pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        pace.tick().await;
+        let group = fetch(client, name).await?;
+        let (row, differences) = (figures(&group.partitions), differences(&group));
+        match format {
+            Format::Json => output::json_line(&row)?,
+            Format::Table => output::line(
+                &Vec::from_iter(FIGURES.map(|(_, key)| format!("{key}={}", row[key]))).join(" "),
+            )?,
+        }
+        output::warn(&differences);
+        if until_done && row["lag_events"] == 0 && differences.is_empty() {
+            return Ok(());
+        }
+    }
+}
+
+async fn keys_of(
+    client: &Client,
+    group: &str,
+    partition: u32,
+    all: bool,
+) -> Result<Vec<proto::KeyStatus>, Failure> {
+    let (mut keys, mut page_token) = (Vec::new(), String::new());
+    loop {
+        let request = proto::ListKeysRequest {
+            group: group.to_owned(),
+            partition,
+            page_size: PAGE,
+            page_token,
+            all,
+        };
+        let page = client.list_keys(request).await?;
+        keys.extend(page.keys);
+        page_token = page.next_page_token;
+        if page_token.is_empty() {
+            return Ok(keys);
+        }
+    }
+}
+
+pub(super) async fn keys(
+    client: &Client,
+    format: Format,
+    group: &str,
+    all: bool,
+) -> Result<(), Failure> {
+    let mut rows = Vec::new();
+    for partition in 0..client.partitions().await? {
+        rows.extend(keys_of(client, group, partition, all).await?.into_iter().map(|status| {
+            let key = status.key.unwrap_or_default();
+            json!({
+                "partition": partition, "hunt": key.hunt, "player": key.player, "offset": status.next_offset,
+                "attempts": status.attempts, "retry_at": format_time_if(status.retry_at.as_ref()),
+                "held": status.held, "reason": status.reason,
+            })
+        }));
+    }
+    rows.sort_by_cached_key(|row| (row["hunt"].to_string(), row["player"].to_string()));
+    let columns = [
+        ("HUNT", "hunt"),
+        ("PLAYER", "player"),
+        ("OFFSET#", "offset"),
+        ("ATTEMPTS#", "attempts"),
+        ("RETRY AT", "retry_at"),
+        ("HELD", "held"),
+        ("REASON", "reason"),
+    ];
+    print_rows(format, &columns, rows)
+}
+
+/// Returns the offset of the event at which `key` fails.
+pub(super) async fn failed_offset(
+    client: &Client,
+    group: &str,
+    key: &proto::GroupKey,
+) -> Result<u64, Failure> {
+    let keys = keys_of(client, group, client.locate(&key.hunt).await?, false).await?;
+    let failed = keys
+        .iter()
+        .find(|status| status.key.as_ref() == Some(key) && status.attempts > 0);
+    let none = || {
+        Failure::Usage("no event of this key has failed; to skip others, give --through".to_owned())
+    };
+    failed.map(|status| status.next_offset).ok_or_else(none)
+}
+
+async fn parked_of(client: &Client, group: &str, partition: u32) -> Result<Vec<Value>, Failure> {
+    let (mut rows, mut page_token) = (Vec::new(), String::new());
+    loop {
+        let request = proto::ListParkedRequest {
+            group: group.to_owned(),
+            partition,
+            page_size: PAGE,
+            page_token,
+        };
+        let page = client.list_parked(request).await?;
+        rows.extend(page.events.into_iter().map(|parked| {
+            let key = parked.key.unwrap_or_default();
+            json!({
+                "partition": partition, "offset": parked.offset, "hunt": key.hunt, "player": key.player,
+                "attempts": parked.attempts, "parked_at": format_time_if(parked.parked_at.as_ref()),
+                "replaying": parked.replaying, "reason": parked.reason,
+            })
+        }));
+        page_token = page.next_page_token;
+        if page_token.is_empty() {
+            return Ok(rows);
+        }
+    }
+}
+
+pub(super) async fn parked(client: &Client, format: Format, group: &str) -> Result<(), Failure> {
+    let mut rows = Vec::new();
+    for partition in 0..client.partitions().await? {
+        rows.extend(parked_of(client, group, partition).await?);
+    }
+    let columns = [
+        ("PARTITION#", "partition"),
+        ("OFFSET#", "offset"),
+        ("HUNT", "hunt"),
+        ("PLAYER", "player"),
+        ("ATTEMPTS#", "attempts"),
+        ("PARKED AT", "parked_at"),
+        ("REPLAYING", "replaying"),
+        ("REASON", "reason"),
+    ];
+    print_rows(format, &columns, rows)
+}
+
+pub(super) async fn parked_event(
+    client: &Client,
+    group: &str,
+    partition: u32,
+    offset: u64,
+) -> Result<(), Failure> {
+    let parked = parked_of(client, group, partition)
+        .await?
+        .into_iter()
+        .find(|it| it["offset"] == offset);
+    let none = || {
+        Failure::Refused(format!(
+            "nothing is parked at offset {offset} of partition {partition}"
+        ))
+    };
+    let mut parked = parked.ok_or_else(none)?;
+    let request = proto::ReadRequest {
+        from_offset: offset,
+        max_events: 1,
+        ..Default::default()
+    };
+    let event = client
+        .at(partition)
+        .read(request)
+        .next()
+        .await?
+        .filter(|event| event.offset == offset);
+    parked["event"] = event.as_ref().map(document::committed).into();
+    output::json(&parked)
+}

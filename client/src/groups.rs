@@ -1,0 +1,62 @@
+//! The calls that manage groups. Each change goes to all partitions, and is repeated until all
+//! have it or the time is up. The last refusal then names the partitions that are not done.
+
+use huntlog_proto::v1;
+
+use crate::Client;
+use crate::cluster::Repeat;
+use crate::error::CallError;
+
+macro_rules! calls {
+    ($($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident;)*) => {
+        impl Client {$(
+            $(#[$doc])*
+            ///
+            /// # Errors
+            /// Refused, or no answer in time.
+            pub async fn $name(&self, request: v1::$request) -> Result<v1::$response, CallError> {
+                self.ask(Repeat::Idempotent, request, |attempt, request| async move {
+                    attempt.groups().$name(request).await
+                })
+                .await
+            }
+        )*}
+    };
+}
+
+calls! {
+    /// Creates a group, unless it exists with this policy.
+    create_group(CreateGroupRequest) -> CreateGroupResponse;
+    /// Replaces a group's policy. The filter and the ordering have to stay.
+    update_group(UpdateGroupRequest) -> UpdateGroupResponse;
+    /// Deletes a group, if it exists.
+    delete_group(DeleteGroupRequest) -> DeleteGroupResponse;
+    /// Returns a group's state and lag in each partition.
+    get_group(GetGroupRequest) -> GetGroupResponse;
+    /// Returns the names of all groups.
+    list_groups(ListGroupsRequest) -> ListGroupsResponse;
+    /// Returns one page of a group's unfinished keys in one partition.
+    list_keys(ListKeysRequest) -> ListKeysResponse;
+    /// Returns one page of a group's parked events in one partition.
+    list_parked(ListParkedRequest) -> ListParkedResponse;
+}
+
+impl Client {
+    /// Pauses, resumes or resets a group, or deals with a key or with parked events. A request
+    /// without an id gets one, so that its retries take effect once.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn control_group(
+        &self,
+        mut request: v1::ControlGroupRequest,
+    ) -> Result<v1::ControlGroupResponse, CallError> {
+        if request.request_id == 0 {
+            request.request_id = self.cluster().next_seed();
+        }
+        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
+            attempt.groups().control_group(request).await
+        })
+        .await
+    }
+}

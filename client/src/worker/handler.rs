@@ -1,0 +1,122 @@
+//! A handler's input and results, and running one.
+
+use std::any::Any;
+use std::fmt::Display;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use huntlog_proto::v1;
+
+use super::Shared;
+use crate::routing::partition_of;
+
+pub(super) type Handler =
+    Box<dyn Fn(Delivery) -> BoxFuture<'static, Result<Done, NotDone>> + Send + Sync>;
+
+/// Consecutive events of one key. No other handler has events of that key meanwhile.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Delivery {
+    /// The events, in order: one, unless the group's `key_batch` is larger.
+    pub events: Vec<v1::CommittedEvent>,
+    /// A number that rises whenever the key goes to another process. A handler that stood still
+    /// can outlive its lease, so its database should keep the fence with the key's row, and refuse
+    /// a write with a lower one (`WHERE fence <= $1`).
+    pub fence: u64,
+    /// The attempt at the first event, from 1.
+    pub attempt: u32,
+    /// The delivery's name, with its key.
+    pub receipt: v1::Receipt,
+}
+
+/// The result of a handler that has succeeded.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Done {
+    /// Events to append together with the acknowledgement, so that they are in the log exactly
+    /// once. Their hunts have to be in the delivery's partition. One that a rule of its hunt
+    /// rejects is reported as [`Notice::Rejected`](crate::Notice::Rejected).
+    pub effects: Vec<v1::Event>,
+}
+
+impl Done {
+    /// Returns a success with these effects.
+    pub fn appending(effects: impl IntoIterator<Item = v1::Event>) -> Self {
+        Self {
+            effects: effects.into_iter().collect(),
+        }
+    }
+}
+
+/// The result of a handler that has not succeeded. If a delivery of several events fails, they are
+/// delivered again one by one, and only then is a failure counted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotDone {
+    /// The attempt has failed. The key waits for the next one; other keys go on.
+    #[error("retry: {reason}")]
+    Retry {
+        /// The cause, for operators.
+        reason: String,
+        /// A delay in place of the group's backoff.
+        delay: Option<Duration>,
+    },
+    /// Something that the handler needs is down. The attempt is not counted, and the worker takes
+    /// nothing from the partition for this time: by default 1 s, doubling up to 1 min.
+    #[error("unavailable")]
+    Unavailable(Option<Duration>),
+    /// The event can never be handled, for this reason. It is parked, and its key goes on.
+    #[error("park: {0}")]
+    Park(String),
+}
+
+impl NotDone {
+    /// Returns a failed attempt with the group's backoff.
+    pub fn retry(reason: impl Display) -> Self {
+        Self::Retry {
+            reason: reason.to_string(),
+            delay: None,
+        }
+    }
+
+    pub(super) fn of_panic(panic: &(dyn Any + Send)) -> Self {
+        let message = panic.downcast_ref::<String>().map(String::as_str);
+        let message = message.or(panic.downcast_ref::<&str>().copied());
+        Self::retry(format_args!(
+            "the handler panicked: {}",
+            message.unwrap_or("without a message")
+        ))
+    }
+}
+
+/// Runs the handler for a delivery of `partition`.
+pub(super) async fn handle(
+    shared: &Shared,
+    partition: u32,
+    delivery: Delivery,
+) -> Result<Done, NotDone> {
+    let handled = AssertUnwindSafe(async { (shared.handler)(delivery).await }).catch_unwind();
+    let timeout = shared.handler_timeout;
+    let done = match tokio::time::timeout(timeout, handled).await {
+        Ok(Ok(result)) => result?,
+        Ok(Err(panic)) => return Err(NotDone::of_panic(&*panic)),
+        Err(_) => {
+            return Err(NotDone::retry(format_args!(
+                "the handler took longer than {timeout:?}"
+            )));
+        }
+    };
+    let home = |effect: &v1::Event| partition_of(&effect.hunt, shared.partitions);
+    match done
+        .effects
+        .iter()
+        .find(|effect| shared.partitions > 1 && home(effect) != partition)
+    {
+        None => Ok(done),
+        Some(effect) => Err(NotDone::retry(format_args!(
+            "{}: the event is in partition {partition}, and an effect for hunt {:?} in {}",
+            v1::ErrorReason::SpansPartitions.name(),
+            effect.hunt,
+            home(effect)
+        ))),
+    }
+}

@@ -1,0 +1,277 @@
+//! Workers of durable groups.
+//!
+//! A worker has one task for each partition. The task keeps a stream to the partition's leader,
+//! starts a handler for each delivery, and settles it. Handlers outlive streams: after a failure
+//! the task attaches again with what it has in hand, and nothing is delivered twice.
+//!
+//! | module | content |
+//! |---|---|
+//! | `handler` | what a handler gets and returns, and running one |
+//! | `attendant` | the task of one partition |
+//! | `line` | one stream, and the lease that it renews |
+//! | `effects` | appending the handlers' events together with their acknowledgements |
+
+mod attendant;
+mod effects;
+mod handler;
+mod line;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use huntlog_proto::v1;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+
+pub use handler::{Delivery, Done, NotDone};
+
+use crate::Client;
+use crate::error::CallError;
+use attendant::Attendant;
+use handler::Handler;
+
+/// Settings of a [`Worker`].
+#[derive(Debug, Clone)]
+pub struct WorkerOptions {
+    /// The worker's name in its group; by default a random one. A process that starts under the
+    /// name of another gets that one's keys at once, and fences it.
+    pub name: Option<String>,
+    /// The most handlers that run at a time, over all partitions.
+    pub concurrency: usize,
+    /// The most deliveries to have in hand in each partition, 1 to 4,096; by default twice
+    /// `concurrency`. Those that wait for a handler do not time out.
+    pub credit: Option<u32>,
+    /// The time after which a handler is cancelled, and its attempt has failed.
+    pub handler_timeout: Duration,
+}
+
+impl Default for WorkerOptions {
+    fn default() -> Self {
+        Self {
+            name: None,
+            concurrency: 64,
+            credit: None,
+            handler_timeout: Duration::from_secs(60),
+        }
+    }
+}
+
+/// Something that has happened to a worker in one partition.
+#[derive(Debug, Clone, Copy)]
+pub enum Notice<'a> {
+    /// The worker is attached, under this epoch.
+    Attached(u64),
+    /// A settlement is in the log.
+    Confirmed(&'a v1::Settlement),
+    /// A delivery is void, for this reason: another process has its key, or it is settled already.
+    Refused(&'a v1::Receipt, &'a str),
+    /// A rule of its hunt has rejected an effect of this delivery. As for any append, that is an
+    /// outcome: the delivery is done, and its other effects are in the log.
+    Rejected(&'a v1::Receipt, v1::RejectReason),
+    /// A delivery's effects could not be appended, for this reason. It comes again, uncounted.
+    Hindered(&'a v1::Receipt, &'a str),
+    /// The lease has ended, and the handlers have been cancelled.
+    LeaseLost,
+}
+
+type Observer = Box<dyn Fn(u32, Notice<'_>) + Send + Sync>;
+
+/// A worker of a group, before it runs.
+///
+/// ```no_run
+/// # async fn example(client: huntlog_client::Client) -> Result<(), huntlog_client::CallError> {
+/// use huntlog_client::{Delivery, Done, WorkerOptions, event};
+///
+/// let worker = client.worker("badges", WorkerOptions::default());
+/// worker
+///     .run(async |delivery: Delivery| {
+///         let won = delivery.events[0].event.clone().unwrap_or_default();
+///         // The badge is logged with the acknowledgement, or not at all.
+///         Ok(Done::appending([event::custom(&won.hunt, &won.player, "badge", "gold")]))
+///     })
+///     .await
+/// # }
+/// ```
+#[must_use = "a worker does nothing until it runs"]
+pub struct Worker {
+    client: Client,
+    group: String,
+    options: WorkerOptions,
+    observer: Observer,
+    stop: futures::future::BoxFuture<'static, ()>,
+}
+
+impl fmt::Debug for Worker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Worker({}, {:?})", self.group, self.options)
+    }
+}
+
+/// The state that the tasks of one worker share.
+struct Shared {
+    client: Client,
+    group: String,
+    name: String,
+    nonce: [u8; 8],
+    credit: u32,
+    partitions: u32,
+    handler: Handler,
+    handler_timeout: Duration,
+    /// One permit for each handler that may run.
+    places: Semaphore,
+    observer: Observer,
+    stopping: watch::Sender<bool>,
+    /// Whether the worker has attached in any partition.
+    has_attached: AtomicBool,
+}
+
+impl Client {
+    /// Returns a worker of `group`: for all partitions, unless the client is from [`Self::at`].
+    pub fn worker(&self, group: &str, options: WorkerOptions) -> Worker {
+        Worker {
+            client: self.clone(),
+            group: group.to_owned(),
+            options,
+            observer: Box::new(|_, _| {}),
+            stop: std::future::pending().boxed(),
+        }
+    }
+}
+
+impl Worker {
+    /// Makes the worker stop once `stop` is ready. It then starts no further handler, waits for
+    /// those that run, and leaves the group, so that other workers get its keys at once.
+    pub fn until(self, stop: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self {
+            stop: stop.boxed(),
+            ..self
+        }
+    }
+
+    /// Calls `observer` with the partition of each [`Notice`]. It must not block.
+    pub fn observe(self, observer: impl Fn(u32, Notice<'_>) + Send + Sync + 'static) -> Self {
+        Self {
+            observer: Box::new(observer),
+            ..self
+        }
+    }
+
+    /// Runs `handler` for each delivery, as tasks on all of the runtime's threads. A panic or a
+    /// time-out is a failed attempt. Once it has attached, the worker waits out any outage.
+    ///
+    /// Dropping the future cancels the handlers. Their keys then wait for the end of the lease.
+    ///
+    /// # Errors
+    /// GROUP_UNKNOWN; WORKER_FENCED; a refusal of the options or of the caller's rights; no answer
+    /// in time at the start.
+    pub async fn run<F>(
+        self,
+        handler: impl Fn(Delivery) -> F + Send + Sync + 'static,
+    ) -> Result<(), CallError>
+    where
+        F: Future<Output = Result<Done, NotDone>> + Send + 'static,
+    {
+        let Self {
+            client,
+            group,
+            options,
+            observer,
+            stop,
+        } = self;
+        let (partitions, cluster) = (client.partitions().await?, client.cluster());
+        cluster.watch_leaders();
+        let twice = u32::try_from(options.concurrency.saturating_mul(2)).unwrap_or(u32::MAX);
+        let shared = Arc::new(Shared {
+            group,
+            name: options
+                .name
+                .unwrap_or_else(|| format!("worker-{:016x}", cluster.next_seed())),
+            nonce: cluster.next_seed().to_le_bytes(),
+            credit: options
+                .credit
+                .unwrap_or(twice.min(crate::limits::WORKER_CREDIT)),
+            partitions,
+            handler: Box::new(move |delivery| handler(delivery).boxed()),
+            handler_timeout: options.handler_timeout,
+            places: Semaphore::new(options.concurrency.clamp(1, Semaphore::MAX_PERMITS)),
+            observer,
+            stopping: watch::Sender::new(false),
+            has_attached: AtomicBool::new(false),
+            client,
+        });
+
+        let mut attendants = JoinSet::new();
+        for partition in shared
+            .client
+            .pin()
+            .map_or(0..partitions, |pin| pin..pin + 1)
+        {
+            attendants.spawn(Attendant::new(shared.clone(), partition).run());
+        }
+        let mut stop = stop.fuse();
+        loop {
+            tokio::select! {
+                () = &mut stop => shared.stopping.send_modify(|stopping| *stopping = true),
+                ended = attendants.join_next() => match ended.map(|it| it.map_err(|error| error.try_into_panic())) {
+                    None => return Ok(()),
+                    Some(Ok(ended)) => ended?,
+                    Some(Err(Ok(panic))) => std::panic::resume_unwind(panic),
+                    Some(Err(Err(_))) => return Err(CallError::Closed),
+                },
+            }
+        }
+    }
+
+    /// Runs a `handler` that blocks, each call on a thread of its own. Such a call cannot be
+    /// cancelled. While one runs on after its time-out, the next call for its key waits.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub async fn run_blocking(
+        self,
+        handler: impl Fn(Delivery) -> Result<Done, NotDone> + Send + Sync + 'static,
+    ) -> Result<(), CallError> {
+        let (handler, turns) = (Arc::new(handler), Turns::default());
+        self.run(move |delivery: Delivery| {
+            let (handler, turn) = (handler.clone(), turns.of(&delivery.receipt));
+            async move {
+                let turn = turn.lock_owned().await;
+                // A call that is cancelled while it waits for a thread is never made.
+                let mut calls = JoinSet::new();
+                calls.spawn_blocking(move || (handler(delivery), turn).0);
+                match calls.join_next().await.expect("one was spawned") {
+                    Ok(result) => result,
+                    Err(error) => Err(error
+                        .try_into_panic()
+                        .map_or_else(NotDone::retry, |panic| NotDone::of_panic(&*panic))),
+                }
+            }
+        })
+        .await
+    }
+}
+
+type Turn = tokio::sync::Mutex<()>;
+
+/// A lock for each key that has a blocking call.
+#[derive(Default)]
+struct Turns(Mutex<HashMap<(String, String), Weak<Turn>>>);
+
+impl Turns {
+    fn of(&self, receipt: &v1::Receipt) -> Arc<Turn> {
+        let mut turns = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if turns.len() == turns.capacity() {
+            turns.retain(|_, turn| turn.strong_count() > 0);
+        }
+        let known = turns
+            .entry((receipt.hunt.clone(), receipt.player.clone()))
+            .or_default();
+        let turn = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&turn);
+        turn
+    }
+}

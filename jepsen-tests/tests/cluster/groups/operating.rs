@@ -1,0 +1,216 @@
+//! Groups under the commands of operators, and under a retention.
+
+use huntlog_client::proto::{CreateGroupRequest, ReadRequest};
+use huntlog_client::{NotDone, event};
+use huntlog_jepsen::Cluster;
+use serde_json::json;
+
+use super::{HUNTS, Handler, Stage};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_are_held_released_and_skipped_and_parked_events_replayed() {
+    let stage = Stage::start(1, 1, "--max-deliveries 1").await;
+    let mut worker = stage.worker("w");
+    for word in ["poison", "bad", "worse", "good"] {
+        stage.append(&["h0"], word).await;
+    }
+    for remedy in ["release g h0", "skip g h0"] {
+        let handler = worker.next().await;
+        assert_eq!(handler.seen(), ("poison", 1));
+        handler.end(Err(NotDone::retry("no")));
+        stage.reaches(1, |it| it.held_keys.into()).await;
+        assert_eq!(stage.order(remedy).await["changed"], 1);
+    }
+    for word in ["bad", "worse"] {
+        let handler = worker.next().await;
+        assert_eq!(handler.seen(), (word, 1));
+        handler.end(Err(NotDone::Park(format!("it is {word}"))));
+    }
+    worker.next().await.done();
+    stage.lags(0).await;
+    let shown = stage.order("parked show g 9").await;
+    assert!(
+        shown["reason"] == "it is bad" && shown["event"]["offset"] == 9,
+        "{shown}"
+    );
+
+    // A replay that fails leaves the event parked.
+    for (attempt, parked) in [(2, 2), (3, 1)] {
+        assert_eq!(
+            stage.order("parked replay g --reason-contains bad").await["changed"],
+            1
+        );
+        let handler = worker.next().await;
+        assert_eq!(handler.seen(), ("bad", attempt));
+        match attempt {
+            2 => handler.end(Err(NotDone::retry("still bad"))),
+            _ => handler.append_to("h0"),
+        }
+        let is_over = async || {
+            let list = stage.order("parked list g").await;
+            (list[0]["replaying"] == false && list[parked].is_null()).then_some(())
+        };
+        stage
+            .cluster
+            .wait_for("the replay's end", is_over)
+            .await
+            .expect("over");
+    }
+    // An event that is discarded during its replay does not come again.
+    stage.order("parked replay g").await;
+    let discarded = worker.next().await;
+    assert_eq!(
+        stage.order("parked discard g --reason obsolete").await["changed"],
+        1
+    );
+
+    discarded.append_to("h0");
+
+    stage.order("hold g h1").await;
+    stage.order("pause g").await;
+    stage.append(&["h1", "h2"], "later").await;
+    assert_eq!(stage.order("list").await[0]["state"], json!(["paused"]));
+    assert!(worker.handlers.is_empty());
+    for (remedy, hunt) in [("resume g", "h2"), ("release g h1", "h1")] {
+        stage.order(remedy).await;
+        let handler = worker.next().await;
+        assert_eq!(handler.delivery.receipt.hunt, hunt);
+        handler.done();
+    }
+    stage.order("watch g --until-done --interval 50ms").await;
+    assert_eq!(stage.count_effects().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reset_delivers_again_and_voids_what_is_in_hand() {
+    let stage = Stage::start(1, 1, "").await;
+    let mut worker = stage.worker("w");
+    stage.append(&HUNTS, "one").await;
+    stage.append(&HUNTS, "two").await;
+    worker.all().await.into_iter().for_each(Handler::done);
+    let old = worker.all().await;
+    stage.lags(8).await;
+    assert_eq!(
+        stage.order("reset g --beginning --dry-run").await["changed"],
+        16
+    );
+    stage.lags(8).await;
+
+    stage.order("reset g --to-time 2020-01-01T00:00:00Z").await;
+    let new = worker.all().await;
+    assert!(old.iter().all(|it| it.end.is_closed()), "I18");
+    assert!(
+        new.iter()
+            .all(|it| it.seen() == ("one", 1) && it.delivery.fence > old[0].delivery.fence)
+    );
+    let producer = stage
+        .client
+        .at(0)
+        .session("group/g/w/late")
+        .await
+        .expect("opened");
+    for (receipt, why) in [(&old[0], "fenced"), (&new[0], ""), (&new[0], "done")] {
+        let (effects, acks) = (
+            vec![event::custom("h0", "", "badge", "")],
+            vec![receipt.delivery.receipt.clone()],
+        );
+        let appended = producer
+            .append_acknowledging(effects, Vec::new(), acks)
+            .await
+            .expect("queued")
+            .await;
+        let told = appended.map_or_else(|error| format!("{error:?}"), |_| String::new());
+        assert!(
+            told.is_empty() == why.is_empty() && told.contains(why),
+            "I19: {told}"
+        );
+    }
+    assert_eq!(stage.count_effects().await, 1, "I19");
+    stage.order("reset g --end").await;
+    stage.lags(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_fails_in_the_middle_names_its_partitions_and_can_be_repeated() {
+    let stage = Stage::start(1, 3, "").await;
+    stage.order("create half --lease 3s --partition 1").await;
+    let told = stage
+        .ask("get half")
+        .await
+        .refused("partitions [0, 2] lack the group");
+    assert!(!told.contains("differ"), "{told}");
+
+    let request = CreateGroupRequest {
+        group: "half".to_owned(),
+        ..Default::default()
+    };
+    let told = stage
+        .client
+        .create_group(request)
+        .await
+        .expect_err("partition 1 refuses")
+        .to_string();
+    assert!(
+        told.contains("GROUP_EXISTS") && told.contains("done in partitions [0,2], not in [1]"),
+        "{told}"
+    );
+    stage.ask("get half").await.refused("partitions [1] differ");
+    for (words, changed) in [
+        ("update half", 1),
+        ("update half", 0),
+        ("create half", 0),
+        ("delete half", 3),
+        ("delete half", 0),
+    ] {
+        assert_eq!(stage.order(words).await["changed"], changed, "{words}");
+    }
+}
+
+/// Starts a node whose retention has deleted events that the group has not settled. Returns it with
+/// the first offset that is left.
+pub(crate) async fn start_with_gap() -> (Stage, u64) {
+    let cluster = Cluster::prepare(1, "[retention]\nmax_age_seconds = 1\n").expect("files");
+    let stage = Stage::of(cluster, "").await;
+    stage.append(&["h0"], "lost").await;
+    loop {
+        stage
+            .append_events(vec![
+                event::custom("h1", "", "large", vec![0; 1_000_000]);
+                8
+            ])
+            .await;
+        let first = ReadRequest {
+            max_events: 1,
+            ..ReadRequest::default()
+        };
+        if stage.client.read(first).next().await.is_err() {
+            break;
+        }
+    }
+    let gap = &stage.order("get g").await["partitions"][0]["gap"];
+    let earliest = gap["to_offset"]
+        .as_u64()
+        .filter(|_| gap["from_offset"] == 8);
+    (
+        stage,
+        earliest.expect("the gap is told before a worker comes"),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_goes_on_after_deleted_events_and_tells_the_gap() {
+    let (stage, earliest) = start_with_gap().await;
+    let mut worker = stage.worker("w");
+    stage.append(&["h0"], "kept").await;
+    let handler = worker.next().await;
+    assert_eq!(handler.seen(), ("kept", 1));
+    handler.done();
+    stage.lags(0).await;
+    stage
+        .reaches(1, |it| {
+            it.gap
+                .is_some_and(|gap| gap.from_offset == 8 && gap.to_offset >= earliest)
+                .into()
+        })
+        .await;
+}

@@ -1,0 +1,481 @@
+//! The decisions about groups: applying their commands, and the acknowledgements in batches.
+
+use std::sync::Arc;
+
+use huntlog_planted::machine as planted;
+use imbl::OrdMap;
+use thiserror::Error;
+
+use super::{
+    Ack, ConsumerGroup, Control, Failure, Gap, GroupChange, GroupCommand, Groups, Key, KeyProgress,
+    KeyState, OnExhausted, Parked, Policy, Replayed, Selection, Settle, Worker,
+};
+use crate::{Limits, LogId};
+
+/// The reason why a command did not change its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[repr(u8)]
+pub enum GroupRefusal {
+    /// The partition has no such group.
+    #[error("there is no such group")]
+    Unknown = 1,
+    /// The group exists with another policy.
+    #[error("the group exists with another policy")]
+    Exists = 2,
+    /// The partition has its maximum number of groups.
+    #[error("the partition has as many groups as it can have")]
+    GroupsFull = 3,
+    /// An update would change the filter or the order.
+    #[error("a group's filter and ordering cannot be changed")]
+    Fixed = 4,
+    /// An offset is beyond the end of the log.
+    #[error("the offset is beyond the end of the log")]
+    BeyondEnd = 5,
+    /// The group has its maximum number of listed keys.
+    #[error("the group has as many unfinished keys as it can have")]
+    KeysFull = 6,
+    /// The report was made in another term, or before an operator's change.
+    #[error("the report is outdated")]
+    Outdated = 7,
+}
+
+/// The reason why an acknowledgement or a settlement is void.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[repr(u8)]
+pub enum Stale {
+    /// The partition has no such group.
+    #[error("there is no such group")]
+    GroupUnknown = 1,
+    /// The key's share has been granted again since the delivery.
+    #[error("its share has been granted again, or the group was reset")]
+    Fenced = 2,
+    /// The event has been settled already.
+    #[error("it is settled already")]
+    Done = 3,
+    /// The group has made no such delivery.
+    #[error("the group has made no such delivery")]
+    NotDelivered = 4,
+}
+
+impl Stale {
+    pub(crate) fn from_number(number: u8) -> Option<Self> {
+        let all = [
+            Self::GroupUnknown,
+            Self::Fenced,
+            Self::Done,
+            Self::NotDelivered,
+        ];
+        all.into_iter().find(|why| *why as u8 == number)
+    }
+}
+
+/// The circumstances of one command, and what the digest will cover of its consequences.
+pub(crate) struct Decision<'a> {
+    pub(crate) log_id: LogId,
+    pub(crate) time_ms: u64,
+    pub(crate) end_offset: u64,
+    pub(crate) limits: &'a Limits,
+    /// The new state of everything that has changed, in the encoding of snapshots.
+    pub(crate) changed: Vec<u8>,
+}
+
+impl Groups {
+    /// Applies a command. Returns the number of groups, keys or parked events that it changed.
+    pub(crate) fn apply(
+        &mut self,
+        command: GroupCommand,
+        decision: &mut Decision<'_>,
+    ) -> Result<u64, GroupRefusal> {
+        let name = command.group.as_str();
+        let changed = match command.change {
+            GroupChange::Create { policy, start } => self.create(name, policy, start, decision)?,
+            GroupChange::Delete => self.by_name.remove(name).is_some().into(),
+            GroupChange::Update(policy) => self.group_mut(name)?.update(policy, decision)?,
+            GroupChange::Control { request, control } => {
+                self.group_mut(name)?.control(request, control, decision)?
+            }
+            GroupChange::Settle(settle) => self.group_mut(name)?.settle(settle, decision)?,
+        };
+        if let Some(group) = self.by_name.get(name) {
+            group.put_progress(&mut decision.changed);
+        }
+        Ok(changed)
+    }
+
+    fn group_mut(&mut self, name: &str) -> Result<&mut ConsumerGroup, GroupRefusal> {
+        let group = self.by_name.get_mut(name).ok_or(GroupRefusal::Unknown)?;
+        Ok(Arc::make_mut(group))
+    }
+
+    fn create(
+        &mut self,
+        name: &str,
+        policy: Policy,
+        start: Option<u64>,
+        decision: &mut Decision<'_>,
+    ) -> Result<u64, GroupRefusal> {
+        match self.by_name.get(name) {
+            Some(group) if *group.policy == policy => return Ok(0),
+            Some(_) => return Err(GroupRefusal::Exists),
+            None if self.by_name.len() >= decision.limits.groups_max as usize => {
+                return Err(GroupRefusal::GroupsFull);
+            }
+            None => {}
+        }
+        policy.put(&mut decision.changed);
+        let group = ConsumerGroup {
+            name: name.into(),
+            policy: Arc::new(policy),
+            incarnation: decision.log_id.index,
+            version: decision.log_id.index,
+            paused: None,
+            floor: decision.offset_or_end(start)?,
+            gap: None,
+            shares: Arc::default(),
+            keys: OrdMap::new(),
+            parked: OrdMap::new(),
+            last_request: 0,
+        };
+        self.by_name.insert(name.into(), Arc::new(group));
+        Ok(1)
+    }
+
+    /// Checks that an acknowledgement is the first of its events, under the current fence (I19).
+    pub(crate) fn check_ack(
+        &self,
+        ack: &Ack,
+        end_offset: u64,
+        limits: &Limits,
+    ) -> Result<(), Stale> {
+        let group = self.by_name.get(ack.group.as_str());
+        let group = group.ok_or(Stale::GroupUnknown)?;
+        let share = &group.shares.list[ack.key.share()];
+        let mut fence = ack.fence;
+        planted::fence_not_checked(&mut fence, share.fence);
+        if fence < share.fence {
+            return Err(Stale::Fenced);
+        }
+        // The leader stops listing keys at the limit, so no delivery takes a group to twice that.
+        let is_full = group.keys.len() >= 2 * limits.group_keys_max as usize + ACKS_BEYOND_LIMIT;
+        let is_possible = fence == share.fence
+            && share.owner.as_deref() == Some(&ack.worker)
+            && (ack.first_offset..end_offset).contains(&ack.last_offset)
+            && (!is_full || group.keys.contains_key(&ack.key));
+        let is_open = match ack.replay {
+            true => group
+                .parked_at(ack.last_offset)
+                .is_some_and(|parked| parked.replaying && parked.key == ack.key),
+            false => ack.first_offset >= group.next_offset(&ack.key),
+        };
+        match (is_possible, is_open) {
+            (false, _) => Err(Stale::NotDelivered),
+            (true, false) => Err(Stale::Done),
+            (true, true) => Ok(()),
+        }
+    }
+
+    /// Applies an acknowledgement that [`Self::check_ack`] has passed.
+    pub(crate) fn apply_ack(&mut self, ack: Ack) {
+        let Ok(group) = self.group_mut(&ack.group) else {
+            return;
+        };
+        if ack.replay {
+            group.parked.remove(&ack.last_offset);
+        } else {
+            group.listed(ack.key).advance(ack.last_offset + 1);
+        }
+    }
+}
+
+/// Room for the keys that workers have in hand when a new leader has filled the list with others.
+const ACKS_BEYOND_LIMIT: usize = 4_096;
+
+impl Decision<'_> {
+    fn offset_or_end(&self, offset: Option<u64>) -> Result<u64, GroupRefusal> {
+        match offset.unwrap_or(self.end_offset) {
+            offset if offset <= self.end_offset => Ok(offset),
+            _ => Err(GroupRefusal::BeyondEnd),
+        }
+    }
+}
+
+impl KeyState {
+    /// Settles the events below `offset`. Attempts belong to one event, so they are forgotten.
+    fn advance(&mut self, offset: u64) {
+        if offset > self.next_offset {
+            (self.next_offset, self.attempts, self.retry_at_ms) = (offset, 0, 0);
+            self.reason.take_if(|_| !self.held);
+        }
+    }
+
+    fn release(&mut self) {
+        *self = Self {
+            next_offset: self.next_offset,
+            ..Self::default()
+        };
+    }
+}
+
+impl ConsumerGroup {
+    /// Returns a key's state, and lists the key if it is not listed yet.
+    fn listed(&mut self, key: Key) -> &mut KeyState {
+        let next_offset = self.floor;
+        self.keys.entry(key).or_insert_with(|| KeyState {
+            next_offset,
+            ..KeyState::default()
+        })
+    }
+
+    fn raise_version(&mut self, decision: &Decision<'_>) {
+        self.version = decision.log_id.index.max(self.version.saturating_add(1));
+    }
+
+    fn update(&mut self, policy: Policy, decision: &mut Decision<'_>) -> Result<u64, GroupRefusal> {
+        if (&policy.filter, policy.order) != (&self.policy.filter, self.policy.order) {
+            return Err(GroupRefusal::Fixed);
+        }
+        if policy == *self.policy {
+            return Ok(0);
+        }
+        policy.put(&mut decision.changed);
+        self.policy = Arc::new(policy);
+        self.raise_version(decision);
+        Ok(1)
+    }
+
+    fn control(
+        &mut self,
+        request: u64,
+        control: Control,
+        decision: &mut Decision<'_>,
+    ) -> Result<u64, GroupRefusal> {
+        if request != 0 && request == self.last_request {
+            return Ok(0);
+        }
+        let changed = match control {
+            Control::Pause(reason) => self.paused.replace(reason.into()).is_none().into(),
+            Control::Resume => self.paused.take().is_some().into(),
+            Control::Reset(offset) => {
+                *self = self.rewound(decision.offset_or_end(offset)?);
+                self.incarnation = decision.log_id.index;
+                Arc::make_mut(&mut self.shares).raise_fences(decision.log_id.index);
+                self.shares.put(&mut decision.changed);
+                1
+            }
+            Control::Hold(key, reason) => self.change_key(key, decision, |state| {
+                (state.held, state.reason) = (true, Some(reason.into()));
+            })?,
+            Control::Release(key) if !self.keys.contains_key(&key) => 0,
+            Control::Release(key) => self.change_key(key, decision, KeyState::release)?,
+            Control::Skip(key, offset) if offset < self.next_offset(&key) => 0,
+            Control::Skip(key, offset) => {
+                let next_offset = decision.offset_or_end(Some(offset.saturating_add(1)))?;
+                self.change_key(key, decision, |state| {
+                    state.advance(next_offset);
+                    state.release();
+                })?
+            }
+            Control::Replay(selection) => {
+                let offsets = self.select(&selection, |parked| !parked.replaying);
+                for offset in &offsets {
+                    self.parked[offset].replaying = true;
+                    planted::replay_moves_floor(&mut self.floor, *offset);
+                }
+                offsets.len() as u64
+            }
+            Control::Discard(selection) => {
+                let offsets = self.select(&selection, |_| true);
+                for offset in &offsets {
+                    self.parked.remove(offset);
+                }
+                offsets.len() as u64
+            }
+        };
+        self.last_request = request;
+        self.raise_version(decision);
+        Ok(changed)
+    }
+
+    /// Changes a key for an operator. The key stays listed: only a report, which knows the key's
+    /// events, may leave a key to the floor.
+    fn change_key(
+        &mut self,
+        key: Key,
+        decision: &mut Decision<'_>,
+        change: impl FnOnce(&mut KeyState),
+    ) -> Result<u64, GroupRefusal> {
+        let is_full = self.keys.len() >= decision.limits.group_keys_max as usize;
+        if is_full && !self.keys.contains_key(&key) {
+            return Err(GroupRefusal::KeysFull);
+        }
+        let state = self.listed(key);
+        let before = state.clone();
+        change(state);
+        state.put(&mut decision.changed);
+        Ok((*state != before).into())
+    }
+
+    fn select(&self, selection: &Selection, is_wanted: impl Fn(&Parked) -> bool) -> Vec<u64> {
+        let limit = match selection.limit {
+            0 => usize::MAX,
+            limit => limit as usize,
+        };
+        self.parked_from(0)
+            .filter(|(offset, parked)| is_wanted(parked) && selection.matches(*offset, parked))
+            .map(|(offset, _)| offset)
+            .take(limit)
+            .collect()
+    }
+
+    fn settle(&mut self, settle: Settle, decision: &mut Decision<'_>) -> Result<u64, GroupRefusal> {
+        if (settle.term, settle.version) != (decision.log_id.term, self.version) {
+            return Err(GroupRefusal::Outdated);
+        }
+        let floor = decision.offset_or_end(Some(settle.floor))?.max(self.floor);
+
+        // Progress comes first, so that a share's next owner goes on where the last one stopped.
+        let changed = settle.keys.len() as u64;
+        for progress in settle.keys {
+            self.settle_key(progress, floor, decision);
+        }
+        self.floor = floor;
+        for replayed in settle.replayed {
+            self.end_replay(replayed, decision);
+        }
+        if let Some(earliest) = settle.earliest {
+            self.pass_gap(earliest.min(decision.end_offset), decision.time_ms);
+        }
+
+        // Ownership.
+        if !(settle.drained.is_empty() && settle.left.is_empty() && settle.joined.is_empty()) {
+            let (epoch, lease_ms) = (decision.log_id.index, self.policy.lease_ms);
+            let shares = Arc::make_mut(&mut self.shares);
+            settle
+                .drained
+                .iter()
+                .for_each(|share| shares.free_share(*share));
+            settle
+                .left
+                .iter()
+                .for_each(|name| shares.remove_worker(name));
+            for (name, nonce) in settle.joined {
+                shares.add_worker(
+                    &name,
+                    Worker {
+                        nonce,
+                        epoch,
+                        lease_ms,
+                    },
+                );
+            }
+            shares.rebalance(epoch);
+            shares.put(&mut decision.changed);
+        }
+        Ok(changed)
+    }
+
+    fn settle_key(&mut self, progress: KeyProgress, floor: u64, decision: &mut Decision<'_>) {
+        let KeyProgress {
+            key,
+            next_offset,
+            failure,
+        } = progress;
+        let mut state = self.key(&key).cloned().unwrap_or(KeyState {
+            next_offset: self.floor,
+            ..KeyState::default()
+        });
+        state.advance(next_offset.min(decision.end_offset));
+        let is_next = |failure: &Failure| {
+            state.next_offset == next_offset
+                && next_offset < decision.end_offset
+                && failure.attempt == state.attempts.saturating_add(1)
+        };
+        if let Some(failure) = failure.filter(is_next) {
+            self.count_failure(&key, &mut state, failure, decision);
+        }
+        key.put(&mut decision.changed);
+        state.put(&mut decision.changed);
+        if state.next_offset == floor && !state.is_troubled() {
+            self.keys.remove(&key);
+        } else {
+            self.keys.insert(key, state);
+        }
+    }
+
+    /// Schedules the event's next attempt. After the last one, parks the event or holds its key.
+    fn count_failure(
+        &mut self,
+        key: &Key,
+        state: &mut KeyState,
+        failure: Failure,
+        decision: &Decision<'_>,
+    ) {
+        let policy = &self.policy;
+        let (offset, attempts) = (state.next_offset, failure.attempt);
+        let is_last = policy.max_deliveries != 0 && attempts >= policy.max_deliveries;
+        let parks = failure.park || is_last && policy.on_exhausted == OnExhausted::ParkEvent;
+        if parks && self.parked.len() < decision.limits.group_parked_max as usize {
+            let parked = Parked {
+                key: key.clone(),
+                attempts,
+                parked_at_ms: decision.time_ms,
+                reason: failure.reason.into(),
+                replaying: false,
+            };
+            self.parked.insert(offset, parked);
+            return state.advance(offset + 1);
+        }
+        state.attempts = attempts;
+        state.held |= parks || is_last;
+        state.reason = Some(match parks {
+            true => format!("PARKED_FULL: {}", failure.reason).into(),
+            false => failure.reason.into(),
+        });
+        if !state.held {
+            let backoff = || policy.backoff.delay_ms(&self.name, offset, attempts);
+            let mut now_ms = decision.time_ms;
+            planted::backoff_by_own_clock(&mut now_ms);
+            state.retry_at_ms = now_ms.saturating_add(failure.delay_ms.unwrap_or_else(backoff));
+        }
+    }
+
+    fn end_replay(&mut self, replayed: Replayed, decision: &mut Decision<'_>) {
+        let parked = self.parked.get_mut(&replayed.offset);
+        let Some(parked) = parked.filter(|parked| parked.replaying) else {
+            return;
+        };
+        match replayed.failure {
+            None => drop(self.parked.remove(&replayed.offset)),
+            Some(failure) if failure.attempt == parked.attempts.saturating_add(1) => {
+                parked.attempts = failure.attempt;
+                parked.parked_at_ms = decision.time_ms;
+                parked.reason = failure.reason.into();
+                parked.replaying = false;
+                parked.put(&mut decision.changed);
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Moves every key to `earliest` at least, and records the offsets that this leaves out.
+    fn pass_gap(&mut self, earliest: u64, time_ms: u64) {
+        let from_offset = self.lowest_offset();
+        if from_offset >= earliest {
+            return;
+        }
+        let behind = self
+            .keys(None)
+            .filter(|(_, state)| state.next_offset < earliest);
+        for key in behind.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.keys[&key].advance(earliest);
+        }
+        self.floor = self.floor.max(earliest);
+        // A gap that adjoins the last one extends it.
+        let adjoined = self.gap.filter(|gap| gap.to_offset >= from_offset);
+        self.gap = Some(Gap {
+            from_offset: adjoined.map_or(from_offset, |gap| gap.from_offset),
+            to_offset: earliest,
+            noticed_at_ms: time_ms,
+        });
+    }
+}

@@ -1,0 +1,442 @@
+//! Groups: random commands, applied by the machine and by a model that keeps every event.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use huntlog_ids::PartitionId;
+use huntlog_machine::groups::{
+    Ack, ConsumerGroup, Control, Failure, GroupChange, GroupCommand, Key, KeyProgress, OnExhausted,
+    Policy, Replayed, Selection, Settle, Shares,
+};
+use huntlog_machine::{
+    BatchResult, CommandResult, EncodedCommand, Limits, Machine, RELEASE_0_5, encode_batch,
+    encode_group_command, encode_raise_level,
+};
+use proptest::prelude::*;
+
+use crate::support::{Replica, batch, create, custom, small_definition};
+
+const HUNTS: [&str; 4] = ["h0", "h1", "h2", "h3"];
+const ATTEMPTS_MAX: u32 = 3;
+
+#[derive(Debug, Clone)]
+pub(crate) enum Act {
+    Append(usize),
+    /// A report that the key's next event is done.
+    Done(usize),
+    /// A report that the key's next event has failed, with a wish to park it. It is made twice.
+    Fail(usize, bool),
+    /// A report that raises the floor to the end of the log.
+    Floor,
+    /// A batch that acknowledges the key's next event, under a fence that is this much too old.
+    Ack(usize, u64),
+    Hold(usize),
+    Release(usize),
+    Skip(usize),
+    Reset(prop::sample::Index),
+    /// A replay of the oldest parked event, and whether it succeeds.
+    Replay(bool),
+    Discard(usize),
+    Gap(prop::sample::Index),
+    Join(u8),
+    Leave(u8),
+    Drain(Vec<u8>),
+}
+
+pub(crate) fn any_acts() -> impl Strategy<Value = Vec<Act>> {
+    let hunt = || 0..HUNTS.len();
+    let act = prop_oneof![
+        8 => hunt().prop_map(Act::Append),
+        4 => hunt().prop_map(Act::Done),
+        8 => (hunt(), prop::bool::weighted(0.2)).prop_map(|(hunt, park)| Act::Fail(hunt, park)),
+        3 => Just(Act::Floor),
+        3 => (hunt(), 0..2_u64).prop_map(|(hunt, age)| Act::Ack(hunt, age)),
+        1 => hunt().prop_map(Act::Hold),
+        2 => hunt().prop_map(Act::Release),
+        1 => hunt().prop_map(Act::Skip),
+        1 => any::<prop::sample::Index>().prop_map(Act::Reset),
+        1 => any::<bool>().prop_map(Act::Replay),
+        1 => hunt().prop_map(Act::Discard),
+        1 => any::<prop::sample::Index>().prop_map(Act::Gap),
+        2 => (0..4_u8).prop_map(Act::Join),
+        1 => (0..4_u8).prop_map(Act::Leave),
+        1 => prop::collection::vec(any::<u8>(), 0..200).prop_map(Act::Drain),
+    ];
+    prop::collection::vec(act, 1..80)
+}
+
+/// An event, as the model keeps it.
+#[derive(Debug, Clone, Default)]
+struct Kept {
+    hunt: usize,
+    is_settled: bool,
+    attempts: u32,
+}
+
+struct Run<'a> {
+    replica: &'a mut Replica,
+    epoch: u64,
+    sequence: u64,
+    parks: bool,
+    /// The events, by offset.
+    events: BTreeMap<u64, Kept>,
+    parked: BTreeSet<u64>,
+    held: BTreeSet<usize>,
+}
+
+fn key(hunt: usize) -> Key {
+    Key::new(HUNTS[hunt], "")
+}
+
+fn failure(attempt: u32, park: bool) -> Option<Failure> {
+    Some(Failure {
+        attempt,
+        park,
+        delay_ms: None,
+        reason: "no".into(),
+    })
+}
+
+impl Run<'_> {
+    fn group(&self) -> &ConsumerGroup {
+        self.replica.machine.view().group("g").expect("created")
+    }
+
+    fn end_offset(&self) -> u64 {
+        self.replica.machine.view().end_offset()
+    }
+
+    /// Returns the offset of the first unsettled event of `hunt`.
+    fn next(&self, hunt: usize) -> Option<u64> {
+        let mut events = self.events.iter();
+        events
+            .find(|(_, it)| it.hunt == hunt && !it.is_settled)
+            .map(|(offset, _)| *offset)
+    }
+
+    fn kept(&mut self, offset: u64) -> &mut Kept {
+        self.events.get_mut(&offset).expect("appended")
+    }
+
+    fn apply(&mut self, command: EncodedCommand) -> CommandResult {
+        self.replica.apply(0, &[command]).results.remove(0)
+    }
+
+    fn change(&mut self, change: GroupChange) {
+        let result = self.apply(encode_group_command(&GroupCommand {
+            group: "g".into(),
+            change,
+        }));
+        assert!(matches!(result, CommandResult::Group(Ok(_))), "{result:?}");
+    }
+
+    fn control(&mut self, control: Control) {
+        self.change(GroupChange::Control {
+            request: 0,
+            control,
+        });
+    }
+
+    fn report(&mut self, fill: impl FnOnce(&mut Settle)) {
+        let mut settle = Settle {
+            term: 1,
+            version: self.group().version,
+            ..Settle::default()
+        };
+        fill(&mut settle);
+        self.change(GroupChange::Settle(settle));
+    }
+
+    fn report_key(&mut self, hunt: usize, next_offset: u64, failure: Option<Failure>) {
+        self.report(|it| {
+            it.keys.push(KeyProgress {
+                key: key(hunt),
+                next_offset,
+                failure,
+            })
+        });
+    }
+
+    /// Appends an event to `hunt`. Returns whether the batch was applied.
+    fn append(&mut self, hunt: usize, acks: &[Ack]) -> bool {
+        let offset = self.end_offset();
+        let event = match self.replica.machine.view().hunt(HUNTS[hunt]) {
+            None => create(HUNTS[hunt], small_definition()),
+            Some(_) => custom(HUNTS[hunt], b""),
+        };
+        let batch = batch("worker", self.epoch, self.sequence + 1, vec![event]);
+        let result = self.apply(encode_batch(&batch).with_acks(acks));
+        let is_applied = matches!(result, CommandResult::Batch(BatchResult::Applied(_)));
+        assert_eq!(self.end_offset(), offset + u64::from(is_applied), "I19");
+        if is_applied {
+            self.events.insert(
+                offset,
+                Kept {
+                    hunt,
+                    ..Kept::default()
+                },
+            );
+        }
+        let session = self.replica.machine.view().session("worker");
+        self.sequence = session.expect("open").last_sequence;
+        is_applied
+    }
+
+    fn fail(&mut self, hunt: usize, offset: u64, park: bool) {
+        let attempts = self.kept(offset).attempts + 1;
+        for _ in 0..2 {
+            self.report_key(hunt, offset, failure(attempts, park));
+        }
+        self.kept(offset).attempts = attempts;
+        if park || attempts >= ATTEMPTS_MAX && self.parks {
+            self.kept(offset).is_settled = true;
+            self.parked.insert(offset);
+        } else if attempts >= ATTEMPTS_MAX {
+            self.held.insert(hunt);
+        }
+    }
+
+    fn act_on_event(&mut self, act: &Act, hunt: usize, offset: u64) {
+        match *act {
+            Act::Done(_) => self.report_key(hunt, offset + 1, None),
+            Act::Fail(_, park) => return self.fail(hunt, offset, park),
+            Act::Ack(_, age) => {
+                let share = self.group().shares.list[key(hunt).share()].clone();
+                let ack = [Ack {
+                    group: "g".into(),
+                    worker: share.owner.as_deref().unwrap_or_default().into(),
+                    key: key(hunt),
+                    first_offset: offset,
+                    last_offset: offset,
+                    fence: share.fence.wrapping_sub(age),
+                    replay: false,
+                }];
+                let is_valid = age == 0 && share.owner.is_some();
+                assert_eq!(self.append(hunt, &ack), is_valid, "I19");
+                assert!(!self.append(hunt, &ack), "I19");
+                if !is_valid {
+                    return;
+                }
+            }
+            _ => {
+                self.control(Control::Skip(key(hunt), offset));
+                self.held.remove(&hunt);
+            }
+        }
+        self.kept(offset).is_settled = true;
+    }
+
+    fn act(&mut self, act: &Act) {
+        let end_offset = self.end_offset();
+        let any_offset = |index: &prop::sample::Index| index.index(end_offset as usize + 1) as u64;
+        match act {
+            Act::Append(hunt) => assert!(self.append(*hunt, &[])),
+            Act::Done(hunt) | Act::Fail(hunt, _) | Act::Ack(hunt, _) | Act::Skip(hunt) => {
+                if let Some(offset) = self.next(*hunt) {
+                    self.act_on_event(act, *hunt, offset);
+                }
+            }
+            Act::Floor => {
+                let progress = |hunt| KeyProgress {
+                    key: key(hunt),
+                    next_offset: self.next(hunt).unwrap_or(end_offset),
+                    failure: None,
+                };
+                let keys = (0..HUNTS.len()).map(progress).collect();
+                self.report(|it| (it.floor, it.keys) = (end_offset, keys));
+                let is_listed =
+                    |hunt: &usize| self.next(*hunt).is_some() || self.held.contains(hunt);
+                assert_eq!(
+                    self.group().key_count(),
+                    (0..HUNTS.len()).filter(is_listed).count(),
+                    "I11"
+                );
+            }
+            Act::Hold(hunt) => {
+                self.control(Control::Hold(key(*hunt), "why".into()));
+                self.held.insert(*hunt);
+            }
+            Act::Release(hunt) => {
+                self.control(Control::Release(key(*hunt)));
+                self.held.remove(hunt);
+                if let Some(offset) = self.next(*hunt) {
+                    self.kept(offset).attempts = 0;
+                }
+            }
+            Act::Reset(index) => {
+                let start = any_offset(index);
+                self.control(Control::Reset(Some(start)));
+                for (offset, kept) in &mut self.events {
+                    (kept.is_settled, kept.attempts) = (*offset < start, 0);
+                }
+                self.parked.retain(|offset| *offset < start);
+                self.held.clear();
+            }
+            Act::Replay(succeeds) => {
+                self.control(Control::Replay(Selection {
+                    limit: 1,
+                    ..Selection::default()
+                }));
+                if let Some(&offset) = self.parked.first() {
+                    let attempt = self.group().parked_at(offset).expect("parked").attempts + 1;
+                    let failure = failure(attempt, false).filter(|_| !succeeds);
+                    self.report(|it| it.replayed.push(Replayed { offset, failure }));
+                    self.parked.retain(|parked| *parked != offset || !succeeds);
+                }
+            }
+            Act::Discard(hunt) => {
+                self.control(Control::Discard(Selection {
+                    hunt: HUNTS[*hunt].into(),
+                    ..Selection::default()
+                }));
+                self.parked
+                    .retain(|offset| self.events[offset].hunt != *hunt);
+            }
+            Act::Gap(index) => {
+                let earliest = any_offset(index);
+                self.report(|it| it.earliest = Some(earliest));
+                self.events
+                    .range_mut(..earliest)
+                    .for_each(|(_, kept)| kept.is_settled = true);
+            }
+            Act::Join(worker) => self.report(|it| it.joined.push((worker.to_string(), 1))),
+            Act::Leave(worker) => self.report(|it| it.left.push(worker.to_string())),
+            Act::Drain(shares) => self.report(|it| it.drained.clone_from(shares)),
+        }
+    }
+
+    fn compare(&self) {
+        let group = self.group();
+        for (offset, kept) in &self.events {
+            assert_eq!(
+                *offset < group.next_offset(&key(kept.hunt)),
+                kept.is_settled,
+                "I16, I17: {offset}"
+            );
+        }
+        for hunt in 0..HUNTS.len() {
+            let state = group.key(&key(hunt)).cloned().unwrap_or_default();
+            let attempts = self
+                .next(hunt)
+                .map_or(0, |offset| self.events[&offset].attempts);
+            assert_eq!(
+                (state.attempts, state.held),
+                (attempts, self.held.contains(&hunt)),
+                "I20"
+            );
+        }
+        assert!(
+            group
+                .parked_from(0)
+                .map(|(offset, _)| offset)
+                .eq(self.parked.iter().copied())
+        );
+    }
+}
+
+/// Checks that a share moves only once it is drained or its owner has gone, under a higher fence.
+fn compare_shares(before: &Shares, after: &Shares, act: &Act) {
+    for (number, (old, new)) in (0..=u8::MAX).zip(before.list.iter().zip(&after.list)) {
+        assert_eq!(new.owner.is_some(), !after.workers.is_empty());
+        assert!(
+            new.fence >= old.fence + u64::from(new.owner != old.owner),
+            "I19"
+        );
+        let may_change = match act {
+            Act::Reset(_) => old.owner == new.owner,
+            Act::Join(name) | Act::Leave(name) => old.owner.as_deref() == Some(&name.to_string()),
+            Act::Drain(drained) => old.draining && drained.contains(&number),
+            _ => false,
+        };
+        assert!(
+            may_change || old.owner.is_none() || old.fence == new.fence,
+            "I18"
+        );
+    }
+    if !after.list.iter().any(|share| share.draining) {
+        let owned = || after.workers.keys().map(|name| after.owned_by(name));
+        assert!(
+            owned().max().unwrap_or(0) <= owned().min().unwrap_or(0) + 1,
+            "balanced: {act:?}"
+        );
+    }
+}
+
+/// Creates a group in `replica`, and applies `acts` to it and to the model.
+pub(crate) fn run(replica: &mut Replica, parks: bool, acts: &[Act]) {
+    replica.apply(0, &[encode_raise_level(RELEASE_0_5)]);
+    let epoch = replica.epoch("worker", "nonce");
+    let (events, parked, held) = Default::default();
+    let mut run = Run {
+        replica,
+        epoch,
+        sequence: 0,
+        parks,
+        events,
+        parked,
+        held,
+    };
+    let on_exhausted = if parks {
+        OnExhausted::ParkEvent
+    } else {
+        OnExhausted::HoldKey
+    };
+    let policy = Policy {
+        max_deliveries: ATTEMPTS_MAX,
+        on_exhausted,
+        ..Policy::default()
+    };
+    run.change(GroupChange::Create {
+        policy,
+        start: None,
+    });
+    for act in acts {
+        let before = run.group().shares.clone();
+        run.act(act);
+        run.compare();
+        compare_shares(&before, &run.group().shares, act);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(150))]
+
+    #[test]
+    fn a_group_decides_as_the_model_does(
+        acts in any_acts(),
+        parks in any::<bool>(),
+        cut in any::<prop::sample::Index>(),
+        damage in any::<(prop::sample::Index, u8)>(),
+    ) {
+        let mut replica = Replica::new();
+        run(&mut replica, parks, &acts);
+
+        let mut machine = Machine::new(PartitionId(0), Limits::default());
+        for logged in &replica.log[..=cut.index(replica.log.len())] {
+            machine.apply(logged.log_id, logged.entry.as_ref().unwrap()).expect("a sound log");
+        }
+        let mut snapshot = Vec::new();
+        machine.view().write_to(&mut snapshot).expect("a Vec takes all");
+        let mut restored = Machine::restore(snapshot.as_slice(), Limits::default()).expect("sound");
+        replica.replay_into(&mut restored);
+        prop_assert_eq!(restored.view().group("g"), replica.machine.view().group("g"), "I7");
+        prop_assert_eq!(restored.view().digest(), replica.machine.view().digest(), "I7");
+
+        // A damaged entry is refused or applied, and never causes a panic.
+        for logged in &replica.log[2..] {
+            let mut entry = logged.entry.as_ref().unwrap().to_vec();
+            *damage.0.get_mut(&mut entry) = damage.1;
+            let commands = huntlog_machine::EntryRef::decode(&entry).into_iter().flat_map(|it| it.commands());
+            for command in commands.filter_map(|it| EncodedCommand::decode(it.bytes().to_vec().into()).ok()) {
+                apply_or_refuse(&mut restored, &command);
+            }
+        }
+    }
+}
+
+fn apply_or_refuse(machine: &mut Machine, command: &EncodedCommand) {
+    let mut log_id = machine.view().last_applied().expect("it has a log");
+    log_id.index += 1;
+    let mut entry = huntlog_machine::EntryBuilder::new(0, None);
+    entry.push(command);
+    let _ = machine.apply(log_id, &entry.finish());
+}

@@ -1,0 +1,442 @@
+//! `GroupService`: changing groups in all partitions, and the answers about them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use huntlog_machine::groups::{ConsumerGroup, Control, GroupChange, GroupCommand, Key, KeyOrder};
+use huntlog_machine::{CommandResult, RELEASE_0_5, View, encode_group_command};
+use huntlog_proto::encoded::group_service_server::GroupService;
+use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
+use huntlog_raft::PartitionId;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::append::committed;
+use super::reading::read_view;
+use super::work_stream::{WorkStream, start_work};
+use crate::answers::{ApiError, Operation, partly_done};
+use crate::gate::{Call, NodeContext, Route, forward_unary};
+use crate::groups::{
+    Hosts, differing_partitions, earliest_anywhere, measure_standing, offset_at_time,
+};
+use crate::limits;
+use crate::partition::Partition;
+use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position, page_size_within};
+
+/// The `GroupService` of a node.
+pub(crate) struct GroupApi {
+    context: Arc<NodeContext>,
+    hosts: Arc<Hosts>,
+}
+
+type Changes = Vec<v1::PartitionChange>;
+
+impl GroupApi {
+    pub(crate) fn new(context: Arc<NodeContext>, hosts: Arc<Hosts>) -> Self {
+        Self { context, hosts }
+    }
+
+    /// Audits a change, and makes it in each of its partitions. `forward` sends the request to the
+    /// leader of one partition.
+    async fn change<Q, F>(
+        &self,
+        request: Request<Q>,
+        check: fn(Q, u32) -> Result<GroupOrder, InvalidRequest>,
+        forward: impl Fn(GroupServiceClient<Channel>, Request<Q>, Vec<u32>) -> F,
+    ) -> Result<Changes, Status>
+    where
+        Q: Clone + std::fmt::Debug,
+        F: Future<Output = Result<Changes, Status>>,
+    {
+        let (call, asked) = (Call::of(&request), request.into_inner());
+        let refused = |error: ApiError| error.into_status(Operation::Write);
+        let work = async {
+            self.context.check_started().map_err(refused)?;
+            let order = check(asked.clone(), self.context.partitions().count());
+            let order = order.map_err(|error| refused(error.into()))?;
+            let one = async |id: u32| {
+                let partition = self.context.to_write(PartitionId(id)).map_err(refused)?;
+                let Route::Forward(leader) =
+                    Route::of(&partition, call.forwarded).map_err(refused)?
+                else {
+                    let changed = self.change_here(&partition, &order, &call).await;
+                    return Ok(vec![changed.map_err(refused)?]);
+                };
+                let understood = partition.check_leaders_level(leader.id, RELEASE_0_5);
+                understood.map_err(|error| refused(error.into()))?;
+                let send = async |channel, request| {
+                    forward(GroupServiceClient::new(channel), request, vec![id])
+                        .await
+                        .map(Response::new)
+                };
+                let (peers, deposed) = (self.context.peers(), partition.deposed(leader.id));
+                let answer = forward_unary(
+                    peers,
+                    partition.metrics(),
+                    &leader,
+                    deposed,
+                    &call,
+                    asked.clone(),
+                    send,
+                );
+                answer.await.map(Response::into_inner)
+            };
+            let results = join_all(order.partitions.iter().map(|id| one(*id))).await;
+            partly_done(order.partitions.iter().copied().zip(results))
+                .map(|changes| changes.concat())
+        };
+        call.caller.audit_call(format!("{asked:?}"), work).await
+    }
+
+    async fn change_here(
+        &self,
+        partition: &Arc<Partition>,
+        order: &GroupOrder,
+        call: &Call,
+    ) -> Result<v1::PartitionChange, ApiError> {
+        partition.check_level(RELEASE_0_5)?;
+        let (id, group) = (partition.id(), order.group.clone());
+        let change = match order.request.clone() {
+            GroupRequest::Create(policy, start) => GroupChange::Create {
+                policy,
+                start: self.look_up(partition, start, call).await?,
+            },
+            GroupRequest::Update(policy) => GroupChange::Update(policy),
+            GroupRequest::Delete => GroupChange::Delete,
+            GroupRequest::Control { request, control } => {
+                check_key(partition, &group, &control)?;
+                GroupChange::Control { request, control }
+            }
+            GroupRequest::Reset {
+                request,
+                to,
+                dry_run,
+            } => {
+                let offset = self.look_up(partition, to, call).await?;
+                if dry_run {
+                    let (view, state) = self.group_at(id, &group, call).await?;
+                    let state = state.rewound(offset.unwrap_or(u64::MAX).min(view.end_offset()));
+                    let standing =
+                        measure_standing(&self.context, partition, &view, &state).await?;
+                    return Ok(v1::PartitionChange {
+                        partition: id.0,
+                        changed: standing.lag_events,
+                        estimated: standing.estimated,
+                    });
+                }
+                GroupChange::Control {
+                    request,
+                    control: Control::Reset(offset),
+                }
+            }
+        };
+        let command = encode_group_command(&GroupCommand {
+            group: group.clone(),
+            change,
+        });
+        match committed(partition.submit(command)?, call).await?.result {
+            CommandResult::Group(Ok(changed)) => Ok(v1::PartitionChange {
+                partition: id.0,
+                changed,
+                estimated: false,
+            }),
+            CommandResult::Group(Err(refusal)) => Err(ApiError::Group { group, refusal }),
+            _ => unreachable!("a group's command is answered as such"),
+        }
+    }
+
+    /// Returns the offset of a position; `None` for the end, which apply knows best.
+    async fn look_up(
+        &self,
+        partition: &Arc<Partition>,
+        position: Position,
+        call: &Call,
+    ) -> Result<Option<u64>, ApiError> {
+        if position == Position::End {
+            return Ok(None);
+        }
+        let end = read_view(&self.context, partition.id(), None, call)
+            .await?
+            .0
+            .end_offset();
+        Ok(Some(match position {
+            Position::Offset(asked) if asked > end => {
+                return Err(ApiError::BeyondEnd { asked, end });
+            }
+            Position::Offset(offset) => offset,
+            Position::Time(time_ms) => offset_at_time(&self.context, partition, time_ms).await?,
+            Position::Beginning | Position::End => earliest_anywhere(partition).await?,
+        }))
+    }
+
+    /// Returns a view of a partition that is at the level of groups.
+    async fn view(
+        &self,
+        id: PartitionId,
+        consistency: Option<v1::Consistency>,
+        call: &Call,
+    ) -> Result<(View, v1::AsOf), ApiError> {
+        let (view, as_of) = read_view(&self.context, id, consistency, call).await?;
+        match view.level() {
+            have @ ..RELEASE_0_5 => Err(crate::partition::WriteError::FeatureLevel {
+                have,
+                need: RELEASE_0_5,
+            }
+            .into()),
+            _ => Ok((view, as_of)),
+        }
+    }
+
+    async fn group_at(
+        &self,
+        id: PartitionId,
+        name: &str,
+        call: &Call,
+    ) -> Result<(View, Arc<ConsumerGroup>), ApiError> {
+        wire::group_name(name)?;
+        let (view, _) = self.view(id, None, call).await?;
+        let group = view
+            .group(name)
+            .cloned()
+            .ok_or_else(|| ApiError::unknown_group(name))?;
+        Ok((view, group))
+    }
+
+    /// Reads every partition. Those that fail are left out, unless all do.
+    async fn all_views(
+        &self,
+        consistency: Option<v1::Consistency>,
+        call: &Call,
+    ) -> Result<(Vec<(View, v1::AsOf)>, Vec<(u32, ApiError)>), ApiError> {
+        let ids = 0..self.context.partitions().count();
+        let (mut views, mut failed) = (Vec::new(), Vec::new());
+        for (id, read) in
+            (0..).zip(join_all(ids.map(|id| self.view(PartitionId(id), consistency, call))).await)
+        {
+            match read {
+                Ok(view) => views.push(view),
+                Err(error) => failed.push((id, error)),
+            }
+        }
+        match failed.pop_if(|_| views.is_empty()) {
+            Some((_, error)) => Err(error),
+            None => Ok((views, failed)),
+        }
+    }
+
+    async fn group(
+        &self,
+        request: v1::GetGroupRequest,
+        call: Call,
+    ) -> Result<v1::GetGroupResponse, ApiError> {
+        wire::group_name(&request.group)?;
+        let (views, mut failed) = self.all_views(request.consistency, &call).await?;
+        let states: Vec<_> = views
+            .iter()
+            .filter_map(|(view, _)| Some((view.partition(), view.group(&request.group)?)))
+            .collect();
+        let Some((_, first)) = states.first() else {
+            return Err(failed.pop().map_or_else(
+                || ApiError::unknown_group(&request.group),
+                |(_, error)| error,
+            ));
+        };
+        let mut answer = v1::GetGroupResponse {
+            policy: Some(wire::policy_to_proto(&first.policy)),
+            differing_partitions: differing_partitions(&states),
+            ..Default::default()
+        };
+        for (view, as_of) in &views {
+            match view.group(&request.group) {
+                None => answer.missing_partitions.push(view.partition().0),
+                Some(group) => match self.group_in(view, *as_of, group).await {
+                    Ok(state) => answer.partitions.push(state),
+                    Err(error) => failed.push((view.partition().0, error)),
+                },
+            }
+        }
+        answer.unread_partitions = failed
+            .into_iter()
+            .map(|(id, error)| (id, error.to_string()))
+            .collect();
+        Ok(answer)
+    }
+
+    async fn group_in(
+        &self,
+        view: &View,
+        as_of: v1::AsOf,
+        group: &ConsumerGroup,
+    ) -> Result<v1::GroupPartition, ApiError> {
+        let partition = self.context.to_read(view.partition())?;
+        let _place = self.context.reserve_read()?;
+        let standing = measure_standing(&self.context, &partition, view, group).await?;
+        Ok(v1::GroupPartition {
+            as_of: Some(as_of),
+            lag: Some(v1::GroupLag {
+                events: standing.lag_events,
+                age: wire::duration_of_ms(standing.lag_ms),
+                estimated: standing.estimated,
+            }),
+            settled_offset: group.lowest_offset(),
+            paused: group.paused.as_deref().map(str::to_owned),
+            workers: wire::workers_to_proto(group),
+            retrying_keys: standing.retrying_keys,
+            held_keys: standing.held_keys,
+            parked_events: u32::try_from(group.parked_count()).unwrap_or(u32::MAX),
+            stalled: standing.stalled,
+            gap: standing.gap.map(wire::gap_to_proto),
+        })
+    }
+
+    async fn groups(
+        &self,
+        request: v1::ListGroupsRequest,
+        call: Call,
+    ) -> Result<v1::ListGroupsResponse, ApiError> {
+        let (views, _) = self.all_views(request.consistency, &call).await?;
+        let names: BTreeSet<_> = views
+            .iter()
+            .flat_map(|(view, _)| view.groups())
+            .map(|group| group.name.to_string())
+            .collect();
+        Ok(v1::ListGroupsResponse {
+            groups: names.into_iter().collect(),
+        })
+    }
+
+    async fn keys(
+        &self,
+        request: v1::ListKeysRequest,
+        call: Call,
+    ) -> Result<v1::ListKeysResponse, ApiError> {
+        let size = page_size_within(request.page_size, limits::PAGE_ITEMS_MAX)?;
+        let after = match request.page_token.split_once('\n') {
+            Some((hunt, player)) => Some(Key::new(hunt, player)),
+            None if request.page_token.is_empty() => None,
+            None => return Err(foreign_token().into()),
+        };
+        let (_, group) = self
+            .group_at(PartitionId(request.partition), &request.group, &call)
+            .await?;
+        let mut listed = group
+            .keys(after)
+            .filter(|(_, state)| request.all || state.is_troubled());
+        let keys: Vec<_> = listed.by_ref().take(size).collect();
+        let last = listed.next().and(keys.last()).map(|(key, _)| key.ids());
+        Ok(v1::ListKeysResponse {
+            next_page_token: last
+                .map_or_else(String::new, |(hunt, player)| format!("{hunt}\n{player}")),
+            keys: keys.into_iter().map(wire::key_status_to_proto).collect(),
+        })
+    }
+
+    async fn parked(
+        &self,
+        request: v1::ListParkedRequest,
+        call: Call,
+    ) -> Result<v1::ListParkedResponse, ApiError> {
+        let size = page_size_within(request.page_size, limits::PAGE_ITEMS_MAX)?;
+        let from_offset = match request.page_token.as_str() {
+            "" => 0,
+            token => token.parse().map_err(|_| foreign_token())?,
+        };
+        let (_, group) = self
+            .group_at(PartitionId(request.partition), &request.group, &call)
+            .await?;
+        let mut parked = group.parked_from(from_offset);
+        Ok(v1::ListParkedResponse {
+            events: parked
+                .by_ref()
+                .take(size)
+                .map(wire::parked_to_proto)
+                .collect(),
+            next_page_token: parked
+                .next()
+                .map_or_else(String::new, |(offset, _)| offset.to_string()),
+        })
+    }
+}
+
+fn foreign_token() -> InvalidRequest {
+    InvalidRequest::of_field(
+        "page_token",
+        "it is not the `next_page_token` of a page before",
+    )
+}
+
+/// Refuses a key that the group cannot have, on which a control would have no effect.
+fn check_key(partition: &Partition, group: &str, control: &Control) -> Result<(), InvalidRequest> {
+    let (Control::Hold(key, _) | Control::Release(key) | Control::Skip(key, _)) = control else {
+        return Ok(());
+    };
+    let order = partition
+        .replica()
+        .machine()
+        .view()
+        .group(group)
+        .map(|group| group.policy.order);
+    match order == Some(KeyOrder::Hunt) && !key.ids().1.is_empty() {
+        true => Err(InvalidRequest::of_field(
+            "player",
+            "the group's keys are hunts: leave it empty",
+        )),
+        false => Ok(()),
+    }
+}
+
+fn answer<A>(result: Result<A, ApiError>) -> Result<Response<A>, Status> {
+    result
+        .map(Response::new)
+        .map_err(|error| error.into_status(Operation::Read))
+}
+
+/// Declares the handlers. Those that change a group differ only in their messages.
+macro_rules! group_service {
+    (
+        changes { $($change:ident($asked:ident, $check:ident) -> $changed:ident;)* }
+        queries { $($query:ident($question:ident, $handler:ident) -> $answer:ident;)* }
+    ) => {
+        #[tonic::async_trait]
+        impl GroupService for GroupApi {
+            $(async fn $change(&self, request: Request<v1::$asked>) -> Result<Response<v1::$changed>, Status> {
+                let changes = self.change(request, wire::$check, |mut client, mut request, partitions| async move {
+                    request.get_mut().partitions = partitions;
+                    Ok(client.$change(request).await?.into_inner().partitions)
+                });
+                Ok(Response::new(v1::$changed { partitions: changes.await? }))
+            })*
+
+            $(async fn $query(&self, request: Request<v1::$question>) -> Result<Response<v1::$answer>, Status> {
+                let call = Call::of(&request);
+                answer(self.$handler(request.into_inner(), call).await)
+            })*
+
+            type WorkStream = WorkStream;
+
+            async fn work(
+                &self,
+                request: Request<Streaming<v1::WorkRequest>>,
+            ) -> Result<Response<WorkStream>, Status> {
+                let call = Call::of(&request);
+                start_work(&self.context, &self.hosts, call, request.into_inner()).await
+            }
+        }
+    };
+}
+
+group_service! {
+    changes {
+        create_group(CreateGroupRequest, create_order) -> CreateGroupResponse;
+        update_group(UpdateGroupRequest, update_order) -> UpdateGroupResponse;
+        delete_group(DeleteGroupRequest, delete_order) -> DeleteGroupResponse;
+        control_group(ControlGroupRequest, control_order) -> ControlGroupResponse;
+    }
+    queries {
+        get_group(GetGroupRequest, group) -> GetGroupResponse;
+        list_groups(ListGroupsRequest, groups) -> ListGroupsResponse;
+        list_keys(ListKeysRequest, keys) -> ListKeysResponse;
+        list_parked(ListParkedRequest, parked) -> ListParkedResponse;
+    }
+}

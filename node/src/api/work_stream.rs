@@ -1,0 +1,341 @@
+//! `Work`: a worker's stream, served by the group's host or relayed to it in one hop.
+
+use std::sync::Arc;
+
+use futures::future::{Fuse, FusedFuture as _, FutureExt as _};
+use futures::{StreamExt as _, stream};
+use huntlog_machine::RELEASE_0_5;
+use huntlog_proto::encoded::WorkPage;
+use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
+use huntlog_raft::{PartitionId, Purpose};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Response, Status, Streaming};
+
+use super::reading::read_view;
+use crate::answers::{ApiError, Operation};
+use crate::gate::{
+    Call, LEADER, NodeContext, RemoteNode, Route, add_header, is_from_huntlog, named_fault,
+};
+use crate::groups::{Host, Hosts, Link};
+use crate::limits;
+use crate::partition::Partition;
+use crate::wire::{InvalidRequest, Sight, attach_from_proto, settlements_from_proto};
+
+pub(super) type WorkStream = ReceiverStream<Result<WorkPage, Status>>;
+type Pages = mpsc::Sender<Result<WorkPage, Status>>;
+type Requests = Streaming<v1::WorkRequest>;
+
+/// The far end of a worker's stream.
+enum Upstream {
+    Here(Attached),
+    Relayed(
+        RemoteNode,
+        mpsc::Sender<v1::WorkRequest>,
+        Box<Streaming<v1::WorkResponse>>,
+    ),
+}
+
+/// A stream's link to its host, which is undone however the stream ends.
+struct Attached {
+    host: Arc<Host>,
+    link: Link,
+}
+
+impl Drop for Attached {
+    fn drop(&mut self) {
+        self.host.detach(&self.link);
+    }
+}
+
+fn failed(error: impl Into<ApiError>) -> Status {
+    error.into().into_status(Operation::Write)
+}
+
+/// Attaches a worker, and serves its stream from then on.
+pub(super) async fn start_work(
+    context: &Arc<NodeContext>,
+    hosts: &Hosts,
+    call: Call,
+    mut requests: Requests,
+) -> Result<Response<WorkStream>, Status> {
+    let first = timeout_at(call.deadline, requests.message())
+        .await
+        .map_err(|_| failed(ApiError::Deadline))?;
+    let first = first.map_err(named_fault)?.unwrap_or_default();
+    attach_from_proto(&first).map_err(failed)?;
+    let attach = first.attach.as_ref().expect("it has been checked");
+    call.caller
+        .check_worker(&attach.group, &attach.worker)
+        .map_err(failed)?;
+    let permits = (
+        context.reserve_subscriber().map_err(failed)?,
+        call.caller.count_subscription().map_err(failed)?,
+    );
+    let partition = context
+        .to_write(PartitionId(attach.partition))
+        .map_err(failed)?;
+    let upstream = find_host(context, hosts, &partition, &call, &first).await?;
+
+    // One page waits here, so a worker that does not read holds little memory.
+    let (pages, stream) = mpsc::channel(1);
+    let mut response = Response::new(ReceiverStream::new(stream));
+    if let Upstream::Relayed(leader, ..) = &upstream {
+        add_header(response.metadata_mut(), LEADER, &leader.node.client_address);
+    }
+    let context = context.clone();
+    tokio::spawn(async move {
+        let sight = Sight::of(&call.caller.identity);
+        let serve = async {
+            match upstream {
+                Upstream::Here(attached) => serve_here(&attached, requests, &pages, sight).await,
+                Upstream::Relayed(leader, upward, downward) => tokio::select! {
+                    ended = relay(&leader, requests, upward, *downward, &pages, sight) => ended,
+                    () = partition.deposed(leader.id) => Err(failed(ApiError::WorkerDetached)),
+                },
+            }
+        };
+        // A drained node that still leads has to go on: no other node can be the host.
+        let mut service = context.watch_service();
+        let out_of_service =
+            service.wait_for(|it| it.is_draining() && context_refuses(*it, &partition));
+        let ended = tokio::select! {
+            ended = serve => ended,
+            () = pages.closed() => Ok(()),
+            () = out_of_service.map(drop) => Err(failed(context.why_draining())),
+        };
+        drop(permits);
+        if let Err(status) = ended {
+            let _ = tokio::time::timeout(limits::READER_STALL_MAX, pages.send(Err(status))).await;
+        }
+    });
+    Ok(response)
+}
+
+fn context_refuses(service: crate::gate::Service, partition: &Partition) -> bool {
+    service == crate::gate::Service::Stopping || !partition.group().state().leads()
+}
+
+/// Attaches to the partition's leader. Attaching is idempotent, so during an election this waits
+/// for the winner: the worker is then attached sooner than its own retries could manage.
+async fn find_host(
+    context: &Arc<NodeContext>,
+    hosts: &Hosts,
+    partition: &Arc<Partition>,
+    call: &Call,
+    first: &v1::WorkRequest,
+) -> Result<Upstream, Status> {
+    let deadline = Instant::now() + limits::ATTACH_WAIT_MAX;
+    let mut group = partition.group().watch();
+    loop {
+        let leader = group.state().leader;
+        let attempt = async {
+            match Route::of(partition, call.forwarded)? {
+                Route::Local => attach_here(context, hosts, partition, call, first)
+                    .await
+                    .map(Ok),
+                Route::Forward(leader) => {
+                    attach_there(context, partition, leader, call, first).await
+                }
+            }
+        };
+        let mut other_leader =
+            std::pin::pin!(group.wait_for(|state| state.leader.filter(|_| state.leader != leader)));
+        let error = tokio::select! {
+            attached = attempt => match attached {
+                Err(error @ (ApiError::NoLeader | ApiError::Unreachable { .. })) => error,
+                attached => return attached.map_err(failed)?,
+            },
+            Ok(_) = &mut other_leader => continue,
+            () = tokio::time::sleep_until(call.deadline) => return Err(failed(ApiError::Deadline)),
+        };
+        if !matches!(timeout_at(deadline, other_leader).await, Ok(Ok(_))) {
+            return Err(failed(error));
+        }
+    }
+}
+
+async fn attach_here(
+    context: &Arc<NodeContext>,
+    hosts: &Hosts,
+    partition: &Partition,
+    call: &Call,
+    first: &v1::WorkRequest,
+) -> Result<Upstream, ApiError> {
+    let name = first.attach.as_ref().map_or("", |attach| &attach.group);
+    check_group(context, partition, call, name).await?;
+    let host = tokio::time::timeout(
+        limits::ATTACH_WAIT_MAX,
+        hosts.wait_for(partition.id(), name),
+    )
+    .await;
+    let host = host.map_err(|_| ApiError::WorkerDetached)?;
+    let link = host.attach(
+        attach_from_proto(first)?,
+        first.alive,
+        settlements_from_proto(&first.settlements)?,
+    )?;
+    let attached = Attached { host, link };
+    attached.host.confirm_leadership().await?;
+    Ok(Upstream::Here(attached))
+}
+
+/// Checks that the group exists, and that the caller may see all of its events.
+async fn check_group(
+    context: &NodeContext,
+    partition: &Partition,
+    call: &Call,
+    name: &str,
+) -> Result<(), ApiError> {
+    let known = partition.replica().machine().view().group(name).cloned();
+    let group = match known {
+        Some(group) if call.caller.identity.hunts.is_everything() => group,
+        _ => {
+            let (view, _) = read_view(context, partition.id(), None, call).await?;
+            partition.check_level(RELEASE_0_5)?;
+            view.group(name)
+                .cloned()
+                .ok_or_else(|| ApiError::unknown_group(name))?
+        }
+    };
+    call.caller.check_group_hunts(&group.policy.filter.hunts)
+}
+
+/// Opens the stream to the leader. The inner error is the leader's own refusal.
+async fn attach_there(
+    context: &Arc<NodeContext>,
+    partition: &Partition,
+    leader: RemoteNode,
+    call: &Call,
+    first: &v1::WorkRequest,
+) -> Result<Result<Upstream, Status>, ApiError> {
+    partition.check_leaders_level(leader.id, RELEASE_0_5)?;
+    if !call.caller.identity.hunts.is_everything() {
+        check_group(
+            context,
+            partition,
+            call,
+            first.attach.as_ref().map_or("", |it| &it.group),
+        )
+        .await?;
+    }
+    let (upward, later) = mpsc::channel(1);
+    let requests = stream::iter([first.clone()]).chain(ReceiverStream::new(later));
+    let mut client = GroupServiceClient::new(leader.channel(context.peers(), Purpose::Read)?)
+        .max_decoding_message_size(limits::WORK_MESSAGE_BYTES_MAX);
+    match client
+        .work(leader.request(context.peers(), &call.caller, requests))
+        .await
+    {
+        Ok(answer) => Ok(Ok(Upstream::Relayed(
+            leader,
+            upward,
+            Box::new(answer.into_inner()),
+        ))),
+        Err(status) if is_from_huntlog(&status) => Ok(Err(relayed_failure(&leader, &status))),
+        Err(status) => Err(leader.failure(&status)),
+    }
+}
+
+fn relayed_failure(leader: &RemoteNode, status: &Status) -> Status {
+    match is_from_huntlog(status) {
+        true => Status::with_details(
+            status.code(),
+            status.message(),
+            status.details().to_vec().into(),
+        ),
+        false => failed(leader.failure(status)),
+    }
+}
+
+async fn serve_here(
+    attached: &Attached,
+    mut requests: Requests,
+    pages: &Pages,
+    sight: Sight<'_>,
+) -> Result<(), Status> {
+    let Attached { host, link } = attached;
+    let confirm =
+        |alive: u64| async move { host.confirm_leadership().await.map(|()| alive) }.fuse();
+    let mut renewal = std::pin::pin!(Fuse::terminated());
+    // The numbers of the last renewal that was asked for, and of one that is yet to be told.
+    let (mut asked, mut granted) = (0, 0);
+    let (mut may_send, mut is_leaving, mut is_open) = (true, false, true);
+    loop {
+        if asked != 0 && renewal.is_terminated() {
+            renewal.set(confirm(std::mem::take(&mut asked)));
+        }
+        tokio::select! {
+            biased;
+            () = host.ended.cancelled() => {
+                return Err(failed(host.next_page(link).err().unwrap_or(ApiError::WorkerDetached)));
+            }
+            renewed = &mut renewal, if !renewal.is_terminated() => {
+                (granted, may_send) = (renewed.map_err(failed)?, true);
+            }
+            place = pages.reserve(), if may_send => {
+                let Ok(place) = place else { return Ok(()) };
+                let page = match host.next_page(link) {
+                    Err(_) if is_leaving && host.has_left(link) => return Ok(()),
+                    page => page.map_err(failed)?,
+                };
+                may_send = page.is_some();
+                if may_send || granted != 0 {
+                    let mut page = page.unwrap_or_default();
+                    page.head.alive = std::mem::take(&mut granted);
+                    place.send(Ok(sight.redact_deliveries(page)));
+                }
+            }
+            request = requests.message(), if is_open => match request.map_err(named_fault)? {
+                Some(request) if request.attach.is_some() => {
+                    let fault = InvalidRequest::of_field("attach", "only the first message has it");
+                    return Err(failed(fault));
+                }
+                Some(request) => {
+                    let settlements = settlements_from_proto(&request.settlements).map_err(failed)?;
+                    host.receive(link, settlements, request.alive, request.leave).map_err(failed)?;
+                    (asked, may_send) = (asked.max(request.alive), true);
+                    is_leaving |= request.leave;
+                }
+                None if is_leaving => is_open = false,
+                None => return Ok(()),
+            },
+            () = link.wake.notified() => may_send = true,
+        }
+    }
+}
+
+async fn relay(
+    leader: &RemoteNode,
+    mut requests: Requests,
+    upward: mpsc::Sender<v1::WorkRequest>,
+    mut downward: Streaming<v1::WorkResponse>,
+    pages: &Pages,
+    sight: Sight<'_>,
+) -> Result<(), Status> {
+    let up = async move {
+        while let Some(request) = requests.message().await.map_err(named_fault)?
+            && upward.send(request).await.is_ok()
+        {}
+        // The leader ends the stream, once it has seen this side end.
+        drop(upward);
+        std::future::pending().await
+    };
+    let down = async {
+        while let Some(head) = downward
+            .message()
+            .await
+            .map_err(|status| relayed_failure(leader, &status))?
+            && pages
+                .send(Ok(sight.redact_deliveries(WorkPage::from(head))))
+                .await
+                .is_ok()
+        {}
+        Ok(())
+    };
+    tokio::select! {
+        ended = up => ended,
+        ended = down => ended,
+    }
+}

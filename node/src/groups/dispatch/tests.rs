@@ -1,0 +1,347 @@
+//! A dispatcher with a real machine, driven by random steps in place of its host's tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use huntlog_machine::groups::{ConsumerGroup, GroupChange, GroupCommand, Key, Policy};
+use huntlog_machine::{
+    Batch, Clue, EncodedCommand, EntryBuilder, Event, EventKind, HuntDefinition, Limits, LogId,
+    Machine, RELEASE_0_5, answer_hash, encode_batch, encode_group_command, encode_open_session,
+    encode_raise_level,
+};
+use huntlog_proto::encoded::Events;
+use huntlog_proto::v1;
+use huntlog_raft::{NodeId, PartitionId};
+use proptest::prelude::*;
+use prost::Message as _;
+
+use super::{Dispatcher, Link};
+use crate::groups::source::{Chunk, Fetched};
+use crate::wire::{Attach, Outcome, Receipt};
+
+const KEYS: usize = 6;
+/// The events of this key fail for ever.
+const POISON: usize = 0;
+/// The handler of this key never ends.
+const STUCK: usize = 1;
+const CHUNK_EVENTS: usize = 4;
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Read,
+    Deliver,
+    /// The handler at this place in the worker's hand ends.
+    End(usize),
+    Ride,
+    Wait,
+    /// The stream breaks, and a page is lost with it.
+    NewStream,
+    NewHost,
+}
+
+struct World {
+    machine: Machine,
+    now_ms: u64,
+    /// The key of each event that the group delivers, by offset.
+    log: BTreeMap<u64, usize>,
+    dispatcher: Dispatcher,
+    budget_bytes: usize,
+    link: Option<Link>,
+    streams: u64,
+    in_hand: Vec<Receipt>,
+    unconfirmed: Vec<(Receipt, Outcome)>,
+    confirmed: u64,
+    /// The offsets that handlers have begun, by key.
+    begun: [Vec<u64>; KEYS],
+}
+
+fn key(number: usize) -> Key {
+    Key::new(&number.to_string(), "")
+}
+
+fn apply(machine: &mut Machine, now_ms: u64, command: &EncodedCommand) {
+    let index = machine
+        .view()
+        .last_applied()
+        .map_or(0, |last| last.index + 1);
+    let mut entry = EntryBuilder::new(now_ms, None);
+    entry.push(command);
+    let log_id = LogId {
+        term: 1,
+        node_id: NodeId(1),
+        index,
+    };
+    machine.apply(log_id, &entry.finish()).expect("sound");
+}
+
+fn change(change: GroupChange) -> EncodedCommand {
+    encode_group_command(&GroupCommand {
+        group: "g".to_owned(),
+        change,
+    })
+}
+
+fn state_of(machine: &Machine) -> Arc<ConsumerGroup> {
+    machine.view().group("g").expect("created").clone()
+}
+
+impl World {
+    fn new(keys: &[usize], key_batch: u32, budget_bytes: usize) -> Self {
+        let mut machine = Machine::new(PartitionId(0), Limits::default());
+        apply(&mut machine, 1, &encode_open_session("s", b"nonce"));
+        apply(&mut machine, 1, &encode_raise_level(RELEASE_0_5));
+        // The machine only has to know where the log ends, so all its events are of one hunt.
+        let clue = Clue {
+            id: "c".into(),
+            answer_salt: "salt".into(),
+            answer_hashes: vec![answer_hash(b"salt", "a")],
+            ..Clue::default()
+        };
+        let created = EventKind::HuntCreated(Box::new(HuntDefinition {
+            clues: vec![clue],
+            ..HuntDefinition::default()
+        }));
+        let custom = EventKind::Custom {
+            type_name: "t".into(),
+            payload: "".into(),
+        };
+        let events = std::iter::once(created).chain(keys.iter().map(|_| custom.clone()));
+        let events = events.map(|kind| Event {
+            hunt: "h".into(),
+            player: String::new(),
+            occurred_at: None,
+            kind,
+        });
+        let batch = Batch {
+            session: "s".into(),
+            epoch: 0,
+            sequence: 1,
+            expected: Vec::new(),
+            events: events.collect(),
+        };
+        apply(&mut machine, 1, &encode_batch(&batch));
+        let policy = Policy {
+            key_batch,
+            max_deliveries: 0,
+            ..Policy::default()
+        };
+        apply(
+            &mut machine,
+            1,
+            &change(GroupChange::Create {
+                policy,
+                start: Some(1),
+            }),
+        );
+        let mut world = Self {
+            dispatcher: Dispatcher::new(state_of(&machine), 100),
+            machine,
+            now_ms: 1,
+            log: (1..).zip(keys.iter().copied()).collect(),
+            budget_bytes,
+            link: None,
+            streams: 0,
+            in_hand: Vec::new(),
+            unconfirmed: Vec::new(),
+            confirmed: 0,
+            begun: Default::default(),
+        };
+        world.attach();
+        world
+    }
+
+    fn observe(&mut self) {
+        self.dispatcher.observe(
+            &state_of(&self.machine),
+            self.machine.view().end_offset(),
+            self.now_ms,
+        );
+    }
+
+    fn attach(&mut self) {
+        self.observe();
+        (self.streams, self.confirmed) = (self.streams + 1, 0);
+        let attach = Attach {
+            worker: "w".to_owned(),
+            nonce: 1,
+            epoch: 0,
+            credit: 3,
+            in_hand: self.in_hand.clone(),
+        };
+        self.link = self
+            .dispatcher
+            .attach(attach, self.streams, self.unconfirmed.clone())
+            .ok();
+    }
+
+    fn read(&mut self) {
+        let Some(fetch) = self.dispatcher.next_fetch(self.budget_bytes) else {
+            return;
+        };
+        let end_offset = fetch
+            .offsets
+            .end
+            .min(fetch.offsets.start + CHUNK_EVENTS as u64);
+        let is_wanted = |number: usize| {
+            fetch
+                .narrow
+                .as_ref()
+                .is_none_or(|it| it.wants_hunt(&number.to_string()))
+        };
+        let wanted = self
+            .log
+            .range(fetch.offsets.start..end_offset)
+            .filter(|(_, number)| is_wanted(**number));
+        let events = wanted.map(|(&offset, &number)| {
+            let mut event = Events::default();
+            event.add(|out| {
+                v1::CommittedEvent {
+                    offset,
+                    ..Default::default()
+                }
+                .encode_raw(out)
+            });
+            Fetched {
+                offset,
+                time_ms: 0,
+                key: key(number),
+                event,
+            }
+        });
+        let chunk = Chunk {
+            events: events.collect(),
+            end_offset,
+            read_bytes: 0,
+        };
+        self.dispatcher.feed(fetch, chunk);
+    }
+
+    fn deliver(&mut self, link: &Link) {
+        let Some(page) = self.dispatcher.next_page(link).expect("attached") else {
+            return;
+        };
+        let page = v1::WorkResponse::decode(&page.encode_to_vec()[..]).expect("sound");
+        assert_eq!(page.refused, []);
+        for _ in self.confirmed..page.confirmed {
+            let (receipt, outcome) = self.unconfirmed.remove(0);
+            let is_logged = state_of(&self.machine).next_offset(&receipt.key) > receipt.last_offset;
+            assert_eq!(is_logged, outcome == Outcome::Done, "I17");
+            self.confirmed += 1;
+        }
+        for delivery in page.deliveries {
+            let v1::Receipt {
+                hunt,
+                first_offset,
+                last_offset,
+                fence,
+                attempt,
+                replay,
+                ..
+            } = delivery.receipt.expect("one");
+            let number: usize = hunt.parse().expect("a key");
+            assert!(self.in_hand.iter().all(|it| it.key != key(number)), "I18");
+            self.begun[number].extend(delivery.events.iter().map(|event| event.offset));
+            self.in_hand.push(Receipt {
+                key: key(number),
+                first_offset,
+                last_offset,
+                fence,
+                attempt,
+                replay,
+            });
+        }
+    }
+
+    fn step(&mut self, step: Step) {
+        self.observe();
+        let link = self.link.clone().expect("attached");
+        match step {
+            Step::Read => self.read(),
+            Step::Deliver => self.deliver(&link),
+            Step::End(place)
+                if self
+                    .in_hand
+                    .get(place)
+                    .is_some_and(|it| it.key != key(STUCK)) =>
+            {
+                let receipt = self.in_hand.remove(place);
+                let failed = Outcome::Failed {
+                    park: false,
+                    delay_ms: None,
+                    reason: String::new(),
+                };
+                let outcome = if receipt.key == key(POISON) {
+                    failed
+                } else {
+                    Outcome::Done
+                };
+                self.unconfirmed.push((receipt.clone(), outcome.clone()));
+                self.dispatcher
+                    .receive(&link, vec![(receipt, outcome)], 0, false)
+                    .expect("attached");
+            }
+            Step::End(_) => {}
+            Step::Ride => {
+                let ride = self.dispatcher.begin_ride(1);
+                if ride.is_needed {
+                    apply(
+                        &mut self.machine,
+                        self.now_ms,
+                        &change(GroupChange::Settle(ride.settle.clone())),
+                    );
+                }
+                self.observe();
+                self.dispatcher.end_ride(ride, true);
+            }
+            Step::Wait => self.now_ms += 600,
+            Step::NewStream => {
+                self.dispatcher.next_page(&link).expect("attached");
+                self.attach();
+            }
+            Step::NewHost => {
+                self.dispatcher = Dispatcher::new(state_of(&self.machine), 100);
+                self.attach();
+            }
+        }
+        let in_lanes: usize = self.dispatcher.lanes.values().map(|lane| lane.bytes).sum();
+        assert_eq!(self.dispatcher.window.bytes, in_lanes);
+        assert!(in_lanes < self.budget_bytes + CHUNK_EVENTS * 80, "I11");
+    }
+}
+
+fn any_step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        6 => Just(Step::Read),
+        6 => Just(Step::Deliver),
+        8 => (0..3_usize).prop_map(Step::End),
+        3 => Just(Step::Ride),
+        2 => Just(Step::Wait),
+        1 => Just(Step::NewStream),
+        1 => Just(Step::NewHost),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn healthy_keys_get_each_event_once_beside_one_that_fails_and_one_that_hangs(
+        keys in prop::collection::vec(0..KEYS, 1..80),
+        steps in prop::collection::vec(any_step(), 0..200),
+        key_batch in 1..4_u32,
+        budget_bytes in prop::sample::select(&[300, 1_000, 1 << 20]),
+    ) {
+        use Step::{Deliver, End, Read, Ride, Wait};
+        let mut world = World::new(&keys, key_batch, budget_bytes);
+        let calm = [Read, Deliver, End(2), End(1), End(0), Ride, Wait].repeat(4 * keys.len() + 8);
+        steps.into_iter().chain(calm).for_each(|step| world.step(step));
+
+        let state = state_of(&world.machine);
+        for number in STUCK + 1..KEYS {
+            let own = Vec::from_iter(world.log.iter().filter(|(_, it)| **it == number).map(|(offset, _)| *offset));
+            prop_assert_eq!(&world.begun[number], &own, "I16, I18, I20");
+            prop_assert!(own.last().is_none_or(|last| *last < state.next_offset(&key(number))));
+        }
+        for (offset, number) in world.log.iter().filter(|(_, number)| **number <= STUCK) {
+            prop_assert!(state.next_offset(&key(*number)) <= *offset, "I16");
+        }
+    }
+}

@@ -1,0 +1,411 @@
+//! The host of one group: the tasks that read for its dispatcher, write its reports, and count
+//! its time.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use huntlog_machine::groups::{GroupChange, GroupCommand, GroupRefusal, Settle};
+use huntlog_machine::{CommandResult, encode_group_command};
+use huntlog_proto::encoded::WorkPage;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::dispatch::{Dispatcher, Link};
+use super::lag::measure_standing;
+use super::source::{Source, SourceError};
+use crate::answers::ApiError;
+use crate::gate::NodeContext;
+use crate::limits;
+use crate::partition::{Partition, WriteError};
+use crate::telemetry::GroupMetrics;
+use crate::wire::{Attach, Outcome, Receipt};
+
+/// One group's host, for one leadership and one incarnation of the group.
+pub(crate) struct Host {
+    context: Arc<NodeContext>,
+    partition: Arc<Partition>,
+    name: Arc<str>,
+    term: u64,
+    incarnation: u64,
+    dispatcher: Mutex<Dispatcher>,
+    /// Wake the tasks that read, that report, and that count the time.
+    wakes: [Notify; 3],
+    /// Cancelled when the host has ended. Its workers then attach again.
+    pub(crate) ended: CancellationToken,
+    metrics: GroupMetrics,
+}
+
+const READER: usize = 0;
+const REPORTER: usize = 1;
+const TIMER: usize = 2;
+
+/// Proposes a report, and waits for its result. Unless it `is_urgent`, it first waits for an entry
+/// that is proposed anyway.
+async fn report(
+    partition: &Partition,
+    group: &str,
+    settle: Settle,
+    is_urgent: bool,
+) -> Result<Result<u64, GroupRefusal>, WriteError> {
+    let command = GroupCommand {
+        group: group.to_owned(),
+        change: GroupChange::Settle(settle),
+    };
+    let patience = if is_urgent {
+        Duration::ZERO
+    } else {
+        limits::RIDE_INTERVAL
+    };
+    match partition
+        .write_patiently(encode_group_command(&command), patience)
+        .await?
+        .result
+    {
+        CommandResult::Group(result) => Ok(result),
+        _ => unreachable!("a group's command is answered as such"),
+    }
+}
+
+impl Host {
+    /// Starts a host. An empty report goes first: once it is applied, so is every report of an
+    /// earlier host, and this node has led in `term`.
+    pub(super) async fn start(
+        context: Arc<NodeContext>,
+        partition: Arc<Partition>,
+        name: Arc<str>,
+        term: u64,
+    ) -> Option<Self> {
+        let version = partition.replica().machine().view().group(&name)?.version;
+        let empty = Settle {
+            term,
+            version,
+            ..Settle::default()
+        };
+        report(&partition, &name, empty, true).await.ok()?.ok()?;
+        let view = partition.replica().machine().view().clone();
+        let state = view.group(&name)?;
+        Some(Self {
+            term,
+            incarnation: state.incarnation,
+            dispatcher: Mutex::new(Dispatcher::new(
+                state.clone(),
+                view.limits().group_keys_max as usize,
+            )),
+            wakes: Default::default(),
+            ended: CancellationToken::new(),
+            metrics: context.metrics().group(partition.id(), &name),
+            context,
+            partition,
+            name,
+        })
+    }
+
+    /// Runs until the group is deleted or reset, or a report's outcome is unknown. `readers` counts
+    /// the node's hosts that have events in memory.
+    pub(super) async fn run(&self, readers: &AtomicUsize, look_ahead_bytes: usize) {
+        let ended = tokio::select! {
+            ended = self.read_events(readers, look_ahead_bytes) => ended,
+            ended = self.write_reports() => ended,
+            ended = self.count_time() => ended,
+            ended = self.sample_standing() => ended,
+        };
+        let Err(cause) = ended;
+        tracing::debug!(partition = self.partition.id().0, group = &*self.name, %cause, "a group's host ends");
+    }
+
+    /// Locks the dispatcher, and shows it the newest state.
+    fn dispatcher(&self) -> Result<MutexGuard<'_, Dispatcher>, ApiError> {
+        let replica = self.partition.replica();
+        let mut dispatcher = self.dispatcher.lock();
+        let machine = replica.machine();
+        let (state, end_offset) = (
+            machine.view().group(&self.name).cloned(),
+            machine.view().end_offset(),
+        );
+        drop(machine);
+        let state = state.ok_or_else(|| ApiError::unknown_group(&self.name))?;
+        if state.incarnation != self.incarnation || self.ended.is_cancelled() {
+            return Err(ApiError::WorkerDetached);
+        }
+        dispatcher.observe(&state, end_offset, replica.log_time_ms());
+        Ok(dispatcher)
+    }
+
+    /// Has every task look at the state again.
+    pub(super) fn wake_all(&self) {
+        self.wakes.iter().for_each(Notify::notify_one);
+    }
+
+    async fn read_events(
+        &self,
+        readers: &AtomicUsize,
+        look_ahead_bytes: usize,
+    ) -> Result<Infallible, ApiError> {
+        let mut source = Source::new(self.context.clone(), self.partition.clone(), true);
+        let mut reading = None;
+        loop {
+            let budget_bytes =
+                limits::LOOK_AHEAD_NODE_BYTES_MAX / readers.load(Ordering::Relaxed).max(1);
+            let budget_bytes = budget_bytes.min(look_ahead_bytes);
+            let (fetch, policy, caught_up_at) = {
+                let mut dispatcher = self.dispatcher()?;
+                let fetch = dispatcher.next_fetch(budget_bytes);
+                match dispatcher.has_look_ahead() {
+                    true => _ = reading.get_or_insert_with(|| Counted::new(readers)),
+                    false => reading = None,
+                }
+                (
+                    fetch,
+                    dispatcher.state().policy.clone(),
+                    dispatcher.caught_up_at(),
+                )
+            };
+            let Some(fetch) = fetch else {
+                let replica = self.partition.replica();
+                let appended =
+                    replica.wait_for_events(&policy.filter, caught_up_at.unwrap_or_default());
+                tokio::select! {
+                    () = self.wakes[READER].notified() => {}
+                    () = appended, if caught_up_at.is_some() => {}
+                }
+                continue;
+            };
+            let filter = fetch.narrow.as_ref().unwrap_or(&policy.filter);
+            match source.fetch(&policy, filter, fetch.offsets.clone()).await {
+                Ok(chunk) => self.dispatcher()?.feed(fetch, chunk),
+                Err(SourceError::Deleted { earliest }) => {
+                    self.dispatcher()?.note_deleted(&fetch, earliest)
+                }
+                Err(SourceError::Failed(error)) => {
+                    tracing::info!(partition = self.partition.id().0, group = &*self.name, %error, "a group's events cannot be read now");
+                    self.dispatcher()?.note_unreadable(&fetch);
+                    sleep(limits::RETRY_DELAY_UNAVAILABLE).await;
+                }
+            }
+            self.wakes[REPORTER].notify_one();
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    async fn write_reports(&self) -> Result<Infallible, ApiError> {
+        let mut floor_due = Instant::now() + limits::IDLE_FLOOR_INTERVAL;
+        loop {
+            // A floor that has only passed events of no interest is written now and then.
+            let is_floor_due = Instant::now() >= floor_due;
+            let ride = {
+                let mut dispatcher = self.dispatcher()?;
+                let has_news = dispatcher.has_news() || !dispatcher.drained_shares().is_empty();
+                (has_news || is_floor_due)
+                    .then(|| (dispatcher.begin_ride(self.term), dispatcher.state().floor))
+            };
+            let Some((ride, floor)) = ride else {
+                let _ = tokio::time::timeout_at(floor_due, self.wakes[REPORTER].notified()).await;
+                continue;
+            };
+            let next_ride = Instant::now()
+                + if ride.is_urgent {
+                    Duration::ZERO
+                } else {
+                    limits::RIDE_INTERVAL
+                };
+            floor_due = Instant::now() + limits::IDLE_FLOOR_INTERVAL;
+            let mut is_applied = true;
+            if ride.is_needed || is_floor_due && ride.settle.floor > floor {
+                is_applied = match report(
+                    &self.partition,
+                    &self.name,
+                    ride.settle.clone(),
+                    ride.is_urgent,
+                )
+                .await
+                {
+                    Ok(result) => result.is_ok(),
+                    Err(error) if error.not_applied() => false,
+                    Err(error) => return Err(error.into()),
+                };
+            }
+            if let Some(earliest) = ride.settle.earliest.filter(|_| is_applied) {
+                tracing::warn!(
+                    partition = self.partition.id().0,
+                    group = &*self.name,
+                    earliest,
+                    "retention has deleted events that a group had not settled; it goes on after them"
+                );
+            }
+            self.dispatcher()?.end_ride(ride, is_applied);
+            self.wakes[READER].notify_one();
+            self.wakes[TIMER].notify_one();
+            match is_applied {
+                true => sleep_until(next_ride).await,
+                false => sleep(limits::RIDE_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Ends leases and waits. A step counts for little more than a tick, so that a pause of this
+    /// node is not taken for the silence of its workers.
+    async fn count_time(&self) -> Result<Infallible, ApiError> {
+        let mut last = Instant::now();
+        loop {
+            let step_max = 2 * limits::GROUP_TICK;
+            let step_ms = u64::try_from(last.elapsed().as_millis()).unwrap_or(u64::MAX);
+            last += Duration::from_millis(step_ms);
+            let step_ms = step_ms.min(u64::try_from(step_max.as_millis()).unwrap_or(u64::MAX));
+            let (ended, due_ms) = {
+                let mut dispatcher = self.dispatcher()?;
+                // Without a quorum no lease is renewed, so none runs out either.
+                let counts = self.partition.lead().quorum().holds();
+                (
+                    dispatcher.elapse(if counts { step_ms } else { 0 }),
+                    dispatcher.next_due_ms(),
+                )
+            };
+            for worker in ended {
+                self.metrics.leases_ended.inc();
+                self.wakes[REPORTER].notify_one();
+                tracing::info!(
+                    partition = self.partition.id().0,
+                    group = &*self.name,
+                    worker = &*worker,
+                    "a worker's lease has ended"
+                );
+            }
+            let now_ms = self.partition.replica().log_time_ms();
+            let due =
+                due_ms.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms).max(1)));
+            let wait = due.map_or(limits::GROUP_TICK, |due| due.min(limits::GROUP_TICK));
+            if timeout(wait, self.wakes[TIMER].notified()).await.is_err() {
+                self.wakes[READER].notify_one();
+            }
+        }
+    }
+
+    async fn sample_standing(&self) -> Result<Infallible, ApiError> {
+        loop {
+            let view = self.partition.replica().machine().view().clone();
+            let group = view
+                .group(&self.name)
+                .ok_or_else(|| ApiError::unknown_group(&self.name))?
+                .clone();
+            let began = Instant::now();
+            if let Ok(standing) =
+                measure_standing(&self.context, &self.partition, &view, &group).await
+            {
+                let metrics = &self.metrics;
+                metrics.lag_events.set(standing.lag_events);
+                metrics
+                    .lag_seconds
+                    .set(Duration::from_millis(standing.lag_ms).as_secs_f64());
+                metrics.workers.set(group.shares.workers.len() as u64);
+                metrics.retrying_keys.set(standing.retrying_keys.into());
+                metrics.held_keys.set(standing.held_keys.into());
+                metrics.parked_events.set(group.parked_count() as u64);
+                metrics.paused.set(group.paused.is_some().into());
+                metrics.stalled.set(standing.stalled.into());
+                metrics.gap_offsets.set(
+                    standing
+                        .gap
+                        .map_or(0, |gap| gap.to_offset - gap.from_offset),
+                );
+            }
+            // An old view keeps the state's memory from being reused.
+            drop((view, group));
+            sleep(
+                limits::LAG_INTERVAL
+                    .max(began.elapsed() * 50)
+                    .min(10 * limits::LAG_INTERVAL),
+            )
+            .await;
+        }
+    }
+
+    /// Attaches a worker's stream.
+    pub(crate) fn attach(
+        &self,
+        attach: Attach,
+        alive: u64,
+        settlements: Vec<(Receipt, Outcome)>,
+    ) -> Result<Link, ApiError> {
+        let link = self.dispatcher()?.attach(attach, alive, settlements);
+        self.wake_all();
+        link
+    }
+
+    /// Takes in a worker's later message.
+    pub(crate) fn receive(
+        &self,
+        link: &Link,
+        settlements: Vec<(Receipt, Outcome)>,
+        alive: u64,
+        leave: bool,
+    ) -> Result<(), ApiError> {
+        let failed = settlements
+            .iter()
+            .filter(|(_, outcome)| *outcome != Outcome::Done)
+            .count();
+        self.metrics
+            .deliveries_done
+            .inc_by((settlements.len() - failed) as u64);
+        self.metrics.deliveries_failed.inc_by(failed as u64);
+        self.dispatcher()?
+            .receive(link, settlements, alive, leave)?;
+        self.wakes[REPORTER].notify_one();
+        if failed > 0 {
+            self.wakes[TIMER].notify_one();
+        }
+        Ok(())
+    }
+
+    /// Returns the next message for a worker, if there is one now.
+    pub(crate) fn next_page(&self, link: &Link) -> Result<Option<WorkPage>, ApiError> {
+        let mut dispatcher = self.dispatcher()?;
+        let page = dispatcher.next_page(link);
+        if dispatcher.may_fetch() {
+            self.wakes[READER].notify_one();
+        }
+        page
+    }
+
+    /// Whether the worker of `link` is no longer in the group.
+    pub(crate) fn has_left(&self, link: &Link) -> bool {
+        self.dispatcher.lock().has_left(link)
+    }
+
+    /// Forgets a stream that has ended.
+    pub(crate) fn detach(&self, link: &Link) {
+        self.dispatcher.lock().detach(link);
+    }
+
+    /// Confirms that this node has led at some moment after the call. A lease is renewed only then:
+    /// any later leader starts later, and grants a whole lease from its start.
+    pub(crate) async fn confirm_leadership(&self) -> Result<(), ApiError> {
+        let deadline = Instant::now() + limits::REQUEST_DEADLINE_DEFAULT;
+        self.partition.linearizable(deadline.into_std()).await?;
+        let applied = self.partition.replica().machine().view().last_applied();
+        let own = (self.term, self.partition.group().node_id());
+        match applied.is_some_and(|id| (id.term, id.node_id) == own) {
+            true => Ok(()),
+            false => Err(ApiError::WorkerDetached),
+        }
+    }
+}
+
+/// One of those that a counter counts.
+struct Counted<'a>(&'a AtomicUsize);
+
+impl<'a> Counted<'a> {
+    fn new(counter: &'a AtomicUsize) -> Self {
+        counter.fetch_add(1, Ordering::Relaxed);
+        Self(counter)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

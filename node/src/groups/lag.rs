@@ -1,0 +1,149 @@
+//! The lag of a group: the events that match its filter and are not settled.
+//!
+//! It is counted from one state and the log below that state's end. No counter can drift, and no
+//! two moments are subtracted from each other.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use huntlog_machine::View;
+use huntlog_machine::groups::{ConsumerGroup, Gap};
+use huntlog_machine::history::Filter;
+
+use super::source::{Source, SourceError};
+use crate::answers::ApiError;
+use crate::gate::NodeContext;
+use crate::limits;
+use crate::partition::Partition;
+
+/// The figures of a group in one partition, at one log index.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Standing {
+    pub(crate) lag_events: u64,
+    /// The age of the oldest event that is not settled.
+    pub(crate) lag_ms: u64,
+    /// Whether `lag_events` is extrapolated.
+    pub(crate) estimated: bool,
+    pub(crate) retrying_keys: u32,
+    pub(crate) held_keys: u32,
+    pub(crate) stalled: bool,
+    /// The recorded gap, or one that the group has yet to pass.
+    pub(crate) gap: Option<Gap>,
+}
+
+/// Measures `group`, which is part of `view` or was derived from a part of it.
+pub(crate) async fn measure_standing(
+    context: &Arc<NodeContext>,
+    partition: &Arc<Partition>,
+    view: &View,
+    group: &ConsumerGroup,
+) -> Result<Standing, ApiError> {
+    let mut count = Count {
+        source: Source::new(context.clone(), partition.clone(), false),
+        group,
+        now_ms: partition.replica().log_time_ms(),
+        standing: Standing {
+            stalled: group.key_count() >= view.limits().group_keys_max as usize,
+            gap: group.gap,
+            ..Standing::default()
+        },
+    };
+    let (mut highest, mut hunts_behind) = (group.floor, BTreeSet::new());
+    for (key, state) in group.keys(None) {
+        count.standing.held_keys += u32::from(state.held);
+        count.standing.retrying_keys += u32::from(!state.held && state.attempts > 0);
+        highest = highest.max(state.next_offset);
+        if state.next_offset < group.floor && hunts_behind.len() <= limits::GROUP_NARROW_KEYS_MAX {
+            hunts_behind.insert(key.ids().0);
+        }
+    }
+
+    // Below the floor, only listed keys have events left. If they are few, the index of their
+    // hunts skips the rest.
+    let filter = &group.policy.filter;
+    let mut narrow = filter.clone();
+    if hunts_behind.len() <= limits::GROUP_NARROW_KEYS_MAX {
+        narrow.hunts = hunts_behind
+            .into_iter()
+            .filter(|id| filter.wants_hunt(id))
+            .map(str::to_owned)
+            .collect();
+    }
+    count
+        .add_range(&narrow, group.lowest_offset()..group.floor)
+        .await?;
+
+    // Above every key's progress, a group without a filter lacks every offset.
+    let mut end = view.end_offset();
+    if *filter == Filter::default() && highest < end {
+        count.standing.lag_events += end - (highest + 1);
+        end = highest + 1;
+    }
+    count.add_range(filter, group.floor..end).await?;
+    let mut standing = count.standing;
+    if let Some(gap) = standing.gap.filter(|gap| gap.to_offset > end) {
+        // Deleted events are no lag. The oldest one left is the first after the gap.
+        let group = group.rewound(gap.to_offset);
+        let rest = Box::pin(measure_standing(context, partition, view, &group)).await?;
+        (standing.lag_events, standing.lag_ms) = (rest.lag_events, rest.lag_ms);
+    }
+    Ok(standing)
+}
+
+struct Count<'a> {
+    source: Source,
+    group: &'a ConsumerGroup,
+    now_ms: u64,
+    standing: Standing,
+}
+
+impl Count<'_> {
+    /// Counts the unsettled events among `offsets`, or extrapolates from their first part.
+    async fn add_range(&mut self, filter: &Filter, offsets: Range<u64>) -> Result<(), ApiError> {
+        let Range { mut start, end } = offsets;
+        let (mut next, mut found, mut read_bytes) = (start, 0_u64, 0);
+        while next < end && read_bytes < limits::LAG_READ_BYTES_MAX {
+            let chunk = match self
+                .source
+                .fetch(&self.group.policy, filter, next..end)
+                .await
+            {
+                Ok(chunk) => chunk,
+                Err(SourceError::Failed(error)) => return Err(error),
+                Err(SourceError::Deleted { earliest }) => {
+                    let from_offset = self.group.lowest_offset();
+                    self.standing.gap = Some(Gap {
+                        from_offset,
+                        to_offset: earliest,
+                        noticed_at_ms: 0,
+                    });
+                    (start, next) = (earliest, earliest);
+                    continue;
+                }
+            };
+            for event in chunk
+                .events
+                .iter()
+                .filter(|it| it.offset >= self.group.next_offset(&it.key))
+            {
+                found += 1;
+                self.standing.lag_ms = self
+                    .standing
+                    .lag_ms
+                    .max(self.now_ms.saturating_sub(event.time_ms));
+            }
+            (next, read_bytes) = (chunk.end_offset, read_bytes + chunk.read_bytes);
+            // Entries in memory are read without a pause, and appends share this thread.
+            tokio::task::yield_now().await;
+        }
+        if next < end {
+            let scaled =
+                u128::from(found) * u128::from(end - start) / u128::from((next - start).max(1));
+            found = u64::try_from(scaled).unwrap_or(u64::MAX).max(1);
+            self.standing.estimated = true;
+        }
+        self.standing.lag_events += found;
+        Ok(())
+    }
+}

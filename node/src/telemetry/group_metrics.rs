@@ -1,0 +1,58 @@
+//! The metrics of groups. A partition's leader exposes them, with the labels `partition` and
+//! `group`.
+
+use huntlog_raft::PartitionId;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::{counter::Counter, family::Family};
+use prometheus_client::registry::{Registry, Unit};
+
+use super::metric_set::{Level, Real, metric_set, register, unit};
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct GroupLabels {
+    partition: u32,
+    group: String,
+}
+
+metric_set! {
+    /// Metrics of one group in one partition. The gauges are from one log index.
+    pub GroupMetrics of Families by GroupLabels {
+        lag_events: Level = "group_lag_events", "Events that match the group's filter and are neither settled nor parked";
+        lag_seconds: Real = "group_lag" in Unit::Seconds, "Age of the oldest event that the group has not settled";
+        workers: Level = "group_workers", "Workers that have a lease";
+        retrying_keys: Level = "group_retrying_keys", "Keys that wait for a retry";
+        held_keys: Level = "group_held_keys", "Keys that wait for an operator";
+        parked_events: Level = "group_parked_events", "Events that are parked";
+        paused: Level = "group_paused", "1 while an operator has paused the group, else 0";
+        stalled: Level = "group_stalled", "1 while the group has its limit of unfinished keys and reads no further, else 0";
+        gap_offsets: Level = "group_gap_offsets", "Offsets in the last range that retention deleted before the group had settled it";
+        deliveries_done: Counter = "group_deliveries_done", "Deliveries that workers settled as done";
+        deliveries_failed: Counter = "group_deliveries_failed", "Deliveries that workers settled as retry, unavailable or park";
+        leases_ended: Counter = "group_leases_ended", "Leases that ended because their worker was silent";
+    }
+}
+
+/// The metrics of all groups that a node hosts.
+#[derive(Debug)]
+pub(super) struct GroupFamilies(Families);
+
+fn labels(PartitionId(partition): PartitionId, group: &str) -> GroupLabels {
+    GroupLabels {
+        partition,
+        group: group.to_owned(),
+    }
+}
+
+impl GroupFamilies {
+    pub(super) fn register(registry: &mut Registry) -> Self {
+        Self(Families::register(registry))
+    }
+
+    pub(super) fn handles(&self, partition: PartitionId, group: &str) -> GroupMetrics {
+        self.0.handles(&labels(partition, group))
+    }
+
+    pub(super) fn remove(&self, partition: PartitionId, group: &str) {
+        self.0.remove(&labels(partition, group));
+    }
+}

@@ -199,7 +199,12 @@ impl Dispatcher {
     /// everything that it reported.
     pub(in crate::groups) fn end_ride(&mut self, ride: Ride, is_applied: bool) {
         let Some(seats) = ride.seats.filter(|_| is_applied) else {
-            return ride.lanes.iter().for_each(|(key, _)| _ = self.touch(key));
+            // The review drops what the state has now, so the next ride has room for the rest.
+            for (key, _) in &ride.lanes {
+                self.touch(key);
+                self.review(key);
+            }
+            return;
         };
 
         // Workers learn what is in the log before they get what follows from it.

@@ -52,7 +52,9 @@ struct World {
     unconfirmed: Vec<(Receipt, Outcome)>,
     confirmed: u64,
     /// The offsets that handlers have begun, by key.
-    begun: [Vec<u64>; KEYS],
+    begun: BTreeMap<usize, Vec<u64>>,
+    /// Whether every handler parks its event.
+    parks: bool,
 }
 
 fn key(number: usize) -> Key {
@@ -112,14 +114,16 @@ impl World {
             occurred_at: None,
             kind,
         });
-        let batch = Batch {
-            session: "s".into(),
-            epoch: 0,
-            sequence: 1,
-            expected: Vec::new(),
-            events: events.collect(),
-        };
-        apply(&mut machine, 1, &encode_batch(&batch));
+        for (sequence, events) in (1..).zip(Vec::from_iter(events).chunks(4_000)) {
+            let batch = Batch {
+                session: "s".into(),
+                epoch: 0,
+                sequence,
+                expected: Vec::new(),
+                events: events.to_vec(),
+            };
+            apply(&mut machine, 1, &encode_batch(&batch));
+        }
         let policy = Policy {
             key_batch,
             max_deliveries: 0,
@@ -134,7 +138,7 @@ impl World {
             }),
         );
         let mut world = Self {
-            dispatcher: Dispatcher::new(state_of(&machine), 100),
+            dispatcher: Dispatcher::new(state_of(&machine), 65_536),
             machine,
             now_ms: 1,
             log: (1..).zip(keys.iter().copied()).collect(),
@@ -144,7 +148,8 @@ impl World {
             in_hand: Vec::new(),
             unconfirmed: Vec::new(),
             confirmed: 0,
-            begun: Default::default(),
+            begun: BTreeMap::new(),
+            parks: false,
         };
         world.attach();
         world
@@ -240,7 +245,10 @@ impl World {
             } = delivery.receipt.expect("one");
             let number: usize = hunt.parse().expect("a key");
             assert!(self.in_hand.iter().all(|it| it.key != key(number)), "I18");
-            self.begun[number].extend(delivery.events.iter().map(|event| event.offset));
+            self.begun
+                .entry(number)
+                .or_default()
+                .extend(delivery.events.iter().map(|event| event.offset));
             self.in_hand.push(Receipt {
                 key: key(number),
                 first_offset,
@@ -266,11 +274,11 @@ impl World {
             {
                 let receipt = self.in_hand.remove(place);
                 let failed = Outcome::Failed {
-                    park: false,
+                    park: self.parks,
                     delay_ms: None,
                     reason: String::new(),
                 };
-                let outcome = if receipt.key == key(POISON) {
+                let outcome = if self.parks || receipt.key == key(POISON) {
                     failed
                 } else {
                     Outcome::Done
@@ -299,14 +307,35 @@ impl World {
                 self.attach();
             }
             Step::NewHost => {
-                self.dispatcher = Dispatcher::new(state_of(&self.machine), 100);
+                self.dispatcher = Dispatcher::new(state_of(&self.machine), 65_536);
                 self.attach();
             }
         }
+    }
+
+    fn check_memory(&self) {
         let in_lanes: usize = self.dispatcher.lanes.values().map(|lane| lane.bytes).sum();
         assert_eq!(self.dispatcher.window.bytes, in_lanes);
         assert!(in_lanes < self.budget_bytes + CHUNK_EVENTS * 80, "I11");
     }
+}
+
+#[test]
+fn more_failures_than_a_report_holds_are_all_written() {
+    use Step::{Deliver, End, Read, Ride};
+    let mut world = World::new(&Vec::from_iter(STUCK + 1..9_000), 1, usize::MAX);
+    world.parks = true;
+    let reads = [vec![Ride], vec![Read; 1_200]].concat().repeat(3);
+    let failures = [Deliver, End(0), End(0), End(0)].repeat(3_000);
+    [reads, failures, vec![Ride; 4]]
+        .concat()
+        .into_iter()
+        .for_each(|step| world.step(step));
+    assert!(world.unconfirmed.len() > crate::limits::RIDE_KEYS_MAX);
+    assert_eq!(
+        state_of(&world.machine).parked_count(),
+        world.unconfirmed.len()
+    );
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
@@ -332,12 +361,15 @@ proptest! {
         use Step::{Deliver, End, Read, Ride, Wait};
         let mut world = World::new(&keys, key_batch, budget_bytes);
         let calm = [Read, Deliver, End(2), End(1), End(0), Ride, Wait].repeat(4 * keys.len() + 8);
-        steps.into_iter().chain(calm).for_each(|step| world.step(step));
+        for step in steps.into_iter().chain(calm) {
+            world.step(step);
+            world.check_memory();
+        }
 
         let state = state_of(&world.machine);
         for number in STUCK + 1..KEYS {
             let own = Vec::from_iter(world.log.iter().filter(|(_, it)| **it == number).map(|(offset, _)| *offset));
-            prop_assert_eq!(&world.begun[number], &own, "I16, I18, I20");
+            prop_assert_eq!(world.begun.remove(&number).unwrap_or_default(), &own[..], "I16, I18, I20");
             prop_assert!(own.last().is_none_or(|last| *last < state.next_offset(&key(number))));
         }
         for (offset, number) in world.log.iter().filter(|(_, number)| **number <= STUCK) {

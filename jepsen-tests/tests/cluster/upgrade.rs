@@ -19,6 +19,8 @@ use prost::Message as _;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::members::ask;
+use crate::monitoring::CALM;
 use crate::support::{huntctl, read_node, succeed};
 
 fn fixture(version: u32, name: &str) -> PathBuf {
@@ -222,7 +224,7 @@ pub(crate) fn old_release(name: &str) -> Option<PathBuf> {
 /// finalized. After that, the earlier release refuses the directory and says why.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_release_before_reads_a_directory_until_it_is_finalized() {
-    for (name, level) in [("v0.1.0", 1), ("v0.2.0", 2), ("v0.3.0", 3)] {
+    for (name, level) in [("v0.1.0", 1), ("v0.2.0", 2), ("v0.3.0", 3), ("v0.4.0", 4)] {
         match old_release(name) {
             Some(old) => give_directory_back(&old, level).await,
             None => eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds"),
@@ -271,4 +273,30 @@ async fn give_directory_back(old: &Path, level: u32) {
         )),
         "{log}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn finalize_raises_every_partition_of_the_release_before() {
+    let Some(old) = old_release("v0.4.0") else {
+        return eprintln!("skipped: no binary of v0.4.0, which scripts/upgrade v0.4.0 builds");
+    };
+    let cluster = Cluster::prepare(3, CALM).and_then(|it| it.with_partitions(4));
+    let mut cluster = cluster.expect("files");
+    cluster
+        .nodes_mut()
+        .iter_mut()
+        .for_each(|node| node.set_program(&old));
+    assert_eq!(start(&mut cluster).await, 4);
+    let (endpoints, create) = (cluster.endpoints(), ["group", "create", "g"]);
+    for id in 1..=3 {
+        cluster.node(id).stop().await.expect("stopped");
+        cluster
+            .node(id)
+            .set_program(&huntlog_jepsen::binary("huntlog-node").expect("built"));
+        cluster.node(id).start().expect("started");
+        cluster.wait_ready().await.expect("ready");
+    }
+    ask(&endpoints, &create).await.refused("FEATURE_LEVEL");
+    finalize(&cluster).await;
+    assert_eq!(ask(&endpoints, &create).await.done()["changed"], 4);
 }

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use super::super::faults::{Fault, Nemesis};
 use super::super::finding::Finding;
@@ -91,6 +92,15 @@ impl Injector {
     ) -> Result<Option<String>, FaultError> {
         let failed = injection.count();
         drop(injection);
+        if failed > 0
+            && let Some(node) = self.cluster.lock().await.find(id)
+        {
+            // The sync may have failed a moment ago, and the node is on its way out.
+            let deadline = Instant::now() + Duration::from_secs(10);
+            while node.runs() && !node.has_exited() && Instant::now() < deadline {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        }
         let told = self.start(&[id]).await?;
         let is_member = self.cluster.lock().await.find(id).is_some();
         if failed > 0 && told.is_none() && is_member {

@@ -140,8 +140,9 @@ async fn find_host(
                 }
             }
         };
-        let mut other_leader =
-            std::pin::pin!(group.wait_for(|state| state.leader.filter(|_| state.leader != leader)));
+        // Fused, since it is polled again after Raft has stopped.
+        let other_leader = group.wait_for(|state| state.leader.filter(|_| state.leader != leader));
+        let mut other_leader = std::pin::pin!(other_leader.fuse());
         let error = tokio::select! {
             attached = attempt => match attached {
                 Err(error @ (ApiError::NoLeader | ApiError::Unreachable { .. })) => error,

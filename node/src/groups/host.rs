@@ -126,12 +126,13 @@ impl Host {
             machine.view().group(&self.name).cloned(),
             machine.view().end_offset(),
         );
+        let log_ms = machine.view().time_ms();
         drop(machine);
         let state = state.ok_or_else(|| ApiError::unknown_group(&self.name))?;
         if state.incarnation != self.incarnation || self.ended.is_cancelled() {
             return Err(ApiError::WorkerDetached);
         }
-        dispatcher.observe(&state, end_offset, replica.log_time_ms());
+        dispatcher.observe(&state, end_offset, log_ms, replica.log_time_ms());
         Ok(dispatcher)
     }
 

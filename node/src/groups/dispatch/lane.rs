@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use huntlog_machine::groups::{Failure, Key};
+use huntlog_machine::groups::{Failure, Key, KeyState};
 use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::encoded::Events;
 
@@ -47,6 +47,8 @@ pub(super) struct Lane {
     pub(super) hand: Option<Hand>,
     /// The failure of the event at this offset, until it is in the log.
     pub(super) failure: Option<(u64, Failure)>,
+    /// The offset and the attempts of the last failure in the log, and its retry time by the clock.
+    retry: ((u64, u32), u64),
     /// Whether the next event has to wait, as of the last review.
     pub(super) is_blocked: bool,
     /// Whether the lane is in its owner's queue.
@@ -81,6 +83,20 @@ impl Lane {
             .or(self.unread_from)
             .unwrap_or(read_to)
             .max(self.done_to)
+    }
+
+    /// Returns the time by the clock at which a listed key is tried again. The log's time stands still
+    /// while it is ahead of the clock, so the rest of the wait is then counted from now.
+    pub(super) fn retry_at_ms(&mut self, listed: &KeyState, log_ms: u64, now_ms: u64) -> u64 {
+        let failure = (listed.next_offset, listed.attempts);
+        let mut at_ms = listed
+            .retry_at_ms
+            .saturating_sub(log_ms.saturating_sub(now_ms));
+        if self.retry.0 == failure {
+            at_ms = at_ms.min(self.retry.1);
+        }
+        self.retry = (failure, at_ms);
+        at_ms
     }
 
     /// Whether the lane holds nothing that the floor does not imply.

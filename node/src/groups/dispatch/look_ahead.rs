@@ -71,7 +71,7 @@ impl Dispatcher {
         }
         let has_new = self.read_to < self.end_offset
             && self.dirty.len() < limits::RIDE_KEYS_MAX
-            && self.lanes.len() < self.keys_max;
+            && self.lanes.len() < self.lanes_max();
         match self.first_hungry() {
             Some(offset) if !has_new || self.window.sweeps < SWEEPS_IN_A_ROW => {
                 self.window.sweeps = self.window.sweeps.saturating_add(1);
@@ -97,6 +97,12 @@ impl Dispatcher {
             }
             _ => None,
         }
+    }
+
+    /// Returns the number of lanes at which no further key is taken. A lane that is ahead of the
+    /// reader ends only once the reader has passed it, so it must not keep the reader from going on.
+    fn lanes_max(&self) -> usize {
+        self.keys_max + self.ahead.len().min(self.keys_max)
     }
 
     /// Whether the window has room. Drops events from a full one if they keep workers idle.
@@ -170,10 +176,9 @@ impl Dispatcher {
 
     fn feed_new(&mut self, chunk: Chunk) {
         let mut end_offset = chunk.end_offset;
-        let mut begun = Vec::new();
+        let (mut begun, lanes_max) = (Vec::new(), self.lanes_max());
         for fetched in chunk.events {
-            let is_full =
-                self.lanes.len() >= self.keys_max && !self.lanes.contains_key(&fetched.key);
+            let is_full = self.lanes.len() >= lanes_max && !self.lanes.contains_key(&fetched.key);
             if is_full || self.dirty.len() >= limits::RIDE_KEYS_MAX {
                 end_offset = fetched.offset;
                 break;

@@ -33,8 +33,10 @@ use seats::Seat;
 pub(super) struct Dispatcher {
     /// The replicated state, as last observed.
     state: Arc<ConsumerGroup>,
-    /// The log's time, as last observed.
+    /// The time by this node's clock, as last observed.
     now_ms: u64,
+    /// The log's time, as last observed. It is ahead after a clock was set back.
+    log_ms: u64,
     /// The end of the log, as last observed.
     end_offset: u64,
     keys_max: usize,
@@ -77,6 +79,7 @@ impl Dispatcher {
         let workers = state.shares.workers.iter();
         let mut dispatcher = Self {
             now_ms: 0,
+            log_ms: 0,
             end_offset: state.floor,
             keys_max,
             read_to: state.floor,
@@ -103,9 +106,22 @@ impl Dispatcher {
         &self.state
     }
 
-    /// Takes in the newest state of the same incarnation, the log's end and the log's time.
-    pub(super) fn observe(&mut self, state: &Arc<ConsumerGroup>, end_offset: u64, now_ms: u64) {
-        (self.now_ms, self.end_offset) = (now_ms, end_offset);
+    /// Takes in the newest state of the same incarnation, the log's end and time, and the clock's.
+    pub(super) fn observe(
+        &mut self,
+        state: &Arc<ConsumerGroup>,
+        end_offset: u64,
+        log_ms: u64,
+        now_ms: u64,
+    ) {
+        (self.log_ms, self.end_offset) = (log_ms, end_offset);
+        if now_ms < std::mem::replace(&mut self.now_ms, now_ms) {
+            // The clock was set back, so every wait is measured anew.
+            self.seats
+                .values_mut()
+                .for_each(|seat| seat.rests_until_ms = 0);
+            self.review_all();
+        }
         if !Arc::ptr_eq(state, &self.state) {
             let before = std::mem::replace(&mut self.state, state.clone());
             self.read_to = self.read_to.max(state.floor);
@@ -180,9 +196,10 @@ impl Dispatcher {
         self.window.bytes -= lane.skip_to(next_offset, self.read_to);
 
         let is_held = listed.is_some_and(|listed| listed.held);
-        let retry_at_ms = listed
-            .filter(|it| it.next_offset == lane.position(self.read_to))
-            .map_or(0, |it| it.retry_at_ms);
+        let retry_at_ms = match listed.filter(|it| it.next_offset == lane.position(self.read_to)) {
+            Some(listed) => lane.retry_at_ms(listed, self.log_ms, self.now_ms),
+            None => 0,
+        };
         let waits = retry_at_ms > self.now_ms;
         if waits && !is_held {
             self.due.insert((retry_at_ms, key.clone()));

@@ -46,6 +46,7 @@ struct World {
     log: BTreeMap<u64, usize>,
     dispatcher: Dispatcher,
     budget_bytes: usize,
+    keys_max: u32,
     link: Option<Link>,
     streams: u64,
     in_hand: Vec<Receipt>,
@@ -143,6 +144,7 @@ impl World {
             now_ms: 1,
             log: (1..).zip(keys.iter().copied()).collect(),
             budget_bytes,
+            keys_max: 65_536,
             link: None,
             streams: 0,
             in_hand: Vec::new(),
@@ -159,6 +161,7 @@ impl World {
         self.dispatcher.observe(
             &state_of(&self.machine),
             self.machine.view().end_offset(),
+            self.machine.view().time_ms(),
             self.now_ms,
         );
     }
@@ -307,7 +310,7 @@ impl World {
                 self.attach();
             }
             Step::NewHost => {
-                self.dispatcher = Dispatcher::new(state_of(&self.machine), 65_536);
+                self.dispatcher = Dispatcher::new(state_of(&self.machine), self.keys_max as _);
                 self.attach();
             }
         }
@@ -338,6 +341,21 @@ fn more_failures_than_a_report_holds_are_all_written() {
     );
 }
 
+#[test]
+fn a_retry_comes_in_time_although_the_clock_is_an_hour_behind_the_log() {
+    use Step::{Deliver, End, Read, Ride, Wait};
+    let mut world = World::new(&[POISON], 1, usize::MAX);
+    apply(
+        &mut world.machine,
+        3_600_000,
+        &encode_open_session("t", b"nonce"),
+    );
+    for step in [Read, Deliver, End(0), Ride, Wait].repeat(20) {
+        world.step(step);
+    }
+    assert!(world.begun[&POISON].len() > 2, "{:?}", world.begun);
+}
+
 fn any_step() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => Just(Step::Read),
@@ -357,9 +375,12 @@ proptest! {
         steps in prop::collection::vec(any_step(), 0..200),
         key_batch in 1..4_u32,
         budget_bytes in prop::sample::select(&[300, 1_000, 1 << 20]),
+        keys_max in prop::sample::select(&[4, 65_536]),
     ) {
         use Step::{Deliver, End, Read, Ride, Wait};
         let mut world = World::new(&keys, key_batch, budget_bytes);
+        world.keys_max = keys_max;
+        world.step(Step::NewHost);
         let calm = [Read, Deliver, End(2), End(1), End(0), Ride, Wait].repeat(4 * keys.len() + 8);
         for step in steps.into_iter().chain(calm) {
             world.step(step);

@@ -11,6 +11,7 @@ use crate::append::{self, Buffer, Commands, Producer};
 use crate::cluster::{Attempt, Cluster, MEMBERS_PARTITION, Repeat};
 use crate::error::{CallError, ConfigError};
 use crate::options::{ClientOptions, SessionOptions};
+use crate::past::check_moment_honoured;
 use crate::read::{Pages, Reader, Start, StartAll, Subscription, SubscriptionAll};
 use crate::routing::partition_of;
 
@@ -204,11 +205,14 @@ impl Client {
         mut request: v1::GetHuntRequest,
     ) -> Result<v1::GetHuntResponse, CallError> {
         request.partition = self.locate(&request.hunt).await?;
-        self.at(request.partition)
+        let at = request.at;
+        let answer = self
+            .at(request.partition)
             .ask(Repeat::Idempotent, request, |attempt, request| async move {
                 attempt.hunts().get_hunt(request).await
             })
-            .await
+            .await?;
+        check_moment_honoured(at, answer.as_of).map(|()| answer)
     }
 
     /// Returns one page of the hunts: of all partitions, unless the client is from [`Self::at`].
@@ -236,11 +240,14 @@ impl Client {
         mut request: v1::GetPlayerRequest,
     ) -> Result<v1::GetPlayerResponse, CallError> {
         request.partition = self.locate(&request.hunt).await?;
-        self.at(request.partition)
+        let at = request.at;
+        let answer = self
+            .at(request.partition)
             .ask(Repeat::Idempotent, request, |attempt, request| async move {
                 attempt.hunts().get_player(request).await
             })
-            .await
+            .await?;
+        check_moment_honoured(at, answer.as_of).map(|()| answer)
     }
 
     /// Returns one page of a hunt's scoreboard.
@@ -252,11 +259,14 @@ impl Client {
         mut request: v1::GetScoreboardRequest,
     ) -> Result<v1::GetScoreboardResponse, CallError> {
         request.partition = self.locate(&request.hunt).await?;
-        self.at(request.partition)
+        let at = request.at;
+        let answer = self
+            .at(request.partition)
             .ask(Repeat::Idempotent, request, |attempt, request| async move {
                 attempt.hunts().get_scoreboard(request).await
             })
-            .await
+            .await?;
+        check_moment_honoured(at, answer.as_of).map(|()| answer)
     }
 
     /// Sends `message` until a node answers it, within the client's time-out.

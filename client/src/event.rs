@@ -5,7 +5,9 @@ use bytes::Bytes;
 use huntlog_proto::v1;
 use huntlog_proto::v1::event::Kind;
 
-fn event(hunt: &str, player: &str, kind: Kind) -> v1::Event {
+/// Returns an event of any kind. `player` is empty where the kind needs none.
+#[must_use]
+pub fn of_kind(hunt: &str, player: &str, kind: Kind) -> v1::Event {
     v1::Event {
         hunt: hunt.to_owned(),
         player: player.to_owned(),
@@ -18,58 +20,61 @@ fn event(hunt: &str, player: &str, kind: Kind) -> v1::Event {
 #[must_use]
 pub fn hunt_created(hunt: &str, definition: v1::HuntDefinition) -> v1::Event {
     let definition = Some(definition);
-    event(hunt, "", Kind::HuntCreated(v1::HuntCreated { definition }))
+    of_kind(hunt, "", Kind::HuntCreated(v1::HuntCreated { definition }))
 }
 
 /// Returns the event that opens registration.
 #[must_use]
 pub fn hunt_opened(hunt: &str) -> v1::Event {
-    event(hunt, "", Kind::HuntOpened(v1::HuntOpened {}))
+    of_kind(hunt, "", Kind::HuntOpened(v1::HuntOpened {}))
 }
 
 /// Returns the event that starts the hunt.
 #[must_use]
 pub fn hunt_started(hunt: &str) -> v1::Event {
-    event(hunt, "", Kind::HuntStarted(v1::HuntStarted {}))
+    of_kind(hunt, "", Kind::HuntStarted(v1::HuntStarted {}))
 }
 
 /// Returns the event that pauses the hunt.
 #[must_use]
 pub fn hunt_paused(hunt: &str) -> v1::Event {
-    event(hunt, "", Kind::HuntPaused(v1::HuntPaused {}))
+    of_kind(hunt, "", Kind::HuntPaused(v1::HuntPaused {}))
 }
 
 /// Returns the event that resumes the hunt.
 #[must_use]
 pub fn hunt_resumed(hunt: &str) -> v1::Event {
-    event(hunt, "", Kind::HuntResumed(v1::HuntResumed {}))
+    of_kind(hunt, "", Kind::HuntResumed(v1::HuntResumed {}))
 }
 
 /// Returns the event that finishes the hunt.
 #[must_use]
 pub fn hunt_finished(hunt: &str) -> v1::Event {
-    event(hunt, "", Kind::HuntFinished(v1::HuntFinished {}))
+    of_kind(hunt, "", Kind::HuntFinished(v1::HuntFinished {}))
 }
 
 /// Returns the event that cancels the hunt.
 #[must_use]
 pub fn hunt_cancelled(hunt: &str, reason: &str) -> v1::Event {
     let reason = reason.to_owned();
-    event(hunt, "", Kind::HuntCancelled(v1::HuntCancelled { reason }))
+    of_kind(hunt, "", Kind::HuntCancelled(v1::HuntCancelled { reason }))
 }
 
 /// Returns the event that registers a player.
 #[must_use]
 pub fn player_registered(hunt: &str, player: &str, display_name: &str) -> v1::Event {
     let display_name = display_name.to_owned();
-    let kind = Kind::PlayerRegistered(v1::PlayerRegistered { display_name });
-    event(hunt, player, kind)
+    let kind = Kind::PlayerRegistered(v1::PlayerRegistered {
+        display_name,
+        ..Default::default()
+    });
+    of_kind(hunt, player, kind)
 }
 
 /// Returns the event that withdraws a player.
 #[must_use]
 pub fn player_withdrawn(hunt: &str, player: &str) -> v1::Event {
-    event(hunt, player, Kind::PlayerWithdrawn(v1::PlayerWithdrawn {}))
+    of_kind(hunt, player, Kind::PlayerWithdrawn(v1::PlayerWithdrawn {}))
 }
 
 /// Returns the event that disqualifies a player.
@@ -77,7 +82,7 @@ pub fn player_withdrawn(hunt: &str, player: &str) -> v1::Event {
 pub fn player_disqualified(hunt: &str, player: &str, reason: &str) -> v1::Event {
     let reason = reason.to_owned();
     let kind = Kind::PlayerDisqualified(v1::PlayerDisqualified { reason });
-    event(hunt, player, kind)
+    of_kind(hunt, player, kind)
 }
 
 /// Returns the event by which a player answers a clue.
@@ -87,7 +92,7 @@ pub fn clue_attempted(hunt: &str, player: &str, clue: &str, answer: &str) -> v1:
         clue: clue.to_owned(),
         answer: answer.to_owned(),
     });
-    event(hunt, player, kind)
+    of_kind(hunt, player, kind)
 }
 
 /// Returns the event by which a player claims a treasure.
@@ -95,7 +100,7 @@ pub fn clue_attempted(hunt: &str, player: &str, clue: &str, answer: &str) -> v1:
 pub fn treasure_claimed(hunt: &str, player: &str, treasure: &str) -> v1::Event {
     let treasure = treasure.to_owned();
     let kind = Kind::TreasureClaimed(v1::TreasureClaimed { treasure });
-    event(hunt, player, kind)
+    of_kind(hunt, player, kind)
 }
 
 /// Returns the event by which a player takes a hint.
@@ -105,7 +110,7 @@ pub fn hint_taken(hunt: &str, player: &str, clue: &str, hint: &str) -> v1::Event
         clue: clue.to_owned(),
         hint: hint.to_owned(),
     });
-    event(hunt, player, kind)
+    of_kind(hunt, player, kind)
 }
 
 /// Returns an event with a payload of the program's own, which the cluster does not
@@ -116,7 +121,7 @@ pub fn custom(hunt: &str, player: &str, r#type: &str, payload: impl Into<Bytes>)
         r#type: r#type.to_owned(),
         payload: payload.into(),
     });
-    event(hunt, player, kind)
+    of_kind(hunt, player, kind)
 }
 
 /// Returns the event that announces a text to all players. It is about a clue, or about the
@@ -127,7 +132,14 @@ pub fn announced(hunt: &str, clue: &str, text: &str) -> v1::Event {
         clue: clue.to_owned(),
         text: text.to_owned(),
     });
-    event(hunt, "", kind)
+    of_kind(hunt, "", kind)
+}
+
+/// Returns the event that hides a player from the scoreboard and the public, or ends that.
+#[must_use]
+pub fn player_visibility_changed(hunt: &str, player: &str, hidden: bool) -> v1::Event {
+    let kind = Kind::PlayerVisibilityChanged(v1::PlayerVisibilityChanged { hidden });
+    of_kind(hunt, player, kind)
 }
 
 /// Returns the expectation that the hunt has no event yet.
@@ -145,5 +157,14 @@ pub fn expect_revision(hunt: &str, revision: u64) -> v1::ExpectedRevision {
     v1::ExpectedRevision {
         hunt: hunt.to_owned(),
         expected: Some(v1::expected_revision::Expected::Exactly(revision)),
+    }
+}
+
+/// Returns the expectation that the hunt has this state revision, which custom events leave alone.
+#[must_use]
+pub fn expect_state_revision(hunt: &str, revision: u64) -> v1::ExpectedRevision {
+    v1::ExpectedRevision {
+        hunt: hunt.to_owned(),
+        expected: Some(v1::expected_revision::Expected::StateExactly(revision)),
     }
 }

@@ -44,6 +44,7 @@ pub mod event;
 mod groups;
 pub mod limits;
 mod options;
+mod past;
 mod read;
 mod routing;
 mod status;

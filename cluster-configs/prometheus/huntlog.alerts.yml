@@ -462,6 +462,16 @@ groups:
           description: "Their handlers hang. They lose nothing if they resume at the offset that they were told. Find the handler that stops for 30 seconds or more."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#subscribers_dropped
+      - alert: HuntlogFoldsRefused
+        expr: 'increase(huntlog_folds_refused_total[10m]) > 0'
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Questions about the past of hunts were refused"
+          description: "Moments, histories and what-ifs fail, because too many wait or a hunt is too large. Appends and reads of the present go on. Find the caller that asks. Spread its questions over the nodes, and let a slider fetch one history instead of many moments."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#folds_refused
       - alert: HuntlogNearLimit
         expr: 'huntlog:limit_used:ratio{what!~".*_bytes"} > 0.8'
         for: 5m

@@ -19,6 +19,7 @@ mod middlebox;
 mod names;
 mod network;
 mod node;
+pub mod past;
 pub mod run;
 mod secrets;
 pub mod sim;

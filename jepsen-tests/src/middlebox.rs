@@ -297,6 +297,7 @@ fn is_stream(path: &str) -> bool {
     [
         "/AppendStream",
         "/Work",
+        "/GetScoreboardHistory",
         "/InstallSnapshot",
         "/Read",
         "/Subscribe",

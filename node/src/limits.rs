@@ -134,9 +134,10 @@ pub const HUNT_BYTES_MAX: usize = DEFINITION_BYTES_MAX
 /// because clients count them to find the next page.
 pub const SCOREBOARD_BYTES_MAX: usize = SCOREBOARD_ROWS_MAX * SCOREBOARD_ROW_BYTES_MAX
     + huntlog_machine::limits::CLUES_MAX * CLUE_STATS_BYTES_MAX;
-/// Maximum size of a player's state in a response. In the worst case it lists every clue and
-/// every treasure.
+/// Maximum size of a player's state in a response. In the worst case it lists every clue with
+/// a lockout, and every treasure.
 pub const PLAYER_BYTES_MAX: usize = TEXT_BYTES_MAX
+    + huntlog_machine::limits::CLUES_MAX * (ID_FIELD_BYTES + 20)
     + SCOREBOARD_ROW_BYTES_MAX
     + (huntlog_machine::limits::CLUES_MAX + huntlog_machine::limits::TREASURES_MAX)
         * ID_FIELD_BYTES;
@@ -649,6 +650,46 @@ pub const SCRUB_START_DELAY: Duration = Duration::from_secs(10);
 pub const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
 const _: () = assert!(huntlog_storage::limits::SCRUB_STEP_BYTES < SCRUB_BYTES_PER_SECOND);
+
+// --- The past of hunts ------------------------------------------------------
+
+/// Maximum number of folds that run at once. The machine's `FOLD_CHANGES_MAX` and
+/// `FOLD_STATE_BYTES_MAX` bound each of them.
+pub const FOLDS_MAX: usize = 2;
+/// Maximum number of questions about the past that wait for a turn to fold.
+pub const FOLDS_WAITING_MAX: usize = 64;
+/// Maximum size of the records, or of the entries, that a fold reads ahead.
+pub const FOLD_READ_BYTES_MAX: usize = 256 * KIB;
+/// Maximum memory of the checkpoints of all hunts, counted as if they shared nothing.
+pub const CHECKPOINTS_BYTES_MAX: u64 = 64 << 20;
+/// Maximum number of histories of scoreboards under way. Each holds a folded hunt.
+pub const HISTORIES_MAX: usize = 8;
+/// Maximum number of frames of a history by count or by interval.
+pub const HISTORY_FRAMES_MAX: u64 = 1_000;
+/// The number of frames of a history that asks for none.
+pub const HISTORY_FRAMES_DEFAULT: u64 = 100;
+/// Maximum number of a frame's rows from the top, and also of players that are followed.
+pub const HISTORY_ROWS_MAX: usize = 100;
+/// The number of rows from the top in a history that asks for none.
+pub const HISTORY_ROWS_DEFAULT: usize = 10;
+/// The number of a frame's marks beyond which solves are left out. Other marks have twice the room.
+pub const FRAME_SOLVES_MAX: usize = 256;
+/// Maximum number of changed ranks that a what-if lists.
+pub const WHAT_IF_RANKS_MAX: usize = 2_000;
+/// Maximum size of the events that a what-if lists.
+pub const WHAT_IF_EVENTS_BYTES_MAX: usize = 2 * MIB;
+
+// A what-if's events fit into a batch, and its answer into a message. A listed outcome has two ids
+// and the beginning of an answer. The matrix has at most 28 by 28 outcomes of each kind of event.
+const _: () = {
+    use huntlog_machine::limits::{AMENDMENT_EVENTS_MAX, WHAT_IF_ANSWER_BYTES_MAX};
+    assert!(
+        AMENDMENT_EVENTS_MAX <= BATCH_EVENTS_MAX && WHAT_IF_EVENTS_BYTES_MAX <= BATCH_BYTES_MAX
+    );
+    let outcomes = PAGE_ITEMS_MAX * (2 * ID_FIELD_BYTES + WHAT_IF_ANSWER_BYTES_MAX + 64);
+    let (ranks, matrix) = (WHAT_IF_RANKS_MAX * (ID_FIELD_BYTES + 64), 25 * 28 * 28 * 32);
+    assert!(WHAT_IF_EVENTS_BYTES_MAX + outcomes + ranks + matrix + 64 * KIB <= ANSWER_BYTES_MAX);
+};
 
 // --- Configuration ----------------------------------------------------------
 

@@ -19,7 +19,7 @@ use crate::v1;
 
 /// The most memory that the messages within an append may take once decoded, in bytes. No
 /// valid append reaches this limit.
-pub const DECODED_BYTES_MAX: usize = 64 << 20;
+pub const DECODED_BYTES_MAX: usize = 96 << 20;
 
 /// Prost's codec, except that it refuses an append whose decoded size is above
 /// [`DECODED_BYTES_MAX`].

@@ -109,6 +109,15 @@ impl Arguments {
         ) {
             options.answer_timeout = CHANGE_ANSWER_TIMEOUT;
         }
+        // A fold that is cut short would only begin again.
+        if matches!(
+            self.command,
+            Command::Hunt(
+                HuntCommand::History(_) | HuntCommand::Whatif { .. } | HuntCommand::Amend(_)
+            )
+        ) {
+            options.answer_timeout = options.timeout;
+        }
         options
     }
 }
@@ -118,7 +127,7 @@ pub(crate) enum Command {
     /// Append, read and follow events.
     #[command(subcommand)]
     Event(EventCommand),
-    /// Create, control and show hunts.
+    /// Create, control, show and correct hunts.
     #[command(subcommand)]
     Hunt(HuntCommand),
     /// Register, remove and show players.

@@ -10,6 +10,7 @@ mod group;
 mod input;
 mod load;
 mod output;
+mod past;
 mod progress;
 mod security;
 mod time;

@@ -89,6 +89,7 @@ async fn what_cannot_be_read_is_refused_at_once() {
         partition: 0,
         hunt: "none".to_owned(),
         consistency: None,
+        ..Default::default()
     };
     let error = client.hunt(request).await.expect_err("unknown");
     assert!(matches!(error, CallError::Refused(r) if r.reason == ErrorReason::NotFound));

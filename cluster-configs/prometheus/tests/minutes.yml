@@ -653,6 +653,22 @@ tests:
       - expr: group(max_over_time(ALERTS{alertname="HuntlogSubscribersDropped", alertstate="firing"}[15m]))
         eval_time: 15m
         exp_samples: []
+  - name: folds_refused fires when the count rises
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_folds_refused_total{job="huntlog", instance="n1"}', values: 0 0 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogFoldsRefused", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: folds_refused is quiet when it rose long ago
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_folds_refused_total{job="huntlog", instance="n1"}', values: 7+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogFoldsRefused", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
   - name: log_lines_dropped fires when the count rises
     interval: 15s
     input_series:

@@ -98,11 +98,23 @@ pub enum Bug {
     LookAheadNotReadAgain,
     /// The index of topics leaves out the effects.
     EffectsNotIndexed,
+    /// A moment given by time leaves out the entries of exactly that time.
+    TimeBoundExclusive,
+    /// A fold misses the last of a run of entries in a hunt's list of changes.
+    ChangesOneShort,
+    /// A fold leaves out the events of the clock.
+    ClockLeftOutOfFold,
+    /// A checkpoint after an entry is used as the state before that entry.
+    CheckpointOneEntryEarly,
+    /// A what-if leaves out the rejected events.
+    RejectedLeftOutOfWhatIf,
+    /// A credit breaks ties by its own offset, not by the attempt's.
+    CreditAtOwnOffset,
 }
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 46] = [
         Self::AcknowledgeBeforeSync,
         Self::NoDedup,
         Self::SnapshotWithoutSessions,
@@ -143,6 +155,12 @@ impl Bug {
         Self::AcksDespiteRefusal,
         Self::LookAheadNotReadAgain,
         Self::EffectsNotIndexed,
+        Self::TimeBoundExclusive,
+        Self::ChangesOneShort,
+        Self::ClockLeftOutOfFold,
+        Self::CheckpointOneEntryEarly,
+        Self::RejectedLeftOutOfWhatIf,
+        Self::CreditAtOwnOffset,
     ];
 
     /// Returns the bug's name on a command line.
@@ -189,6 +207,12 @@ impl Bug {
             Self::AcksDespiteRefusal => "acks-despite-refusal",
             Self::LookAheadNotReadAgain => "look-ahead-not-read-again",
             Self::EffectsNotIndexed => "effects-not-indexed",
+            Self::TimeBoundExclusive => "time-bound-exclusive",
+            Self::ChangesOneShort => "changes-one-short",
+            Self::ClockLeftOutOfFold => "clock-left-out-of-fold",
+            Self::CheckpointOneEntryEarly => "checkpoint-one-entry-early",
+            Self::RejectedLeftOutOfWhatIf => "rejected-left-out-of-what-if",
+            Self::CreditAtOwnOffset => "credit-at-own-offset",
         }
     }
 }

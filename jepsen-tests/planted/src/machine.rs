@@ -191,3 +191,49 @@ pub fn effects_not_indexed(effects: &mut impl Iterator) {
         effects.for_each(drop);
     }
 }
+
+/// Moves the time of a moment a millisecond back.
+#[inline]
+pub fn time_bound_exclusive(time_ms: &mut u64) {
+    if is_planted(Bug::TimeBoundExclusive) {
+        *time_ms = time_ms.saturating_sub(1);
+    }
+}
+
+/// Drops the last of several entries that a fold reads together.
+#[inline]
+pub fn changes_one_short(indexes: &mut Vec<u64>) {
+    if is_planted(Bug::ChangesOneShort) && indexes.len() > 1 {
+        indexes.pop();
+    }
+}
+
+/// Returns whether a fold skips an event.
+#[inline]
+#[must_use]
+pub fn clock_left_out_of_fold(is_of_clock: bool) -> bool {
+    is_planted(Bug::ClockLeftOutOfFold) && is_of_clock
+}
+
+/// Moves a checkpoint one entry back.
+#[inline]
+pub fn checkpoint_one_entry_early(next_index: &mut u64) {
+    if is_planted(Bug::CheckpointOneEntryEarly) {
+        *next_index = next_index.saturating_sub(1);
+    }
+}
+
+/// Returns whether a what-if skips an event.
+#[inline]
+#[must_use]
+pub fn rejected_left_out_of_what_if(is_rejected: bool) -> bool {
+    is_planted(Bug::RejectedLeftOutOfWhatIf) && is_rejected
+}
+
+/// Replaces the offset of a credited attempt with the credit's own.
+#[inline]
+pub fn credit_at_own_offset(offset: &mut u64, own: u64) {
+    if is_planted(Bug::CreditAtOwnOffset) {
+        *offset = own;
+    }
+}

@@ -46,6 +46,10 @@ pub(super) struct Coverage {
     pub(super) unlocked_by_name: u64,
     /// Correct answers that unlocked too many clues to name, so that some are only counted.
     pub(super) unlocked_by_number: u64,
+    /// Scoreboards of past moments that were checked.
+    pub(super) moments: u64,
+    /// Scoreboards after an amendment that were checked.
+    pub(super) amendments: u64,
     /// Reads and subscriptions of offsets that retention had deleted.
     pub(super) given_up: u64,
     /// Accepted batches that need a raised feature level.
@@ -155,6 +159,8 @@ impl Coverage {
             ("claims", self.claims),
             ("unlocked_by_name", self.unlocked_by_name),
             ("unlocked_by_number", self.unlocked_by_number),
+            ("moments", self.moments),
+            ("amendments", self.amendments),
             ("given_up", self.given_up),
             ("announced", self.announced),
             ("levels_refused", self.levels_refused),

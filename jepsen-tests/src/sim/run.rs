@@ -490,14 +490,16 @@ impl Stages {
             };
             self.world.add_client(group, Arc::new(claimer));
         }
-        // Skip this client in worlds that forget sessions: its session could evict another
+        // Skip these clients in worlds that forget sessions: their sessions could evict another
         // client's.
-        if !forgets
-            && !self.world.setup.has_few_sessions()
-            && self.random.one_in(6 * u64::from(partitions))
-        {
+        let has_room = !forgets && !self.world.setup.has_few_sessions();
+        if has_room && self.random.one_in(6 * u64::from(partitions)) {
             let disk = Mutex::new(clients::UnlockerDisk::new(self.own()));
             self.world.add_client(group, Arc::new(Unlocker { disk }));
+        }
+        if has_room && self.random.one_in(2 * u64::from(partitions)) {
+            let historian = clients::Historian::new(self.own());
+            self.world.add_client(group, Arc::new(historian));
         }
     }
 
@@ -512,6 +514,13 @@ impl Stages {
     /// Heals every fault, and checks that the cluster recovers.
     fn recover(&mut self) {
         self.nemesis.heal(&mut self.world);
+        // A leader that was added later does not know the level at which the cluster was formed.
+        if self.scenario.is_some()
+            && self.world.setup.upgraded_from.is_none()
+            && self.world.common().coverage.lock().members_added > 0
+        {
+            self.world.operator().order(clients::Order::Finalize);
+        }
         self.world.phase.send_replace(Phase::Healed);
         self.scenario.iter().for_each(|scenario| scenario.heal());
         let answered = |world: &mut World| {

@@ -501,6 +501,7 @@ async fn reads_answer_what_is_there_and_name_what_is_not() {
                 partition: 0,
                 hunt: HUNT.into(),
                 consistency: None,
+                ..Default::default()
             })
             .await
             .expect("found")
@@ -559,6 +560,7 @@ async fn reads_answer_what_is_there_and_name_what_is_not() {
             partition: 0,
             hunt: "atlantis".into(),
             consistency: None,
+            ..Default::default()
         })
         .await
         .expect_err("no such hunt");
@@ -570,6 +572,7 @@ async fn reads_answer_what_is_there_and_name_what_is_not() {
             hunt: HUNT.into(),
             player: "eve".into(),
             consistency: None,
+            ..Default::default()
         })
         .await
         .expect_err("no such player");

@@ -132,6 +132,7 @@ async fn clocks_apart(library: &Path, shift: &str) {
                     partition: 0,
                     hunt: id.to_owned(),
                     consistency: None,
+                    ..Default::default()
                 };
                 let hunt = hunts.clone().get_hunt(request).await.ok()?.into_inner();
                 let state = hunt.hunt?.state();

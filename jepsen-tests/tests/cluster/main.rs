@@ -15,6 +15,7 @@ mod members;
 mod monitoring;
 mod openssl;
 mod partitions;
+mod past;
 mod paused_nodes;
 mod power_loss;
 mod python_client;

@@ -25,7 +25,7 @@ pub struct Identity {
     pub hunts: Scope,
     /// The sessions that the identity may use. Opening a session fences its earlier producer.
     pub sessions: Scope,
-    /// Whether it may act as an organiser: create and steer hunts, announce, disqualify.
+    /// Whether it may act as an organiser: create, steer and correct hunts, announce, disqualify.
     pub lifecycle: bool,
     /// Whether it sees the answers that players typed, and the hashes of the right ones.
     pub answers: bool,
@@ -134,6 +134,9 @@ pub enum Forbidden {
     /// The event is one that only organisers send.
     #[error("needs `lifecycle = true` for this kind of event")]
     Lifecycle,
+    /// The request would reveal answers.
+    #[error("needs `answers = true` for this method")]
+    Answers,
 }
 
 impl Forbidden {
@@ -145,6 +148,7 @@ impl Forbidden {
             Self::Hunt(_) => "hunts",
             Self::Session(_) => "sessions",
             Self::Lifecycle => "lifecycle",
+            Self::Answers => "answers",
         }
     }
 
@@ -153,7 +157,7 @@ impl Forbidden {
     pub fn scope(&self) -> Option<&str> {
         match self {
             Self::Hunt(id) | Self::Session(id) => Some(id),
-            Self::Method(_) | Self::Lifecycle => None,
+            Self::Method(_) | Self::Lifecycle | Self::Answers => None,
         }
     }
 }

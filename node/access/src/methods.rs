@@ -59,8 +59,10 @@ pub const METHODS: &[(&str, Permission)] = &[
     ("huntlog.v1.HuntService/GetHunt", Watch),
     ("huntlog.v1.HuntService/GetPlayer", Read),
     ("huntlog.v1.HuntService/GetScoreboard", Watch),
+    ("huntlog.v1.HuntService/GetScoreboardHistory", Read),
     ("huntlog.v1.HuntService/ListHunts", Read),
     ("huntlog.v1.HuntService/LocateHunt", Connect),
+    ("huntlog.v1.HuntService/WhatIf", Read),
 ];
 
 /// A role of an identity. An identity can have several, and `admin` implies no other.

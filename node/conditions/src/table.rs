@@ -409,6 +409,14 @@ conditions! {
         next_step: "Find the handler that stops for 30 seconds or more.",
         command: "ss --tcp --processes dst {address}",
     }
+    FoldsRefused = "folds_refused", Warning {
+        meaning: "Questions about the past of hunts were refused",
+        impact: "Moments, histories and what-ifs fail, because too many wait or a hunt is too \
+            large. Appends and reads of the present go on.",
+        next_step: "Find the caller that asks. Spread its questions over the nodes, and let a \
+            slider fetch one history instead of many moments.",
+        command: "huntctl top",
+    }
     NearLimit = "near_limit", Warning {
         meaning: "Sessions, hunts, subscribers, reads or connections are near their limit",
         impact: "At the limit new ones are refused, or displace idle ones.",

@@ -106,7 +106,15 @@ fn guesses(criterion: &mut Criterion) {
         .collect();
     let registrations = players.iter().map(|player| {
         let display_name = player.clone();
-        event(0, player, EventKind::PlayerRegistered { display_name })
+        event(
+            0,
+            player,
+            EventKind::PlayerRegistered {
+                display_name,
+                hidden: false,
+                early_by_ms: 0,
+            },
+        )
     });
     let registered = encode_batch(&batch(&session, epoch, 1, registrations.collect()));
     let entry = fed.entry(&[registered]);

@@ -12,18 +12,21 @@ use crate::codec::event::{EventRef, KindRef};
 use crate::codec::runs::RunWriter;
 use crate::effect::Effects;
 use crate::groups::{Decision, GroupChange, GroupCommand, Stale};
+use crate::history::changes::Judged;
 use crate::history::record::RecordWriter;
 use crate::hunt::{Hunt, Position, Rules, UnlockedNames};
-use crate::level::RELEASE_0_5;
+use crate::level::{RELEASE_0_5, RELEASE_0_6};
 use crate::names::Names;
 use crate::outcome::StoredOutcome;
+use crate::reject::Rejection;
 use crate::sessions::{
     Admission, Opened, Opening, RESULT_BYTES, SessionIndex, SessionTable, StoredResult,
 };
 use crate::topics::TopicSet;
 use crate::workflow::{self, Step};
 use crate::{
-    BatchOutcome, BatchResult, CommandResult, EventType, Limits, LogId, Refusal, RejectReason, View,
+    BatchOutcome, BatchResult, CommandResult, EventType, ExpectedRevision, Limits, LogId, Refusal,
+    RejectReason, View,
 };
 
 const VALIDATED: &str = "the entry is validated before it is applied";
@@ -114,6 +117,9 @@ impl TouchedHunt {
 
 impl<'e> Application<'_, 'e> {
     pub(crate) fn run(mut self) -> Vec<CommandResult> {
+        if self.is_counted() {
+            self.scratch.record.repeat_changes(self.bytes.len());
+        }
         self.advance_time();
         self.fire_due();
         self.look_up_hunts();
@@ -126,6 +132,23 @@ impl<'e> Application<'_, 'e> {
                 .add_entry(self.log_id.index, self.scratch.topics);
         }
         results
+    }
+
+    fn is_counted(&self) -> bool {
+        self.view
+            .counted_from
+            .is_some_and(|first| first <= self.log_id.index)
+    }
+
+    /// Returns the position of the next event, in a hunt that is at `revision`.
+    fn position(&self, revision: u64) -> Position {
+        Position {
+            offset: self.view.end_offset,
+            revision: revision + 1,
+            time_ms: self.view.time_ms,
+            rejected_position: 0,
+            is_counted: self.is_counted(),
+        }
     }
 
     fn sessions(&mut self) -> SessionTable<'_> {
@@ -143,18 +166,26 @@ impl<'e> Application<'_, 'e> {
         self.sessions().elapse(elapsed_ms);
     }
 
-    /// Starts and ends the hunts that are due, ordered by time and hunt id.
+    /// Applies the events that the clock brings, ordered by time and hunt id.
     fn fire_due(&mut self) {
         let is_indexed = self.view.topics.covers(self.log_id.index);
-        while let Some(slot) = self.view.hunts.first_due(self.view.time_ms) {
-            let effects = &mut self.scratch.effects;
+        while let Some(slot) = self.view.hunts.first_due(self.view.time_ms)
+            && self.scratch.record.has_room_for_clock()
+        {
+            let at = self.position(self.view.hunts.at(slot).revision);
+            let Scratch {
+                effects,
+                names,
+                record,
+                ..
+            } = &mut *self.scratch;
             effects.clear();
+            names.level = self.view.level;
             let (id, kind, revision) = self.view.hunts.change(slot, |hunt| {
                 let (_, kind) = hunt.due().expect("it is listed as due");
-                let Step::To(state) = workflow::step(hunt.state, kind) else {
-                    unreachable!("the clock makes only legal transitions");
-                };
-                hunt.go_to(state, effects);
+                let event = EventRef::of_clock("", kind).expect("the clock has this kind");
+                let applied = hunt.apply(&event, at, &self.view.limits, names, effects);
+                applied.expect("the clock makes only legal transitions");
                 hunt.revision += 1;
                 hunt.entries.push(self.log_id.index);
                 if is_indexed {
@@ -163,8 +194,8 @@ impl<'e> Application<'_, 'e> {
                 (Arc::clone(&hunt.id), kind, hunt.revision)
             });
             self.view.end_offset += 1;
-            let record = &mut self.scratch.record;
             record.clock_event(&id, kind, revision, effects);
+            record.change(&id, at.offset, revision, Judged::Clock(kind));
             self.scratch.note_topics(kind);
         }
     }
@@ -258,6 +289,9 @@ impl<'e> Application<'_, 'e> {
                 .topics
                 .first_index
                 .get_or_insert(self.log_id.index + 1);
+        }
+        if self.view.level >= RELEASE_0_6 {
+            self.view.counted_from.get_or_insert(self.log_id.index + 1);
         }
         self.scratch.record.level(self.view.level);
         CommandResult::Level(self.view.level)
@@ -451,7 +485,13 @@ impl<'e> Application<'_, 'e> {
         (0..)
             .zip(&body.expected)
             .find_map(|(position, &(hunt, expected))| {
-                let actual = self.hunts[hunts[hunt]].revision;
+                let touched = &self.hunts[hunts[hunt]];
+                let actual = match (expected, touched.slot) {
+                    (ExpectedRevision::StateExactly(_), Some(slot)) => {
+                        self.view.hunts.at(slot).state_revision
+                    }
+                    _ => touched.revision,
+                };
                 (actual != expected.revision()).then_some((position, actual))
             })
     }
@@ -496,15 +536,21 @@ impl<'e> Application<'_, 'e> {
         // Each event is accepted or rejected individually.
         self.scratch.names.level = self.view.level;
         self.scratch.runs.clear();
-        for event in body.events {
-            let event = event.expect(VALIDATED);
+        let mut events = body.events;
+        while let Some(event) = events.next_with_bytes() {
+            let (event, bytes) = event.expect(VALIDATED);
             let index = hunts[event.hunt_index];
             let decided = if matches!(event.kind, KindRef::Custom { .. }) {
                 self.scratch.effects.clear();
-                self.hunts[index].custom
+                self.hunts[index].custom.map_err(Rejection::from)
             } else {
                 self.hunts[index].judged = true;
-                let decided = self.by_rules(index, &event);
+                let at = self.position(self.hunts[index].revision);
+                let decided = self.by_rules(index, &event, at);
+                let judged = Judged::Client(bytes, decided.err().map(|it| it.reason));
+                self.scratch
+                    .record
+                    .change(event.hunt, at.offset, at.revision, judged);
                 decided.inspect(|()| self.scratch.note_topics(event.kind.event_type()))
             };
             let scratch = &mut *self.scratch;
@@ -516,9 +562,9 @@ impl<'e> Application<'_, 'e> {
                     touched.changed = true;
                     scratch.runs.accepted(&scratch.effects);
                 }
-                Err(reason) => {
-                    scratch.runs.rejected(reason);
-                    scratch.rejected.push(reason);
+                Err(rejection) => {
+                    scratch.runs.rejected(rejection);
+                    scratch.rejected.push(rejection.reason);
                 }
             }
         }
@@ -542,29 +588,31 @@ impl<'e> Application<'_, 'e> {
 
     /// Accepts or rejects an event of any kind but `Custom`, and leaves its effects in the
     /// scratch buffers.
-    fn by_rules(&mut self, index: usize, event: &EventRef<'e>) -> Result<(), RejectReason> {
+    fn by_rules(
+        &mut self,
+        index: usize,
+        event: &EventRef<'e>,
+        at: Position,
+    ) -> Result<(), Rejection> {
         let view = &mut *self.view;
         let touched = &mut self.hunts[index];
         let Scratch { effects, names, .. } = &mut *self.scratch;
         effects.clear();
-        let at = Position {
-            offset: view.end_offset,
-            time_ms: view.time_ms,
-        };
+
         let slot = match (touched.slot, event.kind) {
             (Some(slot), _) => slot,
             (None, KindRef::HuntCreated(definition)) => {
                 let definition = definition.decode().expect(VALIDATED);
                 let rules = Rules::new(definition).map_err(|_| RejectReason::DefinitionInvalid)?;
                 if view.hunt_count() >= view.limits.hunts_max.into() {
-                    return Err(RejectReason::HuntsFull);
+                    return Err(RejectReason::HuntsFull.into());
                 }
-                let slot = view.hunts.add(Hunt::new(event.hunt.into(), rules));
+                let slot = view.hunts.add(Hunt::created(event.hunt.into(), rules, at));
                 self.hunt_names.insert(slot, |slot| view.hunts.id(slot));
                 touched.follow(slot, view.hunts.at(slot));
                 return Ok(());
             }
-            (None, _) => return Err(RejectReason::HuntUnknown),
+            (None, _) => return Err(RejectReason::HuntUnknown.into()),
         };
         view.hunts.change(slot, |hunt| {
             let decided = hunt.apply(event, at, &view.limits, names, effects);

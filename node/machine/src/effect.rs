@@ -3,9 +3,9 @@
 //! Most effects concern the clue, treasure or hint that their event names, so the
 //! encoding leaves those names out and decoding borrows them from the event.
 
-use crate::HuntState;
 use crate::codec::event::KindRef;
 use crate::codec::{DecodeError, Put, Reader};
+use crate::{EncodedRuling, HuntState};
 
 /// An effect of an accepted event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum Effect<'a> {
     ClueSolved {
         /// The clue attempted.
         clue: &'a str,
-        /// The player's place among those who solved the clue, from 1.
+        /// The player's place among those who solved the clue, from 1; 0 for a hidden player.
         rank: u32,
         /// Points given to the player.
         points: u32,
@@ -137,10 +137,12 @@ pub(crate) struct EventNames<'a> {
 impl<'a> EventNames<'a> {
     pub(crate) fn of(kind: &KindRef<'a>) -> Self {
         match *kind {
-            KindRef::ClueAttempted { clue, .. } => Self {
-                clue,
-                ..Self::default()
-            },
+            KindRef::ClueAttempted { clue, .. } | KindRef::Ruling(EncodedRuling { clue, .. }) => {
+                Self {
+                    clue,
+                    ..Self::default()
+                }
+            }
             KindRef::TreasureClaimed { treasure } => Self {
                 treasure,
                 ..Self::default()

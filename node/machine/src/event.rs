@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-use crate::level::{FIRST_LEVEL, LEVELS};
-use crate::{HuntDefinition, Timestamp};
+use crate::level::{FIRST_LEVEL, LEVELS, RELEASE_0_6};
+use crate::{HuntDefinition, Ruling, Timestamp};
 
 /// The events of one append, logged as a whole. (session, sequence) identifies the batch
 /// for ever.
@@ -29,6 +29,9 @@ pub enum ExpectedRevision {
     None,
     /// The hunt's latest revision.
     Exactly(u64),
+    /// The hunt's state revision: the number of its accepted events that are not `Custom`, counted
+    /// from feature level 6 on.
+    StateExactly(u64),
 }
 
 impl ExpectedRevision {
@@ -37,7 +40,24 @@ impl ExpectedRevision {
     pub fn revision(self) -> u64 {
         match self {
             Self::None => 0,
-            Self::Exactly(revision) => revision,
+            Self::Exactly(revision) | Self::StateExactly(revision) => revision,
+        }
+    }
+
+    /// Returns the name of the counter that is compared.
+    #[must_use]
+    pub fn counter(self) -> &'static str {
+        match self {
+            Self::None | Self::Exactly(_) => "revision",
+            Self::StateExactly(_) => "state revision",
+        }
+    }
+
+    /// Returns the lowest feature level at which a log may hold the expectation.
+    pub(crate) fn level(self) -> u32 {
+        match self {
+            Self::None | Self::Exactly(_) => FIRST_LEVEL,
+            Self::StateExactly(_) => RELEASE_0_6,
         }
     }
 }
@@ -79,6 +99,10 @@ pub enum EventKind {
     PlayerRegistered {
         /// The display name.
         display_name: String,
+        /// Whether the player is left out of the scoreboard and of all statistics.
+        hidden: bool,
+        /// A tester's head start, in milliseconds; 0 for other players.
+        early_by_ms: u64,
     },
     /// Withdraws the player from the hunt.
     PlayerWithdrawn,
@@ -120,6 +144,8 @@ pub enum EventKind {
         /// The organisers' text, for people to read.
         text: String,
     },
+    /// A decision of the organisers.
+    Ruling(Box<Ruling>),
 }
 
 impl EventKind {
@@ -127,7 +153,11 @@ impl EventKind {
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {
-            Self::HuntCreated(definition) => definition.answer_rule.level(),
+            Self::HuntCreated(definition) => definition.level(),
+            Self::PlayerRegistered { hidden: true, .. }
+            | Self::PlayerRegistered {
+                early_by_ms: 1.., ..
+            } => RELEASE_0_6,
             kind => kind.event_type().level(),
         }
     }
@@ -151,6 +181,7 @@ impl EventKind {
             Self::HintTaken { .. } => EventType::HintTaken,
             Self::Custom { .. } => EventType::Custom,
             Self::Announced { .. } => EventType::Announced,
+            Self::Ruling(ruling) => ruling.kind.event_type(),
         }
     }
 }
@@ -190,11 +221,31 @@ pub enum EventType {
     Custom = 14,
     /// [`EventKind::Announced`]
     Announced = 15,
+    /// [`RulingKind::AnswersChanged`](crate::RulingKind::AnswersChanged)
+    AnswersChanged = 16,
+    /// [`RulingKind::ClueChanged`](crate::RulingKind::ClueChanged)
+    ClueChanged = 17,
+    /// [`RulingKind::ClueCredited`](crate::RulingKind::ClueCredited)
+    ClueCredited = 18,
+    /// [`RulingKind::ClueRevoked`](crate::RulingKind::ClueRevoked)
+    ClueRevoked = 19,
+    /// [`RulingKind::PointsAdjusted`](crate::RulingKind::PointsAdjusted)
+    PointsAdjusted = 20,
+    /// [`RulingKind::AttemptsGranted`](crate::RulingKind::AttemptsGranted)
+    AttemptsGranted = 21,
+    /// [`RulingKind::PlayerVisibilityChanged`](crate::RulingKind::PlayerVisibilityChanged)
+    PlayerVisibilityChanged = 22,
+    /// [`RulingKind::ScoreboardFrozen`](crate::RulingKind::ScoreboardFrozen)
+    ScoreboardFrozen = 23,
+    /// [`RulingKind::ScoreboardThawed`](crate::RulingKind::ScoreboardThawed)
+    ScoreboardThawed = 24,
+    /// [`RulingKind::ClueReleased`](crate::RulingKind::ClueReleased)
+    ClueReleased = 25,
 }
 
 impl EventType {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 25] = [
         Self::HuntCreated,
         Self::HuntOpened,
         Self::HuntStarted,
@@ -210,6 +261,16 @@ impl EventType {
         Self::HintTaken,
         Self::Custom,
         Self::Announced,
+        Self::AnswersChanged,
+        Self::ClueChanged,
+        Self::ClueCredited,
+        Self::ClueRevoked,
+        Self::PointsAdjusted,
+        Self::AttemptsGranted,
+        Self::PlayerVisibilityChanged,
+        Self::ScoreboardFrozen,
+        Self::ScoreboardThawed,
+        Self::ClueReleased,
     ];
 
     /// Returns the lowest feature level at which a log may hold the event.
@@ -217,11 +278,12 @@ impl EventType {
     pub fn level(self) -> u32 {
         match self {
             Self::Announced => LEVELS,
+            _ if self > Self::Announced => RELEASE_0_6,
             _ => FIRST_LEVEL,
         }
     }
 
-    /// Returns the kind's number, 1 to 15.
+    /// Returns the kind's number, 1 to 25.
     #[must_use]
     pub fn number(self) -> u8 {
         self as u8
@@ -252,6 +314,16 @@ impl EventType {
             Self::HintTaken => "HintTaken",
             Self::Custom => "Custom",
             Self::Announced => "Announced",
+            Self::AnswersChanged => "AnswersChanged",
+            Self::ClueChanged => "ClueChanged",
+            Self::ClueCredited => "ClueCredited",
+            Self::ClueRevoked => "ClueRevoked",
+            Self::PointsAdjusted => "PointsAdjusted",
+            Self::AttemptsGranted => "AttemptsGranted",
+            Self::PlayerVisibilityChanged => "PlayerVisibilityChanged",
+            Self::ScoreboardFrozen => "ScoreboardFrozen",
+            Self::ScoreboardThawed => "ScoreboardThawed",
+            Self::ClueReleased => "ClueReleased",
         }
     }
 }

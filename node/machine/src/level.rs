@@ -12,6 +12,7 @@
 //! | 3 | 0.3.0 | size limits on an entry's results; comparing answers by case folding; a batch that level 2 would encode differently carries its level 2 hash, so that retries match across the upgrade |
 //! | 4 | 0.4.0 | the command that sets the number of partitions; after it, the refusal of batches that name a hunt of another partition |
 //! | 5 | 0.5.0 | consumer groups, and batches that acknowledge their deliveries; the indexes of topics and of each hunt's changes |
+//! | 6 | 0.6.0 | rulings (event types 16 to 25); lockouts, hidden players, the freeze, unlocking by time and by count; state revisions; records that repeat their entry's changes |
 //!
 //! Any change to the decisions, records or digests of apply needs a new level: the next
 //! number, a row here, and a release in [`RELEASES`].
@@ -19,13 +20,13 @@
 use std::fmt;
 
 /// The first release that reads each level, from level 1 on.
-const RELEASES: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+const RELEASES: [&str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 
 /// The level of an empty log.
 pub const FIRST_LEVEL: u32 = 1;
 
 /// The highest level that this release reads.
-pub const LATEST_LEVEL: u32 = 5;
+pub const LATEST_LEVEL: u32 = 6;
 
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 
@@ -40,6 +41,9 @@ pub const RELEASE_0_4: u32 = 4;
 
 /// The level that came with release 0.5.0.
 pub const RELEASE_0_5: u32 = 5;
+
+/// The level that came with release 0.6.0.
+pub const RELEASE_0_6: u32 = 6;
 
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.

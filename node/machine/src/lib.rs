@@ -15,7 +15,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `event`, `definition`, `answer` | the input from clients |
+//! | `event`, `ruling`, `definition`, `answer` | the input from clients |
 //! | `codec` | the encodings of entries and commands |
 //! | `workflow` | the states of a hunt and their transitions, as one table |
 //! | `hunt` | one hunt: rules, players, scoreboard, unlocked clues |
@@ -28,6 +28,7 @@
 //! | `level` | feature levels: which release reads which log |
 //! | `digest` | detection of replicas that diverge |
 //! | `history` | the records of apply's decisions, and committed events for readers |
+//! | `past` | a hunt at any moment, what-if, and amendments |
 //! | `snapshot` | the whole state as bytes, and back |
 //! | `limits` | the bounds of every table |
 
@@ -48,7 +49,9 @@ mod log;
 mod machine;
 mod names;
 mod outcome;
+pub mod past;
 mod reject;
+mod ruling;
 mod sessions;
 mod snapshot;
 mod topics;
@@ -65,19 +68,22 @@ pub use codec::batch::{
 pub use codec::definition::EncodedDefinition;
 pub use codec::entry::{Commands, EncodedCommandRef, EntryBuilder, EntryRef, Needs};
 pub use codec::event::{EventRef, KindRef};
-pub use definition::{Clue, DefinitionFault, Hint, HuntDefinition, Treasure};
+pub use definition::{
+    Clue, DefinitionFault, Hint, HuntDefinition, Lockout, RequiredCount, Treasure,
+};
 pub use digest::{Digest, DigestCheck};
 pub use effect::{Effect, EffectType, Effects};
 pub use event::{Batch, Event, EventKind, EventType, ExpectedRevision};
 pub use history::RecordHeader;
 pub use hunt::{
-    ClueStats, EntryIndex, Hunt, LastSolve, PlayerRef, PlayerStatus, Scoreboard, ScoreboardRow,
-    TreasureStats,
+    ClueStats, EntryIndex, Frozen, Hunt, LastSolve, PlayerRef, PlayerStatus, Scoreboard,
+    ScoreboardRow, TreasureStats,
 };
 pub use huntlog_ids::{LogId, NodeId, PartitionId, composed};
 pub use id::{decomposed, is_unseen};
 pub use level::{
-    FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, release_of,
+    FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6,
+    release_of,
 };
 pub use limits::Limits;
 pub use log::Timestamp;
@@ -87,6 +93,7 @@ pub use outcome::{
     SessionRefusal,
 };
 pub use reject::RejectReason;
+pub use ruling::{EncodedRuling, Ruling, RulingKind};
 pub use sessions::SessionInfo;
 pub use snapshot::RestoreError;
 pub use view::View;

@@ -145,8 +145,45 @@ pub const WINNERS_PER_FRAME_MAX: usize = 4_096;
 /// The size limit for an entry's results, including the names of all unlocked clues. Above it,
 /// the entry's record omits names. In force at feature levels 1 and 2.
 pub const RECORD_RESULTS_BYTES_MAX: usize = 8 << 20;
-/// The largest record, in bytes. It allows for the results of the entry's commands, plus a
-/// start event and an end event for every possible hunt. Each such event takes the hunt's id
-/// and about 20 bytes.
+/// The size at which an entry takes no further events of the clock; they come with the next entry.
+/// It allows for a start and an end of every possible hunt, each with the hunt's id and about 20
+/// bytes. So only releases and freezes, from feature level 6 on, can reach it.
+pub const RECORD_CLOCK_BYTES_MAX: usize =
+    2 * Limits::DEFAULT.hunts_max as usize * (ID_BYTES_MAX + 20);
+
+/// The most bytes of changes that a record repeats. If an entry has more, or if they are over half
+/// of the entry, a fold reads the entry itself.
+pub const RECORD_CHANGES_BYTES_MAX: usize = 256 << 10;
+
+/// The largest record, in bytes: the clock's events, the results of the entry's commands, and its
+/// changes.
 pub const RECORD_BYTES_MAX: usize =
-    2 * Limits::DEFAULT.hunts_max as usize * (ID_BYTES_MAX + 20) + 2 * RECORD_RESULTS_BYTES_MAX;
+    RECORD_CLOCK_BYTES_MAX + 2 * RECORD_RESULTS_BYTES_MAX + RECORD_CHANGES_BYTES_MAX;
+
+/// The most answers of a clue whose answers can be changed. Like the next limit, it decides
+/// outcomes from feature level 6 on.
+pub const CHANGED_ANSWERS_PER_CLUE_MAX: usize = 1_024;
+
+/// The number of answers, over all clues of a hunt, beyond which no change may add any.
+pub const CHANGED_ANSWERS_PER_HUNT_MAX: usize = 32_768;
+
+/// The most changes that one request about the past reads: a few seconds of one core.
+pub const FOLD_CHANGES_MAX: u64 = 2_000_000;
+
+/// The most memory of a hunt that is folded: about 8,000 players who have solved 40 clues each.
+pub const FOLD_STATE_BYTES_MAX: u64 = 32 << 20;
+
+/// The number of changes after which a fold looks whether its caller is still there.
+pub const FOLD_CHANGES_PER_POLL: u64 = 64;
+
+/// The fewest changes between two checkpoints of one fold.
+pub const CHECKPOINT_CHANGES_MIN: u64 = 1_000;
+
+/// The memory of checkpoints for each change folded. A large hunt has them less often.
+pub const CHECKPOINT_BYTES_PER_CHANGE: u64 = 512;
+
+/// The length at which a what-if cuts the answers that it lists.
+pub const WHAT_IF_ANSWER_BYTES_MAX: usize = 128;
+
+/// The most events that a what-if lists, which is one batch.
+pub const AMENDMENT_EVENTS_MAX: usize = 4_096;

@@ -9,6 +9,7 @@ use crate::codec::batch::{Body, Events};
 use crate::codec::runs::{Positioned, Run, RunReader};
 use crate::effect::{Effects, EventNames};
 use crate::groups::{GroupRefusal, Stale};
+use crate::reject::Rejection;
 use crate::{ExpectedRevision, LogId, PartitionId, RejectReason};
 
 /// The result of applying one entry.
@@ -150,7 +151,7 @@ pub enum Refusal {
     /// An expected revision does not hold. The sequence is used up: a retry gets the same
     /// answer.
     #[error(
-        "hunt {hunt} is at revision {actual}, not at {} as expected; the batch was not applied; read the hunt and decide again, under the next sequence", .expected.revision()
+        "hunt {hunt} is at {} {actual}, not at {} as expected; the batch was not applied; read the hunt and decide again, under the next sequence", .expected.counter(), .expected.revision()
     )]
     RevisionMismatch {
         /// The hunt.
@@ -262,6 +263,11 @@ pub enum EventOutcome<'a> {
     },
     /// A rule of the hunt refuses the event.
     Rejected(RejectReason),
+    /// The event is rejected as [`RejectReason::LockedOut`].
+    LockedOut {
+        /// The log time at which the lockout ends, milliseconds since 1970.
+        until_ms: u64,
+    },
 }
 
 impl BatchOutcome {
@@ -377,7 +383,13 @@ impl<'a> Iterator for Outcomes<'a> {
             } => {
                 let event = events.next()?.expect(OWN);
                 let effects = match runs.next().expect(OWN) {
-                    Run::Rejected(reason) => return Some(EventOutcome::Rejected(reason)),
+                    Run::Rejected(Rejection {
+                        reason: RejectReason::LockedOut,
+                        until_ms,
+                    }) => return Some(EventOutcome::LockedOut { until_ms }),
+                    Run::Rejected(rejection) => {
+                        return Some(EventOutcome::Rejected(rejection.reason));
+                    }
                     Run::Plain => &[],
                     Run::Effects(bytes) => bytes,
                 };
@@ -434,7 +446,7 @@ mod tests {
         };
         let mut runs = RunWriter::default();
         runs.plain();
-        runs.rejected(RejectReason::HuntOver);
+        runs.rejected(RejectReason::HuntOver.into());
         let mut encoded = Vec::new();
         encoded.put_varint(7);
         encoded.put_len(1);

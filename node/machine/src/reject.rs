@@ -12,7 +12,7 @@ macro_rules! reject_reasons {
 
         impl RejectReason {
             /// Every reason, in the order of their numbers.
-            pub const ALL: [Self; 23] = [$(Self::$name,)*];
+            pub const ALL: [Self; 25] = [$(Self::$name,)*];
 
             /// Returns the name in the wire contract, without the prefix.
             #[must_use]
@@ -72,10 +72,14 @@ reject_reasons! {
     HuntOver = 22 "HUNT_OVER",
     /// The partition has its maximum number of hunts.
     HuntsFull = 23 "HUNTS_FULL",
+    /// The player has to wait after wrong attempts at the clue.
+    LockedOut = 24 "LOCKED_OUT",
+    /// The player has not solved the clue.
+    ClueNotSolved = 25 "CLUE_NOT_SOLVED",
 }
 
 impl RejectReason {
-    /// Returns the reason's number, 1 to 23.
+    /// Returns the reason's number, 1 to 25.
     #[must_use]
     pub fn number(self) -> u8 {
         self as u8
@@ -85,5 +89,29 @@ impl RejectReason {
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
+    }
+}
+
+/// The refusal of an event by the rules of its hunt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Rejection {
+    pub(crate) reason: RejectReason,
+    /// The log time at which a lockout ends; 0 for other reasons.
+    pub(crate) until_ms: u64,
+}
+
+impl Rejection {
+    pub(crate) fn locked_out(until_ms: u64) -> Self {
+        let reason = RejectReason::LockedOut;
+        Self { reason, until_ms }
+    }
+}
+
+impl From<RejectReason> for Rejection {
+    fn from(reason: RejectReason) -> Self {
+        Self {
+            reason,
+            until_ms: 0,
+        }
     }
 }

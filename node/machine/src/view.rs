@@ -11,8 +11,7 @@ use crate::names::Names;
 use crate::sessions::{SessionInfo, Sessions};
 use crate::topics::Topics;
 use crate::{
-    Digest, DigestCheck, EntryIndex, Hunt, Limits, LogId, PartitionId, PlayerRef, Scoreboard,
-    ScoreboardRow,
+    Digest, DigestCheck, Hunt, Limits, LogId, PartitionId, PlayerRef, Scoreboard, ScoreboardRow,
 };
 
 /// The state at one log index. A clone is cheap and shares the parts that do not change,
@@ -31,6 +30,8 @@ pub struct View {
     pub(crate) sessions: Sessions,
     pub(crate) groups: Groups,
     pub(crate) topics: Topics,
+    /// The first entry of feature level 6, from which hunts count their changes.
+    pub(crate) counted_from: Option<u64>,
     pub(crate) digests: Digests,
     /// The limits. They are part of the state because they affect the outcomes of later
     /// entries.
@@ -50,6 +51,7 @@ impl View {
             sessions: Sessions::default(),
             groups: Groups::default(),
             topics: Topics::default(),
+            counted_from: None,
             digests: Digests::default(),
             limits,
         }
@@ -199,12 +201,6 @@ impl View {
     pub fn groups(&self) -> impl Iterator<Item = &Arc<ConsumerGroup>> {
         self.groups.by_name.values()
     }
-
-    /// Returns the log indexes of the entries that added events to a hunt.
-    #[must_use]
-    pub fn hunt_entries(&self, hunt: &str) -> Option<&EntryIndex> {
-        Some(self.hunt(hunt)?.entries())
-    }
 }
 
 /// All hunts, in the order of their creation, and by id.
@@ -242,12 +238,12 @@ impl Hunts {
     /// Changes a hunt, and updates its time in `due`.
     pub(crate) fn change<T>(&mut self, slot: u32, change: impl FnOnce(&mut Hunt) -> T) -> T {
         let hunt = Arc::make_mut(&mut self.slots[slot as usize]);
-        let before = hunt.state;
+
         let due_before = hunt.due();
         let result = change(hunt);
-        if hunt.state != before {
+        let due = hunt.due();
+        if due != due_before {
             let id = Arc::clone(&hunt.id);
-            let due = hunt.due();
             if let Some((due_ms, _)) = due_before {
                 self.due.remove(&(due_ms, Arc::clone(&id)));
             }

@@ -95,9 +95,10 @@ const EXISTS: Step = Step::Refuse(RejectReason::HuntExists);
 /// creates it in DRAFT, everything else is refused as HUNT_UNKNOWN.
 ///
 /// Position reports, chat (`Custom`) and announcements are useful before the start, so
-/// they are accepted in any state until the hunt is over.
+/// they are accepted in any state until the hunt is over. Corrections are accepted after the
+/// finish too, which is when most mistakes come to light. A tester plays in OPEN as in RUNNING.
 #[rustfmt::skip]
-const TABLE: [(EventType, [Step; 6]); 15] = [
+const TABLE: [(EventType, [Step; 6]); 25] = [
     //                              DRAFT          OPEN           RUNNING        PAUSED         FINISHED CANCELLED
     (EventType::HuntCreated,        [EXISTS,        EXISTS,        EXISTS,        EXISTS,        EXISTS,  EXISTS]),
     (EventType::HuntOpened,         [To(Open),      WRONG,         WRONG,         WRONG,         OVER,    OVER]),
@@ -114,6 +115,16 @@ const TABLE: [(EventType, [Step; 6]); 15] = [
     (EventType::HintTaken,          [IDLE,          IDLE,          Stay,          IDLE,          OVER,    OVER]),
     (EventType::Custom,             [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
     (EventType::Announced,          [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
+    (EventType::AnswersChanged,     [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::ClueChanged,        [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::ClueCredited,       [IDLE,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::ClueRevoked,        [IDLE,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::PointsAdjusted,     [IDLE,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::AttemptsGranted,    [IDLE,          Stay,          Stay,          Stay,          OVER,    OVER]),
+    (EventType::PlayerVisibilityChanged, [Stay,          Stay,          Stay,          Stay,          Stay,    Stay]),
+    (EventType::ScoreboardFrozen,   [IDLE,          IDLE,          Stay,          Stay,          OVER,    OVER]),
+    (EventType::ScoreboardThawed,   [WRONG,         WRONG,         Stay,          Stay,          Stay,    Stay]),
+    (EventType::ClueReleased,       [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
 ];
 
 /// The scheduled events. Each row has the field of the hunt's definition that gives the due
@@ -195,7 +206,10 @@ mod tests {
     fn nothing_leaves_an_end() {
         for state in [Finished, Cancelled] {
             for kind in EventType::ALL {
-                assert!(matches!(step(state, kind), Step::Refuse(_)));
+                // Only rulings are accepted there.
+                let is_ruling = kind.number() >= EventType::AnswersChanged.number();
+                let step = step(state, kind);
+                assert!(matches!(step, Step::Refuse(_)) || (is_ruling && step == Stay));
             }
             assert_eq!(awaited(state), None);
         }

@@ -9,6 +9,7 @@ use crate::limits;
 use crate::partition::{AdminError, ReadEventsError, ReadIndexError, WriteError};
 use crate::wire::InvalidRequest;
 use huntlog_machine::groups::GroupRefusal;
+use huntlog_machine::past::PastError;
 use huntlog_machine::{Refusal, SessionRefusal};
 use huntlog_raft::{NodeId, PartitionId};
 
@@ -136,6 +137,21 @@ pub(crate) enum ApiError {
         hunt: String,
         /// The player.
         player: String,
+    },
+    /// The past of a hunt cannot be told.
+    #[error(transparent)]
+    Past(#[from] PastError<ReadEventsError>),
+    /// This node lacks the history that a question about the past needs, but another may have it.
+    #[error("this node does not keep that part of the hunt's history; another member may")]
+    PastElsewhere,
+    /// A moment names an offset of another partition than the hunt's.
+    #[error(
+        "the moment is one of another partition: `{hunt}` belongs to partition {partition} of {partitions}"
+    )]
+    MomentNotHere {
+        hunt: String,
+        partition: PartitionId,
+        partitions: u32,
     },
     /// The state machine refuses a change of a group.
     #[error("group `{group}`: {refusal}")]
@@ -298,6 +314,10 @@ pub(crate) enum Resource {
     Answers,
     /// The workers of one group.
     GroupWorkers,
+    /// Requests about the past that wait for a fold.
+    Folds,
+    /// `GetScoreboardHistory` streams.
+    Histories,
 }
 
 impl Resource {
@@ -313,7 +333,9 @@ impl Resource {
             ),
             Self::PartitionShare => "one partition's appends may hold no more of a connection or a stream than they leave free".to_owned(),
             Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
-            Self::Watchers => format!(
+            Self::Folds => format!("{} questions about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
+Self::Histories => format!("this node is sending {} histories of scoreboards, its limit", limits::HISTORIES_MAX),
+Self::Watchers => format!(
                 "this node takes {} watchers of the cluster, and {} on one connection",
                 limits::CLUSTER_WATCHERS_MAX,
                 limits::CLUSTER_WATCHERS_PER_CONNECTION_MAX

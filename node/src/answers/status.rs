@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 
 use huntlog_machine::groups::GroupRefusal;
+use huntlog_machine::past::{PastError, Point};
 use huntlog_machine::{Refusal, SessionRefusal};
 use huntlog_proto::v1::Disposition;
 use huntlog_proto::{ERROR_DOMAIN, v1};
@@ -86,6 +87,15 @@ impl ApiError {
 
     fn message(&self, row: &Row, operation: Operation) -> String {
         let mut message = self.to_string();
+        // The machine has no calendar.
+        if let Self::Past(
+            PastError::Future { present: point }
+            | PastError::BeforeCreation { earliest: point }
+            | PastError::NotKept { earliest: point },
+        ) = self
+        {
+            message = format!("{message} ({})", precise_time(point.time_ms));
+        }
         if self.tells_all() {
             return message;
         }
@@ -327,25 +337,25 @@ impl Told {
                 table::FORWARDED_ELSEWHERE.into()
             }
             // Reads, deadlines and resource limits.
-            ApiError::KeptElsewhere { .. } => table::KEPT_ELSEWHERE.into(),
+            ApiError::KeptElsewhere { .. } | ApiError::PastElsewhere => {
+                table::KEPT_ELSEWHERE.into()
+            }
+            ApiError::Past(error) => Self::past(error),
+            ApiError::MomentNotHere {
+                hunt,
+                partition,
+                partitions,
+            } => Self {
+                row: table::MOMENT_NOT_HERE,
+                ..Self::not_here(hunt, *partition, *partitions)
+            },
             ApiError::HolderLost { .. } => table::HOLDER_LOST.into(),
             ApiError::Deadline => table::DEADLINE.into(),
             ApiError::ReadIndex(error) => Self::read_index(error),
             ApiError::Behind { asked, end } => {
                 table::BEHIND.with("expected", asked).with("actual", end)
             }
-            ApiError::ReadEvents(error) => match error {
-                ReadEventsError::BeforeHistory { asked, earliest } => table::BEFORE_HISTORY
-                    .with("asked", asked)
-                    .with("earliest", earliest),
-                ReadEventsError::NoRecord { .. } | ReadEventsError::Storage(_) => {
-                    table::NOT_READABLE.into()
-                }
-                ReadEventsError::Decode { .. } | ReadEventsError::Format(_) => {
-                    table::DAMAGED.into()
-                }
-                ReadEventsError::Interrupted(_) => table::NODE_FAILED.into(),
-            },
+            ApiError::ReadEvents(error) => Self::read_events(error),
             ApiError::BeyondEnd { asked, end } => {
                 table::BEYOND_END.with("asked", asked).with("end", end)
             }
@@ -455,6 +465,52 @@ impl Told {
         }
     }
 
+    fn read_events(error: &ReadEventsError) -> Self {
+        match error {
+            ReadEventsError::BeforeHistory { asked, earliest } => table::BEFORE_HISTORY
+                .with("asked", asked)
+                .with("earliest", earliest),
+            ReadEventsError::NoRecord { .. } | ReadEventsError::Storage(_) => {
+                table::NOT_READABLE.into()
+            }
+            ReadEventsError::Decode { .. } | ReadEventsError::Format(_) => table::DAMAGED.into(),
+            ReadEventsError::Interrupted(_) => table::NODE_FAILED.into(),
+        }
+    }
+
+    fn past(error: &PastError<ReadEventsError>) -> Self {
+        let nearest = |row: Row, why: &str, point: &Point| {
+            row.with("why", why)
+                .with("offset", point.end_offset)
+                .with("revision", point.revision)
+                .with("time", precise_time(point.time_ms))
+        };
+        match error {
+            PastError::Future { present } => nearest(table::MOMENT_IN_FUTURE, "future", present),
+            PastError::BeforeCreation { earliest } => {
+                nearest(table::MOMENT_TOO_EARLY, "before_creation", earliest)
+                    .with("earliest", earliest.end_offset)
+            }
+            PastError::NotKept { earliest } => {
+                nearest(table::MOMENT_TOO_EARLY, "not_kept", earliest)
+                    .with("earliest", earliest.end_offset)
+            }
+            PastError::TooLarge {
+                changes,
+                state_bytes,
+                bounds,
+            } => table::HUNT_TOO_LARGE
+                .with("changes", changes)
+                .with("state_bytes", state_bytes)
+                .with("changes_max", bounds.changes_max)
+                .with("state_bytes_max", bounds.state_bytes_max),
+            PastError::Definition(_) => table::INVALID.into(),
+            PastError::Abandoned => table::DEADLINE.into(),
+            PastError::Damaged { .. } => table::DAMAGED.into(),
+            PastError::Archive(error) => Self::read_events(error),
+        }
+    }
+
     fn read_index(error: &ReadIndexError) -> Self {
         match error {
             ReadIndexError::NoLeader => table::NO_LEADER_TO_READ.into(),
@@ -553,6 +609,11 @@ impl Told {
             MemberError::Unfinished { .. } => table::UNFINISHED.into(),
         }
     }
+}
+
+/// Formats a log time as RFC 3339, with its milliseconds.
+fn precise_time(time_ms: u64) -> String {
+    crate::wire::timestamp_of_ms(time_ms).to_string()
 }
 
 /// Joins node ids with commas.

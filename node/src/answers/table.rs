@@ -108,6 +108,12 @@ table! {
     DAMAGED: Damaged, DataLoss, NOT, NEVER, "use another node, and replace this one's data";
     STALLED: Stalled, ResourceExhausted, NOT, OVERLOAD, "resume at `next_offset`, and take messages faster";
 
+    // The past of a hunt.
+    MOMENT_IN_FUTURE: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or an earlier one";
+    MOMENT_TOO_EARLY: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or a later one; a what-if needs the history from the creation on";
+    MOMENT_NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "name an offset of that partition, a revision or a time";
+    HUNT_TOO_LARGE: HuntTooLarge, ResourceExhausted, NOT, NEVER, "name an earlier moment, or read the hunt's events and fold them yourself";
+
     // An operator's requests about leadership, snapshots and time.
     NO_VOTER: Invalid, InvalidArgument, NOT, NEVER, "name a voter, or none";
     NODE_DRAINED: NodeDrained, FailedPrecondition, NOT, NEVER, "name another, or take that node back into service first";

@@ -361,7 +361,7 @@ async fn partition_status(partition: &Partition, health: &HealthState) -> v1::Pa
         durable_log_index: log.durable_index().unwrap_or(0),
         committed_log_index: progress.committed.map_or(0, |id| id.index),
         applied_log_index: view.last_applied().map_or(0, |id| id.index),
-        snapshot_log_index: progress.snapshot_log_index.unwrap_or(0),
+        snapshot_log_index: partition.snapshot_log_index().unwrap_or(0),
         first_log_index: log.history_start(),
         end_offset: view.end_offset(),
         log_time: Some(timestamp_of_ms(view.time_ms())),

@@ -17,7 +17,7 @@ use crate::gate::{
     is_from_huntlog,
 };
 use crate::limits;
-use crate::partition::{HistoryElsewhere, Partition, ReadEventsError};
+use crate::partition::{HistoryElsewhere, Partition, ReadEventsError, Replica};
 use crate::wire::Sight;
 use huntlog_raft::Purpose;
 
@@ -28,6 +28,12 @@ pub(super) enum StreamKind {
     Read { max_events: u64 },
     /// A subscription, which is closed when this node is drained.
     Subscription,
+}
+
+/// A node that has the events of a partition, and this node's own replica of it.
+pub(super) struct Holder {
+    node: RemoteNode,
+    replica: Arc<Replica>,
 }
 
 /// Finds another node to read from, if `error` says that this node no longer has the
@@ -44,14 +50,15 @@ pub(super) fn holder(
     call: &Call,
     own_copy: bool,
     error: ReadEventsError,
-) -> Result<RemoteNode, ApiError> {
+) -> Result<Holder, ApiError> {
     let ReadEventsError::BeforeHistory { asked, earliest } = error else {
         return Err(error.into());
     };
     match partition.history_elsewhere(asked) {
-        HistoryElsewhere::At { id, node } if !call.forwarded && !own_copy => {
-            Ok(RemoteNode { id, node })
-        }
+        HistoryElsewhere::At { id, node } if !call.forwarded && !own_copy => Ok(Holder {
+            node: RemoteNode { id, node },
+            replica: partition.replica().clone(),
+        }),
         HistoryElsewhere::Nowhere { earliest: others } => Err(ReadEventsError::BeforeHistory {
             asked,
             earliest: others.map_or(earliest, |others| others.min(earliest)),
@@ -71,7 +78,7 @@ pub(super) fn holder(
 /// reached in time.
 pub(super) async fn forward_read<Q, F>(
     context: &Arc<NodeContext>,
-    holder: RemoteNode,
+    holder: Holder,
     call: Call,
     from_offset: u64,
     kind: StreamKind,
@@ -81,6 +88,10 @@ pub(super) async fn forward_read<Q, F>(
 where
     F: Future<Output = Result<Response<Streaming<Page>>, Status>>,
 {
+    let Holder {
+        node: holder,
+        replica,
+    } = holder;
     let refused = |error: ApiError| error.into_status(Operation::Read);
     let place = context.reserve_forwarded_read().map_err(refused)?;
     // Reads and writes are forwarded on separate connections, so that a slow reader does
@@ -106,7 +117,7 @@ where
     tokio::spawn(async move {
         let sight = Sight::of(&call.caller.identity);
         let ended = tokio::select! {
-            ended = pass_on(&mut pages, &delivery, sight, kind) => ended.map_err(|status| failure(&holder, status)),
+            ended = pass_on(&mut pages, &delivery, sight, &replica, kind) => ended.map_err(|status| failure(&holder, status)),
             () = watch.abandoned() => return,
             () = context.drained(), if kind == StreamKind::Subscription => Err(refused(context.why_draining())),
         };
@@ -122,6 +133,7 @@ async fn pass_on(
     pages: &mut Streaming<Page>,
     delivery: &Delivery,
     sight: Sight<'_>,
+    replica: &Replica,
     kind: StreamKind,
 ) -> Result<(), Status> {
     let mut wanted = match kind {
@@ -132,6 +144,18 @@ async fn pass_on(
         && let Some(mut page) = pages.message().await?
     {
         if !sight.is_whole() {
+            // This node's own state has to tell whether the page's events are frozen or hidden.
+            let mut view = None;
+            if sight.is_public() {
+                let mut marks = replica.tail().watch();
+                drop(
+                    marks
+                        .wait_for(|mark| mark.end_offset >= page.head.next_offset)
+                        .await,
+                );
+                view = Some(replica.machine().view().clone());
+            }
+            let sight = sight.within(view.as_ref());
             let events = page.events.take().decode();
             for event in events.map_err(|error| Status::internal(error.to_string()))? {
                 if wanted == 0 {
@@ -154,7 +178,7 @@ async fn pass_on(
 }
 
 /// Returns the client's status for an error from `holder` or from the connection to it.
-fn failure(holder: &RemoteNode, status: Status) -> Status {
+pub(super) fn failure(holder: &RemoteNode, status: Status) -> Status {
     if is_from_huntlog(&status) {
         let details = status.details().to_vec().into();
         return Status::with_details(status.code(), status.message(), details);

@@ -9,13 +9,15 @@ use huntlog_proto::v1::hunt_service_server::HuntService;
 use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
+use super::history::{HistoryStream, start_history};
+use super::past::{self, Answered, Seen};
 use super::reading::read_view;
 use crate::answers::{ApiError, Operation};
 use crate::gate::{Call, NodeContext};
 use crate::limits;
 use crate::wire::{
     InvalidRequest, ReadLevel, Sight, clue_stats_to_proto, consistency_from_proto, fill_page,
-    find_hunt, find_player, hunt_id, hunt_to_proto, merge_by_id, page, page_size_within, player_id,
+    find_player, hunt_id, hunt_to_proto, merge_by_id, page, page_size_within, player_id,
     player_to_proto, row_to_proto, summary_to_proto,
 };
 
@@ -51,18 +53,25 @@ impl HuntApi {
 
     async fn hunt(
         &self,
-        request: v1::GetHuntRequest,
-        call: Call,
-    ) -> Result<v1::GetHuntResponse, ApiError> {
+        request: &v1::GetHuntRequest,
+        call: &Call,
+    ) -> Answered<v1::GetHuntResponse> {
         hunt_id(&request.hunt)?;
         call.caller.check_hunt(&request.hunt, "hunt")?;
         let partition = self.route_query(&request.hunt, request.partition)?;
-        let (view, as_of) = read_view(&self.context, partition, request.consistency, &call).await?;
-        let hunt = find_hunt(&view, &request.hunt).ok_or(ApiError::HuntUnknown(request.hunt))?;
-        let mut hunt = hunt_to_proto(hunt);
-        Sight::of(&call.caller.identity).redact_definition(&mut hunt.definition);
+        let Seen { hunt, as_of, .. } = past::see(
+            &self.context,
+            partition,
+            &request.hunt,
+            request.at,
+            request.consistency,
+            call,
+        )
+        .await?;
+        let mut answer = hunt_to_proto(&hunt);
+        Sight::of(&call.caller.identity).redact_hunt(&hunt, &mut answer);
         Ok(v1::GetHuntResponse {
-            hunt: Some(hunt),
+            hunt: Some(answer),
             as_of: Some(as_of),
         })
     }
@@ -112,39 +121,54 @@ impl HuntApi {
 
     async fn player(
         &self,
-        request: v1::GetPlayerRequest,
-        call: Call,
-    ) -> Result<v1::GetPlayerResponse, ApiError> {
+        request: &v1::GetPlayerRequest,
+        call: &Call,
+    ) -> Answered<v1::GetPlayerResponse> {
         player_id(&request.hunt, &request.player)?;
         call.caller.check_hunt(&request.hunt, "hunt")?;
         let partition = self.route_query(&request.hunt, request.partition)?;
-        let (view, as_of) = read_view(&self.context, partition, request.consistency, &call).await?;
-        let Some(hunt) = find_hunt(&view, &request.hunt) else {
-            return Err(ApiError::HuntUnknown(request.hunt));
-        };
-        let Some(player) = find_player(hunt, &request.player) else {
-            return Err(ApiError::PlayerUnknown {
-                hunt: request.hunt,
-                player: request.player,
-            });
-        };
+        let Seen {
+            hunt,
+            as_of,
+            time_ms,
+        } = past::see(
+            &self.context,
+            partition,
+            &request.hunt,
+            request.at,
+            request.consistency,
+            call,
+        )
+        .await?;
+        let player =
+            find_player(&hunt, &request.player).ok_or_else(|| ApiError::PlayerUnknown {
+                hunt: request.hunt.clone(),
+                player: request.player.clone(),
+            })?;
         Ok(v1::GetPlayerResponse {
-            player: Some(player_to_proto(player)),
+            player: Some(player_to_proto(player, time_ms)),
             as_of: Some(as_of),
         })
     }
 
     async fn scoreboard(
         &self,
-        request: v1::GetScoreboardRequest,
-        call: Call,
-    ) -> Result<v1::GetScoreboardResponse, ApiError> {
+        request: &v1::GetScoreboardRequest,
+        call: &Call,
+    ) -> Answered<v1::GetScoreboardResponse> {
         hunt_id(&request.hunt)?;
         call.caller.check_hunt(&request.hunt, "hunt")?;
         let size = page_size_within(request.page_size, limits::SCOREBOARD_ROWS_MAX)?;
         let partition = self.route_query(&request.hunt, request.partition)?;
-        let (view, as_of) = read_view(&self.context, partition, request.consistency, &call).await?;
-        let hunt = find_hunt(&view, &request.hunt).ok_or(ApiError::HuntUnknown(request.hunt))?;
+        let Seen { hunt, as_of, .. } = past::see(
+            &self.context,
+            partition,
+            &request.hunt,
+            request.at,
+            request.consistency,
+            call,
+        )
+        .await?;
         let scoreboard = hunt.scoreboard(request.skip, size);
         Ok(v1::GetScoreboardResponse {
             rows: scoreboard.rows.iter().map(row_to_proto).collect(),
@@ -152,6 +176,13 @@ impl HuntApi {
             clues: hunt.clue_stats().map(clue_stats_to_proto).collect(),
             as_of: Some(as_of),
         })
+    }
+
+    /// Checks the hunt of a request that names no partition, and returns the hunt's.
+    fn admit(&self, hunt: &str, call: &Call) -> Result<PartitionId, ApiError> {
+        hunt_id(hunt)?;
+        call.caller.check_hunt(hunt, "hunt")?;
+        self.route_query(hunt, 0)
     }
 }
 
@@ -169,7 +200,66 @@ impl HuntService for HuntApi {
         request: Request<v1::GetHuntRequest>,
     ) -> Result<Response<v1::GetHuntResponse>, Status> {
         let call = Call::of(&request);
-        answer(self.hunt(request.into_inner(), call).await)
+        let answered = self.hunt(request.get_ref(), &call).await;
+        past::answer_or_forward(
+            &self.context,
+            answered,
+            &call,
+            request,
+            async |mut holder, request| {
+                let mut answer = holder.client.get_hunt(request).await?;
+                if let Some(hunt) = &mut answer.get_mut().hunt {
+                    Sight::of(&call.caller.identity).redact_definition(&mut hunt.definition);
+                }
+                Ok(answer)
+            },
+        )
+        .await
+    }
+
+    type GetScoreboardHistoryStream = HistoryStream;
+
+    async fn get_scoreboard_history(
+        &self,
+        request: Request<v1::GetScoreboardHistoryRequest>,
+    ) -> Result<Response<HistoryStream>, Status> {
+        let call = Call::of(&request);
+        let started = async {
+            let partition = self.admit(&request.get_ref().hunt, &call)?;
+            start_history(&self.context, partition, request.get_ref(), &call).await
+        }
+        .await;
+        past::answer_or_forward(
+            &self.context,
+            started,
+            &call,
+            request,
+            async |mut holder, request| {
+                let frames = holder.client.get_scoreboard_history(request).await?;
+                Ok(frames.map(|frames| holder.relay(frames)))
+            },
+        )
+        .await
+    }
+
+    async fn what_if(
+        &self,
+        request: Request<v1::WhatIfRequest>,
+    ) -> Result<Response<v1::WhatIfResponse>, Status> {
+        let call = Call::of(&request);
+        let answered = async {
+            let partition = self.admit(&request.get_ref().hunt, &call)?;
+            past::what_if(&self.context, partition, request.get_ref().clone(), &call).await
+        }
+        .await;
+        past::answer_or_forward(
+            &self.context,
+            answered,
+            &call,
+            request,
+            async |mut holder, request| holder.client.what_if(request).await,
+        )
+        .await
     }
 
     async fn list_hunts(
@@ -192,7 +282,15 @@ impl HuntService for HuntApi {
         request: Request<v1::GetPlayerRequest>,
     ) -> Result<Response<v1::GetPlayerResponse>, Status> {
         let call = Call::of(&request);
-        answer(self.player(request.into_inner(), call).await)
+        let answered = self.player(request.get_ref(), &call).await;
+        past::answer_or_forward(
+            &self.context,
+            answered,
+            &call,
+            request,
+            async |mut holder, request| holder.client.get_player(request).await,
+        )
+        .await
     }
 
     async fn get_scoreboard(
@@ -200,6 +298,14 @@ impl HuntService for HuntApi {
         request: Request<v1::GetScoreboardRequest>,
     ) -> Result<Response<v1::GetScoreboardResponse>, Status> {
         let call = Call::of(&request);
-        answer(self.scoreboard(request.into_inner(), call).await)
+        let answered = self.scoreboard(request.get_ref(), &call).await;
+        past::answer_or_forward(
+            &self.context,
+            answered,
+            &call,
+            request,
+            async |mut holder, request| holder.client.get_scoreboard(request).await,
+        )
+        .await
     }
 }

@@ -13,9 +13,11 @@ mod event_service;
 mod forward_read;
 mod group_service;
 mod health_service;
+mod history;
 mod hunt_service;
 mod member_calls;
 mod page_sender;
+mod past;
 mod reading;
 mod work_stream;
 

@@ -170,7 +170,10 @@ impl PageSender {
         if self.permit.is_none() {
             self.permit = Some(self.budget.reserve(&self.delivery).await?);
         }
-        let (batch, sight) = (&mut self.batch, Sight::of(&self.identity));
+        let sight = Sight::of(&self.identity);
+        // The view is taken after `end`, so it has applied every event that is read.
+        let view = sight.is_public().then(|| self.reader.view());
+        let (batch, sight) = (&mut self.batch, sight.within(view.as_ref()));
         let reached = self
             .reader
             .next_chunk(end, |index, event| batch.add(sight, index, event))

@@ -12,12 +12,10 @@ use huntlog_raft::PartitionId;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 
-use super::forward_read::holder;
+use super::forward_read::{Holder, holder};
 use super::page_sender::{Interruption, PageSender};
 use crate::answers::{ApiError, Operation, Resource};
-use crate::gate::{
-    Call, DeliveryStream, DeliveryWatch, NodeContext, RemoteNode, Stopped, delivery,
-};
+use crate::gate::{Call, DeliveryStream, DeliveryWatch, NodeContext, Stopped, delivery};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
 use crate::telemetry::Metrics;
 use crate::wire::{
@@ -70,6 +68,7 @@ pub(super) async fn read_view(
         offset: view.end_offset(),
         time: Some(timestamp_of_ms(view.time_ms())),
         staleness,
+        ..v1::AsOf::default()
     };
     Ok((view, as_of))
 }
@@ -97,7 +96,7 @@ pub(super) enum Begun<Q> {
     /// This node no longer has the requested events, but another node does.
     Elsewhere {
         /// The node that has the events.
-        holder: RemoteNode,
+        holder: Holder,
         /// The first offset wanted.
         from_offset: u64,
         /// The client's request.

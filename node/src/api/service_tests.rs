@@ -677,6 +677,7 @@ async fn hunts_are_answered_and_what_is_missing_is_named() {
         "p",
         v1::event::Kind::PlayerRegistered(v1::PlayerRegistered {
             display_name: "Foxes".to_owned(),
+            ..Default::default()
         }),
     );
     let opened = event("h", "", v1::event::Kind::HuntOpened(v1::HuntOpened {}));
@@ -694,6 +695,7 @@ async fn hunts_are_answered_and_what_is_missing_is_named() {
             partition: 0,
             hunt: "h".to_owned(),
             consistency: None,
+            ..Default::default()
         })
         .await
         .expect("found")
@@ -734,6 +736,7 @@ async fn hunts_are_answered_and_what_is_missing_is_named() {
                 hunt: hunt.to_owned(),
                 player: player.to_owned(),
                 consistency: None,
+                ..Default::default()
             })
             .await
             .map(|answer| answer.into_inner().player.expect("it"))

@@ -108,6 +108,7 @@ async fn what_is_taken_without_limits_below_level_3_is_answered_at_it() {
     let epoch = cluster.open("s", 1).await.epoch;
     let registered = v1::PlayerRegistered {
         display_name: "x".repeat(2 * limits::TEXT_BYTES_MAX),
+        ..Default::default()
     };
     let kind = v1::event::Kind::PlayerRegistered(registered);
     let opened = event("h", "", v1::event::Kind::HuntOpened(v1::HuntOpened {}));

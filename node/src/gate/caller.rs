@@ -129,6 +129,22 @@ impl Caller {
             .try_for_each(|hunt| self.check_hunt(hunt, "attach.group"))
     }
 
+    /// Checks that the caller may ask about the past, in which players were not yet hidden.
+    pub(crate) fn check_past(&self) -> Result<(), ApiError> {
+        let may_read = self.identity.check_permission(Permission::Read);
+        may_read
+            .map(drop)
+            .map_err(|lack| self.forbid(lack, Some("at".to_owned())))
+    }
+
+    /// Checks that the caller may see answers.
+    pub(crate) fn check_answers(&self) -> Result<(), ApiError> {
+        match self.identity.answers {
+            true => Ok(()),
+            false => Err(self.forbid(Forbidden::Answers, None)),
+        }
+    }
+
     /// Checks that the caller may append all of `batch`.
     pub(crate) fn check_batch(&self, batch: &v1::Batch) -> Result<(), ApiError> {
         check_scopes(&self.identity, batch).map_err(|(lack, field)| self.forbid(lack, Some(field)))

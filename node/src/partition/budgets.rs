@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 
 use super::activity::Activity;
 use super::keep::SnapshotTurns;
-use super::read::Tails;
+use super::read::{Folds, Tails};
 use crate::limits;
 
 /// The budgets of one node. Clones share them.
@@ -23,6 +23,7 @@ pub struct Budgets {
     /// The active partitions, which limit each other's entries in flight.
     pub(super) activity: Arc<Activity>,
     pub(super) snapshots: Arc<SnapshotTurns>,
+    pub(super) folds: Arc<Folds>,
 }
 
 impl Default for Budgets {
@@ -34,6 +35,7 @@ impl Default for Budgets {
             entries_kept: permits(limits::ENTRIES_KEPT_BYTES_MAX),
             activity: Arc::default(),
             snapshots: Arc::default(),
+            folds: Arc::default(),
         }
     }
 }

@@ -43,7 +43,8 @@ pub(crate) use keep::{RederiveError, Retention, SnapshotEvery, SnapshotTaken};
 pub(crate) use lead::{Contradiction, Lead, QuorumContradicts, turn_of};
 pub(crate) use quorum_contact::QuorumContact;
 pub(crate) use read::{
-    AppliedMark, EventReader, Flow, HistoryElsewhere, ReadEventsError, ReadIndexError,
+    AppliedMark, EventReader, Flow, Folds, HistoryElsewhere, LogArchive, ReadEventsError,
+    ReadIndexError, Work,
 };
 pub(crate) use replica::Replica;
 pub(crate) use write::{
@@ -498,6 +499,28 @@ impl Partition {
     /// When the log cannot be read.
     pub async fn earliest_offset(&self) -> Result<u64, ReadEventsError> {
         read::earliest_offset(&self.replica).await
+    }
+
+    /// Returns the node's means for questions about the past.
+    pub(crate) fn folds(&self) -> &Folds {
+        &self.replica.budgets.folds
+    }
+
+    /// Opens the stored log for a question about the past of `hunt`.
+    pub(crate) fn archive(&self, hunt: &str, uses_cache: bool) -> LogArchive {
+        LogArchive::new(
+            self.replica.clone(),
+            self.storage.snapshots(),
+            hunt,
+            uses_cache,
+        )
+    }
+
+    /// Returns the last log index that the newest snapshot on disk covers. Raft's own figure lags
+    /// while a peer's snapshot is installed, when the log before it is gone already.
+    pub(crate) fn snapshot_log_index(&self) -> Option<u64> {
+        let newest = self.storage.snapshots().newest(self.id);
+        newest.map(|info| info.log_id.index)
     }
 
     /// Records how far back the history of another member reaches.

@@ -99,6 +99,9 @@ metric_set! {
             "From forwarding a request to the leader to its answer or failure";
         digests_uncomparable: Counter = "digests_uncomparable",
             "Digests of the leader that are too old, or too new, to be compared here";
+        fold_seconds: Seconds = "fold" in Unit::Seconds, "One turn of folding a hunt's past, without the wait for it";
+        changes_folded: Counter = "changes_folded", "Changes of hunts read for questions about the past";
+        folds_refused: Counter = "folds_refused", "Questions about the past refused because too many wait or the hunt is too large";
     }
 }
 

@@ -31,6 +31,7 @@ impl Method {
         let streams = [
             "/AppendStream",
             "/Beats",
+            "/GetScoreboardHistory",
             "/InstallSnapshot",
             "/Read",
             "/ServerReflectionInfo",

@@ -5,15 +5,16 @@ use std::fmt;
 
 use huntlog_machine::{
     Batch, EncodedCommand, Event, EventKind, EventType, ExpectedRevision, FIRST_LEVEL,
-    HuntDefinition, RELEASE_0_3, RELEASE_0_5, encode_batch,
+    HuntDefinition, RELEASE_0_3, RELEASE_0_5, RELEASE_0_6, encode_batch,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
 
-use super::definition::definition_from_proto;
+use super::definition::{definition_from_proto, is_extended};
 use super::faults::{Faults, InvalidRequest};
 use super::group::acks_from_proto;
-use super::time::timestamp_from_proto;
+use super::ruling::{is_ruling, ruling_from_proto};
+use super::time::{duration_from_proto, timestamp_from_proto};
 use crate::limits;
 
 /// A batch ready to be proposed, with the session, epoch and sequence that identify it in
@@ -71,11 +72,29 @@ pub fn level_needed(batch: &v1::Batch) -> u32 {
     let rule = |created: &v1::HuntCreated| Some(created.definition.as_ref()?.answer_rule);
     let levels = batch.events.iter().map(|event| match &event.kind {
         Some(Kind::Announced(_)) => EventType::Announced.level(),
+        Some(Kind::HuntCreated(created))
+            if created.definition.as_ref().is_some_and(is_extended) =>
+        {
+            RELEASE_0_6
+        }
+        Some(Kind::PlayerRegistered(it)) if it.hidden || it.early_by.is_some() => RELEASE_0_6,
+        Some(kind) if is_ruling(kind) => RELEASE_0_6,
         Some(Kind::HuntCreated(created)) if rule(created) > Some(1) => RELEASE_0_3,
         _ => FIRST_LEVEL,
     });
     let of_acks = (!batch.acks.is_empty()).then_some(RELEASE_0_5);
-    levels.chain(of_acks).max().unwrap_or(FIRST_LEVEL)
+    let of_state = |one: &v1::ExpectedRevision| {
+        matches!(
+            one.expected,
+            Some(v1::expected_revision::Expected::StateExactly(_))
+        )
+        .then_some(RELEASE_0_6)
+    };
+    levels
+        .chain(of_acks)
+        .chain(batch.expected_revisions.iter().filter_map(of_state))
+        .max()
+        .unwrap_or(FIRST_LEVEL)
 }
 
 /// Checks the size of each event of a request, and their total size.
@@ -185,12 +204,15 @@ fn expected_from_proto(
         use v1::expected_revision::Expected;
         match one.expected {
             Some(Expected::None(())) => revisions.push((one.hunt, ExpectedRevision::None)),
+            Some(Expected::StateExactly(revision)) => {
+                revisions.push((one.hunt, ExpectedRevision::StateExactly(revision)))
+            }
             Some(Expected::Exactly(revision)) => {
                 revisions.push((one.hunt, ExpectedRevision::Exactly(revision)));
             }
             None => faults.add(
                 format_args!("batch.expected_revisions[{position}].expected"),
-                "one of `none` and `exactly` is needed",
+                "one of `none`, `exactly` and `state_exactly` is needed",
             ),
         }
     }
@@ -244,9 +266,22 @@ fn event_from_proto(
         Some(Kind::HuntCancelled(v1::HuntCancelled { reason })) => {
             EventKind::HuntCancelled { reason }
         }
-        Some(Kind::PlayerRegistered(v1::PlayerRegistered { display_name })) => {
+        Some(Kind::PlayerRegistered(v1::PlayerRegistered {
+            display_name,
+            hidden,
+            early_by,
+        })) => {
             player_use = PlayerUse::Required;
-            EventKind::PlayerRegistered { display_name }
+            let early_by_ms = duration_from_proto(
+                early_by.unwrap_or_default(),
+                format_args!("{path}.player_registered.early_by"),
+                faults,
+            );
+            EventKind::PlayerRegistered {
+                display_name,
+                hidden,
+                early_by_ms,
+            }
         }
         Some(Kind::PlayerWithdrawn(v1::PlayerWithdrawn {})) => {
             player_use = PlayerUse::Required;
@@ -293,6 +328,13 @@ fn event_from_proto(
                 );
             }
             EventKind::Announced { clue, text }
+        }
+        Some(kind) => {
+            let (ruling, has_player) = ruling_from_proto(kind, path, faults)?;
+            if has_player {
+                player_use = PlayerUse::Required;
+            }
+            EventKind::Ruling(Box::new(ruling))
         }
     };
     // Check the player, depending on whether this kind of event has one.

@@ -76,6 +76,7 @@ fn every_kind() -> Vec<v1::Event> {
             "p",
             Kind::PlayerRegistered(v1::PlayerRegistered {
                 display_name: text("The\tFoxes"),
+                ..Default::default()
             }),
         ),
         event("p", Kind::PlayerWithdrawn(v1::PlayerWithdrawn {})),
@@ -110,6 +111,63 @@ fn every_kind() -> Vec<v1::Event> {
     ]
 }
 
+fn every_ruling() -> Vec<v1::Event> {
+    let clue = || "c".to_owned();
+    vec![
+        event(
+            "",
+            Kind::AnswersChanged(v1::AnswersChanged {
+                clue: clue(),
+                add_hashes: vec![vec![7; 32].into()],
+                ..Default::default()
+            }),
+        ),
+        event(
+            "",
+            Kind::ClueChanged(v1::ClueChanged {
+                clue: clue(),
+                points: Some(1),
+                ..Default::default()
+            }),
+        ),
+        event(
+            "p",
+            Kind::ClueCredited(v1::ClueCredited {
+                clue: clue(),
+                ..Default::default()
+            }),
+        ),
+        event(
+            "p",
+            Kind::ClueRevoked(v1::ClueRevoked {
+                clue: clue(),
+                ..Default::default()
+            }),
+        ),
+        event(
+            "p",
+            Kind::PointsAdjusted(v1::PointsAdjusted {
+                delta: -1,
+                ..Default::default()
+            }),
+        ),
+        event(
+            "p",
+            Kind::AttemptsGranted(v1::AttemptsGranted {
+                clue: clue(),
+                extra: 1,
+            }),
+        ),
+        event(
+            "p",
+            Kind::PlayerVisibilityChanged(v1::PlayerVisibilityChanged { hidden: true }),
+        ),
+        event("", Kind::ScoreboardFrozen(v1::ScoreboardFrozen {})),
+        event("", Kind::ScoreboardThawed(v1::ScoreboardThawed {})),
+        event("", Kind::ClueReleased(v1::ClueReleased { clue: clue() })),
+    ]
+}
+
 fn announced(clue: &str, text: &str) -> v1::Event {
     let (clue, text) = (clue.to_owned(), text.to_owned());
     event("", Kind::Announced(v1::Announced { clue, text }))
@@ -117,7 +175,8 @@ fn announced(clue: &str, text: &str) -> v1::Event {
 
 #[test]
 fn every_kind_of_event_is_taken_and_has_its_number() {
-    let converted = batch_from_proto(batch(every_kind())).expect("all are valid");
+    let converted =
+        batch_from_proto(batch([every_kind(), every_ruling()].concat())).expect("all are valid");
     let types: Vec<_> = converted
         .events
         .iter()

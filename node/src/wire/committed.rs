@@ -7,13 +7,14 @@
 use huntlog_machine::history::{CommittedEvent, Origin};
 use huntlog_machine::{DecodeError, EventRef, KindRef};
 use huntlog_proto::encoded::{Events, put_message};
-use huntlog_proto::v1;
+use huntlog_proto::v1::{self, event::Kind};
 use huntlog_raft::PartitionId;
 use prost::encoding::{WireType, encode_key, encode_varint, message, uint64};
 
 use super::definition::{beginning, definition_to_proto, has_long_title};
 use super::outcome::effect_to_proto;
-use super::time::{timestamp_of_ms, timestamp_to_proto};
+use super::ruling::ruling_to_proto;
+use super::time::{duration_if_any, timestamp_of_ms, timestamp_to_proto};
 use crate::limits;
 
 /// Encodes an accepted event as a [`v1::CommittedEvent`] and appends it to `events`.
@@ -28,16 +29,38 @@ pub fn encode_committed(
     committed: &CommittedEvent<'_>,
     events: &mut Events,
 ) -> Result<(), DecodeError> {
-    let (created, texts_cut) = match committed.event.kind {
+    // Rare kinds with many fields are converted to their messages.
+    let (converted, texts_cut) = match committed.event.kind {
         KindRef::HuntCreated(definition) => {
             let definition = definition.decode()?;
             let created = v1::HuntCreated {
                 definition: Some(definition_to_proto(&definition)),
             };
-            (Some(created), has_long_title(&definition))
+            (
+                Some(Kind::HuntCreated(created)),
+                has_long_title(&definition),
+            )
+        }
+        KindRef::Ruling(ruling) => (Some(ruling_to_proto(ruling.decode()?)), false),
+        KindRef::PlayerRegistered {
+            display_name,
+            hidden,
+            early_by_ms,
+        } if hidden || early_by_ms > 0 => {
+            let (display_name, early_by) = (display_name.to_owned(), duration_if_any(early_by_ms));
+            (
+                Some(Kind::PlayerRegistered(v1::PlayerRegistered {
+                    display_name,
+                    hidden,
+                    early_by,
+                })),
+                false,
+            )
         }
         KindRef::HuntCancelled { reason: text }
-        | KindRef::PlayerRegistered { display_name: text }
+        | KindRef::PlayerRegistered {
+            display_name: text, ..
+        }
         | KindRef::PlayerDisqualified { reason: text } => {
             (None, text.len() > limits::TEXT_BYTES_MAX)
         }
@@ -56,7 +79,7 @@ pub fn encode_committed(
         put_number(6, origin as u64, out);
         put_bytes(7, session.as_bytes(), out);
         put_number(8, sequence, out);
-        put_message(9, out, |out| put_event(&committed.event, created, out));
+        put_message(9, out, |out| put_event(&committed.event, converted, out));
         for effect in committed.effects {
             message::encode(10, &effect_to_proto(effect), out);
         }
@@ -65,24 +88,26 @@ pub fn encode_committed(
     Ok(())
 }
 
-/// Writes the fields of a [`v1::Event`]. If the event creates a hunt, `created` holds the
-/// converted definition.
-fn put_event(event: &EventRef<'_>, created: Option<v1::HuntCreated>, out: &mut Vec<u8>) {
+/// Writes the fields of a [`v1::Event`]. `converted` is its kind, if that has a message already.
+fn put_event(event: &EventRef<'_>, converted: Option<Kind>, out: &mut Vec<u8>) {
     put_bytes(1, event.hunt.as_bytes(), out);
     put_bytes(2, event.player.as_bytes(), out);
     if let Some(occurred_at) = event.occurred_at {
         message::encode(3, &timestamp_to_proto(occurred_at), out);
     }
+    if let Some(kind) = converted {
+        return kind.encode(out);
+    }
     // All other kinds have at most two fields, with the numbers 1 and 2.
     let (tag, first, second): (u32, &str, &[u8]) = match event.kind {
-        KindRef::HuntCreated(_) => return message::encode(10, &created.unwrap_or_default(), out),
+        KindRef::HuntCreated(_) | KindRef::Ruling(_) => unreachable!("these are converted"),
         KindRef::HuntOpened => (11, "", b""),
         KindRef::HuntStarted => (12, "", b""),
         KindRef::HuntPaused => (13, "", b""),
         KindRef::HuntResumed => (14, "", b""),
         KindRef::HuntFinished => (15, "", b""),
         KindRef::HuntCancelled { reason } => (16, beginning(reason), b""),
-        KindRef::PlayerRegistered { display_name } => (20, beginning(display_name), b""),
+        KindRef::PlayerRegistered { display_name, .. } => (20, beginning(display_name), b""),
         KindRef::PlayerWithdrawn => (21, "", b""),
         KindRef::PlayerDisqualified { reason } => (22, beginning(reason), b""),
         KindRef::ClueAttempted { clue, answer, .. } => (23, clue, answer.as_bytes()),

@@ -68,7 +68,7 @@ fn play(events: Vec<v1::Event>) -> Played {
     }
 }
 
-fn event(player: &str, kind: v1::event::Kind) -> v1::Event {
+fn event(player: &str, kind: Kind) -> v1::Event {
     v1::Event {
         hunt: "h".to_owned(),
         player: player.to_owned(),
@@ -131,6 +131,7 @@ fn whole_hunt() -> Vec<v1::Event> {
             "p",
             Kind::PlayerRegistered(v1::PlayerRegistered {
                 display_name: text("Foxes"),
+                ..Default::default()
             }),
         ),
         event("", Kind::HuntStarted(v1::HuntStarted {})),
@@ -310,7 +311,7 @@ fn readers_see_the_accepted_events_as_they_were_sent() {
         let read = read.event.as_ref().expect("every event is there");
         match (&read.kind, &sent.kind) {
             // Answers come back as hashes only.
-            (Some(v1::event::Kind::HuntCreated(read)), Some(v1::event::Kind::HuntCreated(_))) => {
+            (Some(Kind::HuntCreated(read)), Some(Kind::HuntCreated(_))) => {
                 let clues = &read.definition.as_ref().expect("kept").clues;
                 assert!(clues.iter().all(|clue| clue.answers.is_empty()));
                 assert!(clues.iter().all(|clue| clue.answer_hashes.len() == 1));
@@ -332,6 +333,7 @@ fn readers_see_hunts_that_pause_and_end() {
     };
     let other = v1::PlayerRegistered {
         display_name: "Owls".to_owned(),
+        ..Default::default()
     };
     for (after, more) in [
         (
@@ -378,7 +380,7 @@ fn readers_see_hunts_that_pause_and_end() {
 fn what_the_clock_does_has_no_session() {
     let mut scheduled = whole_hunt();
     scheduled.truncate(1);
-    if let Some(v1::event::Kind::HuntCreated(created)) = &mut scheduled[0].kind
+    if let Some(Kind::HuntCreated(created)) = &mut scheduled[0].kind
         && let Some(definition) = &mut created.definition
     {
         definition.starts_at = Some(prost_types::Timestamp {
@@ -400,7 +402,7 @@ fn what_the_clock_does_has_no_session() {
     assert_eq!((read[0].session.as_str(), read[0].sequence), ("", 0));
     assert_eq!(
         read[0].event.as_ref().and_then(|event| event.kind.clone()),
-        Some(v1::event::Kind::HuntStarted(v1::HuntStarted {}))
+        Some(Kind::HuntStarted(v1::HuntStarted {}))
     );
 }
 
@@ -419,7 +421,7 @@ fn the_state_is_answered_as_it_is() {
         })
     );
     assert_eq!(hunt.treasures[0].winners, ["p"]);
-    let player = player_to_proto(machine.view().player("h", "p").expect("registered"));
+    let player = player_to_proto(machine.view().player("h", "p").expect("registered"), 0);
     assert_eq!(player.display_name, "Foxes");
     assert_eq!(player.status(), v1::PlayerStatus::Active);
     assert_eq!(player.solved_clues, ["c1", "c2"]);

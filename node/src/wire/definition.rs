@@ -3,12 +3,17 @@
 use std::fmt;
 
 use bytes::Bytes;
-use huntlog_machine::{AnswerRule, Clue, Hint, HuntDefinition, Treasure, derived_salt};
+use huntlog_machine::{
+    AnswerRule, Clue, Hint, HuntDefinition, Lockout, RequiredCount, Treasure, derived_salt,
+};
 use huntlog_proto::v1;
 use prost::Message as _;
 
 use super::faults::Faults;
-use super::time::{timestamp_from_proto, timestamp_to_proto};
+use super::time::{
+    DURATION_MS_MAX, duration_from_proto, duration_if_any, duration_to_proto, timestamp_from_proto,
+    timestamp_to_proto,
+};
 use crate::limits;
 
 const ANSWER_HASH_BYTES: usize = 32;
@@ -38,6 +43,12 @@ pub(super) fn definition_from_proto(
     };
     let starts_at = time(definition.starts_at, "starts_at");
     let ends_at = time(definition.ends_at, "ends_at");
+    let freeze_at = time(definition.freeze_at, "freeze_at");
+    let time_per_solve_ms = duration_from_proto(
+        definition.time_per_solve.unwrap_or_default(),
+        format_args!("{path}.time_per_solve"),
+        faults,
+    );
     let answer_rule = match definition.answer_rule {
         0 => AnswerRule::default(),
         number => AnswerRule::from_number(number).unwrap_or_else(|| {
@@ -73,6 +84,8 @@ pub(super) fn definition_from_proto(
         ends_at,
         max_players: definition.max_players,
         answer_rule,
+        freeze_at,
+        time_per_solve_ms,
     };
     for fault in definition.faults() {
         faults.add(format_args!("{path}.{}", fault.path), fault.message);
@@ -110,22 +123,27 @@ fn clue_from_proto(
         }
         answer_hashes.push(rule.hash(&answer_salt, answer));
     }
-    for (position, hash) in clue.answer_hashes.iter().enumerate() {
-        let mut bytes = [0; ANSWER_HASH_BYTES];
-        if hash.len() == ANSWER_HASH_BYTES {
-            bytes.copy_from_slice(hash);
-        } else {
-            faults.add(
-                format_args!("{path}.answer_hashes[{position}]"),
-                format!(
-                    "{} bytes are given, a SHA-256 has {ANSWER_HASH_BYTES}",
-                    hash.len()
-                ),
-            );
-        }
-        answer_hashes.push(bytes);
-    }
+    answer_hashes.extend(hashes_from_proto(
+        &clue.answer_hashes,
+        format_args!("{path}.answer_hashes"),
+        faults,
+    ));
+    let mut millis = |duration, field: &str| {
+        duration_from_proto(duration, format_args!("{path}.{field}"), faults)
+    };
     Clue {
+        lockout: clue.lockout.map(|lockout| Lockout {
+            after: lockout.after,
+            initial_ms: millis(lockout.initial.unwrap_or_default(), "lockout.initial"),
+            factor: lockout.factor.max(1),
+            max_ms: lockout
+                .max
+                .map_or(DURATION_MS_MAX, |max| millis(max, "lockout.max")),
+        }),
+        unlock_after_ms: clue.unlock_after.map(|after| millis(after, "unlock_after")),
+        requires_count: clue
+            .requires_count
+            .map(|v1::RequiredCount { count, of }| RequiredCount { count, of }),
         id: clue.id,
         title: clue.title,
         requires: clue.requires,
@@ -142,6 +160,37 @@ fn clue_from_proto(
             })
             .collect(),
     }
+}
+
+/// Converts the list of hashes at `path`.
+pub(super) fn hashes_from_proto(
+    hashes: &[Bytes],
+    path: fmt::Arguments<'_>,
+    faults: &mut Faults,
+) -> Vec<[u8; ANSWER_HASH_BYTES]> {
+    let convert = |(position, hash): (usize, &Bytes)| {
+        hash[..].try_into().unwrap_or_else(|_| {
+            faults.add(
+                format_args!("{path}[{position}]"),
+                format!(
+                    "{} bytes are given, a SHA-256 has {ANSWER_HASH_BYTES}",
+                    hash.len()
+                ),
+            );
+            [0; ANSWER_HASH_BYTES]
+        })
+    };
+    hashes.iter().enumerate().map(convert).collect()
+}
+
+/// Whether a definition has a field of feature level 6.
+pub(super) fn is_extended(definition: &v1::HuntDefinition) -> bool {
+    let is_extended = |clue: &v1::Clue| {
+        clue.lockout.is_some() || clue.unlock_after.is_some() || clue.requires_count.is_some()
+    };
+    definition.freeze_at.is_some()
+        || definition.time_per_solve.is_some()
+        || definition.clues.iter().any(is_extended)
 }
 
 /// Returns the encoded size of a definition as a node sends it, with all answer hashes.
@@ -202,6 +251,8 @@ fn whole_to_proto(definition: &HuntDefinition) -> v1::HuntDefinition {
             rule => rule.number(),
         },
         answers_cut: false,
+        freeze_at: definition.freeze_at.map(timestamp_to_proto),
+        time_per_solve: duration_if_any(definition.time_per_solve_ms),
     }
 }
 
@@ -212,6 +263,17 @@ fn clue_to_proto(clue: &Clue) -> v1::Clue {
         requires: clue.requires.clone(),
         points: clue.points,
         answers: Vec::new(),
+        lockout: clue.lockout.map(|lockout| v1::Lockout {
+            after: lockout.after,
+            initial: Some(duration_to_proto(lockout.initial_ms)),
+            factor: lockout.factor,
+            max: (lockout.max_ms != DURATION_MS_MAX).then(|| duration_to_proto(lockout.max_ms)),
+        }),
+        unlock_after: clue.unlock_after_ms.map(duration_to_proto),
+        requires_count: clue
+            .requires_count
+            .clone()
+            .map(|RequiredCount { count, of }| v1::RequiredCount { count, of }),
         answer_hashes: clue
             .answer_hashes
             .iter()

@@ -201,6 +201,7 @@ impl Fan {
         for player in 0..self.players {
             let registered = v1::PlayerRegistered {
                 display_name: self.text(),
+                ..Default::default()
             };
             setup.push(event(
                 &player.to_string(),
@@ -310,7 +311,7 @@ proptest! {
         prop_assert_eq!(read + check_page(page)?, fan.players);
         // The player's state lists all open clues, even those whose names did not fit into the
         // append's answer.
-        let player = player_to_proto(replica.machine.view().player("h", "0").expect("registered"));
+        let player = player_to_proto(replica.machine.view().player("h", "0").expect("registered"), 0);
         prop_assert_eq!(player.open_clues.len(), fan.clues - fan.gates);
         let head = limits::ANSWER_HEAD_BYTES_MAX;
         prop_assert!(player.encoded_len() <= limits::PLAYER_BYTES_MAX + head);

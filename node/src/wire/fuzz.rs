@@ -56,8 +56,7 @@ prop_compose! {
             answer_hashes: hash_bytes.into_iter().map(|n| vec![7; n].into()).collect(),
             answer_salt: salt.into(),
             max_attempts,
-            hints: hints.into_iter().map(|(id, cost)| v1::Hint { id, cost }).collect(),
-        }
+            hints: hints.into_iter().map(|(id, cost)| v1::Hint { id, cost }).collect(), ..Default::default() }
     }
 }
 
@@ -105,6 +104,7 @@ fn kind() -> impl Strategy<Value = Option<Kind>> {
             Some(Kind::HuntCancelled(v1::HuntCancelled { reason: text() })),
             Some(Kind::PlayerRegistered(v1::PlayerRegistered {
                 display_name: text(),
+                ..Default::default()
             })),
             Some(Kind::PlayerWithdrawn(v1::PlayerWithdrawn {})),
             Some(Kind::PlayerDisqualified(v1::PlayerDisqualified {
@@ -123,7 +123,69 @@ fn kind() -> impl Strategy<Value = Option<Kind>> {
             }))
         }),
         (id(), id()).prop_map(|(clue, text)| Some(Kind::Announced(v1::Announced { clue, text }))),
+        (
+            id(),
+            id(),
+            time(),
+            any::<(Option<u64>, i64, u32, bool)>(),
+            0..8_usize
+        )
+            .prop_map(any_ruling),
     ]
+}
+
+type Numbers = (Option<u64>, i64, u32, bool);
+
+fn any_ruling(
+    (clue, reason, solved_at, numbers, which): (
+        String,
+        String,
+        Option<prost_types::Timestamp>,
+        Numbers,
+        usize,
+    ),
+) -> Option<Kind> {
+    let (attempt_offset, delta, number, flag) = numbers;
+    let of_amendment = flag;
+    Some(match which {
+        0 => Kind::AnswersChanged(v1::AnswersChanged {
+            clue,
+            remove_hashes: vec![reason.clone().into(); usize::from(flag)],
+            add: vec![reason],
+            ..Default::default()
+        }),
+        1 => Kind::ClueChanged(v1::ClueChanged {
+            clue,
+            points: Some(number),
+            max_attempts: flag.then_some(number),
+            of_amendment,
+        }),
+        2 => Kind::ClueCredited(v1::ClueCredited {
+            clue,
+            attempt_offset,
+            rejected_position: number,
+            solved_at,
+            without_points: flag,
+            reason,
+            of_amendment,
+        }),
+        3 => Kind::ClueRevoked(v1::ClueRevoked {
+            clue,
+            reason,
+            of_amendment,
+        }),
+        4 => Kind::PointsAdjusted(v1::PointsAdjusted {
+            delta,
+            reason,
+            of_amendment,
+        }),
+        5 => Kind::AttemptsGranted(v1::AttemptsGranted {
+            clue,
+            extra: number,
+        }),
+        6 => Kind::PlayerVisibilityChanged(v1::PlayerVisibilityChanged { hidden: flag }),
+        _ => Kind::ClueReleased(v1::ClueReleased { clue }),
+    })
 }
 
 prop_compose! {

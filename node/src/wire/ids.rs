@@ -22,6 +22,7 @@ use super::batch::{NamedCommand, batch_from_proto, check_sizes, named};
 use super::definition::answered_bytes;
 use super::faults::{Faults, InvalidRequest};
 use super::group::acks_from_proto;
+use super::ruling::{clue_of_ruling, hash_answers, is_ruling};
 use crate::limits;
 
 /// Whether a batch has nothing for [`settled_batch_command`] to check or change.
@@ -38,6 +39,7 @@ pub fn is_settled(batch: &v1::Batch) -> bool {
                     Some(Kind::TreasureClaimed(claimed)) => is_plain(&claimed.treasure),
                     Some(Kind::HintTaken(taken)) => is_plain(&taken.clue) && is_plain(&taken.hint),
                     Some(Kind::Announced(announced)) => is_plain(&announced.clue),
+                    Some(kind) if is_ruling(kind) => false,
                     _ => true,
                 }
         })
@@ -170,6 +172,14 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                 });
             }
             Some(Kind::Announced(announced)) => settle_id(&mut announced.clue, is_clue),
+            Some(kind) if is_ruling(kind) => {
+                if let Some(clue) = clue_of_ruling(kind) {
+                    settle_id(clue, is_clue);
+                }
+                if let Kind::AnswersChanged(changed) = kind {
+                    hash_answers(changed, hunt, &path, faults);
+                }
+            }
             _ => {}
         }
     }
@@ -189,7 +199,11 @@ fn check_new_id(
     }
 }
 
-fn settle_definition(definition: &mut v1::HuntDefinition, path: &str, faults: &mut Faults) {
+pub(super) fn settle_definition(
+    definition: &mut v1::HuntDefinition,
+    path: &str,
+    faults: &mut Faults,
+) {
     check_texts(definition, path, faults);
     let mut new = |id: &mut String, path: fmt::Arguments<'_>| {
         settle_id(id, |_| false);
@@ -210,7 +224,10 @@ fn settle_definition(definition: &mut v1::HuntDefinition, path: &str, faults: &m
             format_args!("{path}.treasures[{position}].id"),
         );
     }
-    let clues = definition.clues.iter_mut().map(|clue| &mut clue.requires);
+    let clues = definition.clues.iter_mut().flat_map(|clue| {
+        let counted = clue.requires_count.as_mut().map(|it| &mut it.of);
+        counted.into_iter().chain([&mut clue.requires])
+    });
     let treasures = definition.treasures.iter_mut();
     let required = clues.chain(treasures.map(|treasure| &mut treasure.requires));
     for id in required.flatten() {

@@ -262,6 +262,7 @@ fn what_was_applied_without_limits_is_told_when_it_is_repeated() {
     let mut fed = Fed::new();
     let long = v1::PlayerRegistered {
         display_name: "x".repeat(limits::TEXT_BYTES_MAX + 1),
+        ..Default::default()
     };
     let first = vec![
         created("pier", "a\u{200b}"),
@@ -377,7 +378,10 @@ fn every_text_has_a_limit() {
             "player_registered.display_name",
             1_024,
             Box::new(|display_name| {
-                let registered = v1::PlayerRegistered { display_name };
+                let registered = v1::PlayerRegistered {
+                    display_name,
+                    ..Default::default()
+                };
                 event("h", "p", Kind::PlayerRegistered(registered))
             }),
         ),

@@ -19,7 +19,9 @@ mod ids;
 mod member;
 mod outcome;
 mod page;
+mod past;
 mod rights;
+mod ruling;
 mod session;
 #[cfg(test)]
 mod sizes;
@@ -41,6 +43,10 @@ pub use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_c
 pub use member::{members_from_proto, node_from_proto};
 pub use outcome::{append_response, effect_to_proto};
 pub use page::{fill_page, merge_by_id, page, page_size_within};
+pub(crate) use past::{
+    At, Frames, HistoryRequest, as_of_point, at_from_proto, changed_definition, history_from_proto,
+    what_if_to_proto,
+};
 pub(crate) use rights::{Sight, check_scopes};
 pub use session::{open_session_command, open_session_response, session_id};
 pub use time::{time_to_accept, timestamp_of_ms};

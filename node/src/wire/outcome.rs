@@ -5,7 +5,7 @@ use huntlog_machine::{BatchOutcome, Effect, Effects, EventOutcome};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 
-use super::time::timestamp_of_ms;
+use super::time::{deadline_of_ms, timestamp_of_ms};
 use crate::limits::UNLOCKED_BYTES_PER_ANSWER;
 
 /// Builds the answer to a batch that is in the log, appended by this request or by an earlier
@@ -53,6 +53,11 @@ fn outcome_to_proto(outcome: EventOutcome<'_>, unlocked_left: &mut usize) -> v1:
         }),
         EventOutcome::Rejected(reason) => Outcome::Rejected(v1::Rejected {
             reason: reason.number().into(),
+            until: None,
+        }),
+        EventOutcome::LockedOut { until_ms } => Outcome::Rejected(v1::Rejected {
+            reason: v1::RejectReason::LockedOut.into(),
+            until: Some(deadline_of_ms(until_ms)),
         }),
     };
     v1::EventOutcome {

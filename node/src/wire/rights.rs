@@ -2,7 +2,7 @@
 
 use huntlog_access::{Forbidden, Identity, Role};
 use huntlog_machine::history::CommittedEvent;
-use huntlog_machine::{DecodeError, KindRef};
+use huntlog_machine::{DecodeError, Frozen, Hunt, KindRef, View};
 use huntlog_proto::encoded::{Events, WorkPage};
 use huntlog_proto::v1::{self, effect::Effect, event::Kind};
 use huntlog_raft::PartitionId;
@@ -60,9 +60,19 @@ fn is_of_organisers(kind: &Kind) -> bool {
         | Kind::HuntFinished(_)
         | Kind::HuntCancelled(_)
         | Kind::PlayerDisqualified(_)
-        | Kind::Announced(_) => true,
-        Kind::PlayerRegistered(_)
-        | Kind::PlayerWithdrawn(_)
+        | Kind::Announced(_)
+        | Kind::AnswersChanged(_)
+        | Kind::ClueChanged(_)
+        | Kind::ClueCredited(_)
+        | Kind::ClueRevoked(_)
+        | Kind::PointsAdjusted(_)
+        | Kind::AttemptsGranted(_)
+        | Kind::PlayerVisibilityChanged(_)
+        | Kind::ScoreboardFrozen(_)
+        | Kind::ScoreboardThawed(_)
+        | Kind::ClueReleased(_) => true,
+        Kind::PlayerRegistered(it) => it.hidden || it.early_by.is_some(),
+        Kind::PlayerWithdrawn(_)
         | Kind::ClueAttempted(_)
         | Kind::TreasureClaimed(_)
         | Kind::HintTaken(_)
@@ -78,8 +88,19 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
         Kind::ClueAttempted(_) => effects
             .iter()
             .any(|it| matches!(it.effect, Some(Effect::ClueSolved(_)))),
-        Kind::HintTaken(_) | Kind::Custom(_) => false,
-        Kind::HuntCreated(_)
+        Kind::HintTaken(_)
+        | Kind::Custom(_)
+        | Kind::AnswersChanged(_)
+        | Kind::AttemptsGranted(_)
+        | Kind::PlayerVisibilityChanged(_) => false,
+        Kind::ClueChanged(_)
+        | Kind::ClueCredited(_)
+        | Kind::ClueRevoked(_)
+        | Kind::PointsAdjusted(_)
+        | Kind::ScoreboardFrozen(_)
+        | Kind::ScoreboardThawed(_)
+        | Kind::ClueReleased(_)
+        | Kind::HuntCreated(_)
         | Kind::HuntOpened(_)
         | Kind::HuntStarted(_)
         | Kind::HuntPaused(_)
@@ -101,12 +122,53 @@ pub(crate) struct Sight<'a> {
     identity: &'a Identity,
     /// Whether the identity sees only the public view.
     public: bool,
+    /// The state that tells which players are hidden, and which hunts are frozen.
+    view: Option<&'a View>,
 }
 
 impl<'a> Sight<'a> {
     pub(crate) fn of(identity: &'a Identity) -> Self {
         let public = !identity.roles.contains(&Role::Reader);
-        Self { identity, public }
+        Self {
+            identity,
+            public,
+            view: None,
+        }
+    }
+
+    /// Whether the identity sees only the public view.
+    pub(crate) fn is_public(self) -> bool {
+        self.public
+    }
+
+    /// Returns the sight of events that `view` has applied. The public sees none without a view.
+    pub(crate) fn within(self, view: Option<&'a View>) -> Self {
+        Self { view, ..self }
+    }
+
+    /// Returns the copy that stands in for `hunt`, if the identity may not see its present.
+    pub(crate) fn frozen(self, hunt: &Hunt) -> Option<&Frozen> {
+        hunt.frozen().filter(|_| self.public)
+    }
+
+    /// Removes from `answer`, which is about `hunt`, what the identity may not see.
+    pub(crate) fn redact_hunt(self, hunt: &Hunt, answer: &mut v1::Hunt) {
+        self.redact_definition(&mut answer.definition);
+        if self.public {
+            answer.players -= hunt.hidden_player_count();
+            answer.state_revision = 0;
+        }
+    }
+
+    /// Whether an event is neither of a hidden player nor after a freeze that still lasts.
+    fn is_disclosed(self, hunt: &str, player: &str, offset: u64) -> bool {
+        let view = self.view.filter(|view| offset < view.end_offset());
+        view.and_then(|view| view.hunt(hunt)).is_some_and(|hunt| {
+            let shows = |hunt: &Hunt| hunt.player(player).is_none_or(|it| !it.is_hidden());
+            // A player who was hidden at the freeze stays so until the thaw.
+            let is_before = |frozen: &Frozen| offset < frozen.end_offset && shows(&frozen.hunt);
+            shows(hunt) && hunt.frozen().is_none_or(is_before)
+        })
     }
 
     /// Whether some events are left out.
@@ -179,14 +241,17 @@ impl<'a> Sight<'a> {
     fn redact_event(self, committed: &mut v1::CommittedEvent) -> bool {
         let Some(v1::Event {
             hunt,
+            player,
             kind: Some(kind),
             ..
         }) = &mut committed.event
         else {
             return false;
         };
-        if !self.identity.reaches_hunt(hunt) || self.public && !is_public(kind, &committed.effects)
-        {
+        let is_public = || {
+            is_public(kind, &committed.effects) && self.is_disclosed(hunt, player, committed.offset)
+        };
+        if !self.identity.reaches_hunt(hunt) || self.public && !is_public() {
             return false;
         }
         match kind {
@@ -198,7 +263,18 @@ impl<'a> Sight<'a> {
                 self.redact_definition(&mut created.definition);
                 committed.redacted = !self.identity.answers;
             }
-            Kind::PlayerDisqualified(disqualified) if self.public => disqualified.reason.clear(),
+            Kind::AnswersChanged(changed) if !self.identity.answers => {
+                (changed.add_hashes, changed.remove_hashes) = Default::default();
+                committed.redacted = true;
+            }
+            Kind::PlayerDisqualified(v1::PlayerDisqualified { reason })
+            | Kind::ClueCredited(v1::ClueCredited { reason, .. })
+            | Kind::ClueRevoked(v1::ClueRevoked { reason, .. })
+            | Kind::PointsAdjusted(v1::PointsAdjusted { reason, .. })
+                if self.public =>
+            {
+                reason.clear()
+            }
             _ => {}
         }
         if self.public {

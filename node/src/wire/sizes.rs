@@ -260,6 +260,14 @@ fn the_largest_answers_are_within_their_bounds() {
         partition: u32::MAX,
         offset: u64::MAX,
         time: Some(earliest),
+        revision: u64::MAX,
+        provisional: true,
+        frozen: true,
+        fold: Some(v1::Fold {
+            origin: i32::MAX,
+            first_log_index: u64::MAX,
+            changes: u64::MAX,
+        }),
         staleness: Some(v1::Staleness {
             since_leader_contact: Some(prost_types::Duration {
                 seconds: i64::MAX,
@@ -277,6 +285,8 @@ fn the_largest_answers_are_within_their_bounds() {
         clues: vec![clue.clone(); clues],
         treasures: vec![treasure; treasures],
         titles_cut: true,
+        state_revision: u64::MAX,
+        started_at: Some(earliest),
     };
     hunt.treasures[0].winners = names(limits::HUNT_WINNERS_MAX);
     let hunt = v1::GetHuntResponse {
@@ -294,8 +304,17 @@ fn the_largest_answers_are_within_their_bounds() {
         display_name: "x".repeat(limits::TEXT_BYTES_MAX),
         status: i32::MAX,
         row: Some(row),
-        solved_clues: names(clues),
-        open_clues: Vec::new(),
+        solved_clues: Vec::new(),
+        open_clues: names(clues),
+        hidden: true,
+        points: u64::MAX,
+        lockouts: vec![
+            v1::ClueLockout {
+                clue: name(),
+                until: Some(super::timestamp_of_ms(253_402_300_798_999))
+            };
+            clues
+        ],
         treasures: names(treasures),
         display_name_cut: true,
     };

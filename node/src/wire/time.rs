@@ -10,6 +10,8 @@ use super::faults::{Faults, InvalidRequest};
 const SECONDS_MIN: i64 = -62_135_596_800;
 /// The last second that `google.protobuf.Timestamp` allows, 9999-12-31T23:59:59Z.
 const SECONDS_MAX: i64 = 253_402_300_799;
+/// The longest time that `google.protobuf.Duration` allows.
+pub(super) const DURATION_MS_MAX: u64 = 315_576_000_000_000;
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
 
 /// Converts a client's time. For a time out of range, adds a fault and returns `None`.
@@ -68,6 +70,47 @@ pub fn timestamp_of_ms(time_ms: u64) -> prost_types::Timestamp {
         seconds: i64::try_from(time_ms / 1_000).expect("below 2^63 after the division"),
         nanos: i32::try_from(nanos).expect("nanoseconds are below 10^9"),
     }
+}
+
+/// Converts a duration to whole milliseconds. For one out of range, adds a fault and returns 0.
+pub(super) fn duration_from_proto(
+    duration: prost_types::Duration,
+    path: impl fmt::Display,
+    faults: &mut Faults,
+) -> u64 {
+    let millis = std::time::Duration::try_from(duration)
+        .ok()
+        .and_then(|it| u64::try_from(it.as_millis()).ok());
+    millis
+        .filter(|millis| *millis <= DURATION_MS_MAX)
+        .unwrap_or_else(|| {
+            faults.add(path, "the duration must be between 0 and 10,000 years");
+            0
+        })
+}
+
+/// Converts a duration in milliseconds, unless it is 0.
+pub(super) fn duration_if_any(duration_ms: u64) -> Option<prost_types::Duration> {
+    (duration_ms > 0).then(|| duration_to_proto(duration_ms))
+}
+
+pub(super) fn duration_to_proto(duration_ms: u64) -> prost_types::Duration {
+    let prost_types::Timestamp { seconds, nanos } = timestamp_of_ms(duration_ms);
+    prost_types::Duration { seconds, nanos }
+}
+
+/// Converts a log time that may be beyond the year 9999, such as the end of a lockout.
+pub(super) fn deadline_of_ms(time_ms: u64) -> prost_types::Timestamp {
+    timestamp_of_ms(time_ms.min(SECONDS_MAX.unsigned_abs() * 1_000))
+}
+
+/// Converts a client's time to the log's time, rounding down.
+pub(super) fn floor_ms(time: Timestamp) -> u64 {
+    Timestamp {
+        nanos: time.nanos - time.nanos % 1_000_000,
+        ..time
+    }
+    .due_ms()
 }
 
 #[cfg(test)]

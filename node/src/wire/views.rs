@@ -8,7 +8,7 @@ use huntlog_proto::v1;
 
 use super::definition::{beginning, definition_to_proto, has_long_title};
 use super::faults::{Faults, InvalidRequest};
-use super::time::{timestamp_of_ms, timestamp_to_proto};
+use super::time::{deadline_of_ms, timestamp_of_ms, timestamp_to_proto};
 use crate::limits;
 
 /// Checks the id of the hunt that a query is about.
@@ -47,6 +47,8 @@ pub fn hunt_to_proto(hunt: &Hunt) -> v1::Hunt {
             .map(treasure_stats_to_proto)
             .collect(),
         titles_cut: has_long_title(&definition),
+        state_revision: hunt.state_revision(),
+        started_at: hunt.started_ms().map(timestamp_of_ms),
     }
 }
 
@@ -82,8 +84,8 @@ pub(super) fn treasure_stats_to_proto(stats: TreasureStats<'_>) -> v1::TreasureS
     }
 }
 
-/// Converts a player of a hunt.
-pub fn player_to_proto(player: PlayerRef<'_>) -> v1::Player {
+/// Converts a player of a hunt, at log time `time_ms`.
+pub fn player_to_proto(player: PlayerRef<'_>, time_ms: u64) -> v1::Player {
     let status = match player.status() {
         PlayerStatus::Active => v1::PlayerStatus::Active,
         PlayerStatus::Withdrawn => v1::PlayerStatus::Withdrawn,
@@ -97,7 +99,16 @@ pub fn player_to_proto(player: PlayerRef<'_>) -> v1::Player {
         status: status.into(),
         row: player.row().as_ref().map(row_to_proto),
         solved_clues: owned(player.solved_clues()),
-        open_clues: owned(player.open_clues()),
+        open_clues: owned(player.open_clues(time_ms)),
+        hidden: player.is_hidden(),
+        points: player.points(),
+        lockouts: player
+            .lockouts(time_ms)
+            .map(|(clue, until_ms)| v1::ClueLockout {
+                clue: clue.to_owned(),
+                until: Some(deadline_of_ms(until_ms)),
+            })
+            .collect(),
         treasures: owned(player.treasures()),
     }
 }

@@ -1,11 +1,13 @@
 //! The arguments of the commands in this module.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use huntlog_client::VectorCursor;
 
-use crate::time::parse_time;
+use crate::past::args::{AmendArguments, AtArgument, ChangeArguments, HistoryArguments};
+use crate::time::{parse_duration, parse_time};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum EventCommand {
@@ -89,7 +91,11 @@ pub(crate) enum HuntCommand {
         file: PathBuf,
     },
     /// Show a hunt's state, clues and treasures.
-    Get { hunt: String },
+    Get {
+        hunt: String,
+        #[command(flatten)]
+        at: AtArgument,
+    },
     /// List all hunts.
     List,
     /// Show a hunt's partition, whether the hunt exists yet or not.
@@ -100,7 +106,27 @@ pub(crate) enum HuntCommand {
         /// The maximum number of rows to show; 0 means all.
         #[arg(long, default_value_t = 0)]
         limit: u64,
+        #[command(flatten)]
+        at: AtArgument,
     },
+    /// Show the scoreboard over time, or plot the ranks.
+    History(HistoryArguments),
+    /// Show what other answers, points, limits or times would have made of the hunt. Nothing is
+    /// written.
+    Whatif {
+        #[command(flatten)]
+        change: ChangeArguments,
+        #[command(flatten)]
+        at: AtArgument,
+    },
+    /// Show a what-if, ask, and append the corrections that bring it about.
+    Amend(AmendArguments),
+    /// Keep the public's view of the hunt as it is now.
+    Freeze { hunt: String },
+    /// Show the public the present again.
+    Thaw { hunt: String },
+    /// Unlock a clue for every player.
+    Release { hunt: String, clue: String },
     /// Open registration.
     Open { hunt: String },
     /// Start play.
@@ -122,7 +148,12 @@ pub(crate) enum HuntCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum PlayerCommand {
     /// Show a player's points, clues and treasures.
-    Get { hunt: String, player: String },
+    Get {
+        hunt: String,
+        player: String,
+        #[command(flatten)]
+        at: AtArgument,
+    },
     /// Register a player.
     Register {
         hunt: String,
@@ -130,6 +161,55 @@ pub(crate) enum PlayerCommand {
         /// The player's name for display.
         #[arg(long, default_value = "")]
         name: String,
+        /// Keep the player off the scoreboard and from the public.
+        #[arg(long)]
+        hidden: bool,
+        /// Let a tester play this long before the start, such as 48h.
+        #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+        early_by: Option<Duration>,
+    },
+    /// Take a player off the scoreboard and out of all statistics.
+    Hide { hunt: String, player: String },
+    /// Put a hidden player back.
+    Unhide { hunt: String, player: String },
+    /// Give a player more attempts at a clue, and end a lockout.
+    Grant {
+        hunt: String,
+        player: String,
+        clue: String,
+        #[arg(default_value_t = 1)]
+        attempts: u32,
+    },
+    /// Count a clue as solved by a player.
+    Credit {
+        hunt: String,
+        player: String,
+        clue: String,
+        /// The offset of the attempt that counts, which breaks ties [default: now].
+        #[arg(long, value_name = "OFFSET")]
+        attempt: Option<u64>,
+        /// Give no points for it.
+        #[arg(long)]
+        without_points: bool,
+        #[arg(long, default_value = "")]
+        reason: String,
+    },
+    /// Take a solve, and its points, from a player.
+    Revoke {
+        hunt: String,
+        player: String,
+        clue: String,
+        #[arg(long, default_value = "")]
+        reason: String,
+    },
+    /// Add points to a player's, or take some with a negative number.
+    Adjust {
+        hunt: String,
+        player: String,
+        #[arg(allow_negative_numbers = true)]
+        points: i64,
+        #[arg(long, default_value = "")]
+        reason: String,
     },
     /// Withdraw a player.
     Withdraw { hunt: String, player: String },

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use huntlog_client::proto::event::Kind;
 use huntlog_client::{Client, event, proto};
 use serde_json::{Value, json};
 
@@ -11,6 +12,7 @@ use crate::document::{self, Definition};
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{self, Format};
+use crate::past;
 use crate::security::Destination;
 use crate::time::{format_time, format_time_if};
 
@@ -29,11 +31,35 @@ pub(crate) async fn run(
             let expected = vec![event::expect_no_event(&hunt)];
             return append_one(client, format, session, vec![created], expected).await;
         }
-        HuntCommand::Get { hunt } => return get(client, format, hunt).await,
+        HuntCommand::Get { hunt, at } => {
+            let at = past::resolve(client, &hunt, at.at).await?;
+            return get(client, format, hunt, at).await;
+        }
+        HuntCommand::History(arguments) => return past::history(client, format, arguments).await,
+        HuntCommand::Whatif { change, at } => {
+            return past::what_if(client, format, change, at.at).await;
+        }
+        HuntCommand::Amend(arguments) => {
+            return past::amend(client, session, format, arguments).await;
+        }
+        HuntCommand::Freeze { hunt } => event::of_kind(
+            &hunt,
+            "",
+            Kind::ScoreboardFrozen(proto::ScoreboardFrozen {}),
+        ),
+        HuntCommand::Thaw { hunt } => event::of_kind(
+            &hunt,
+            "",
+            Kind::ScoreboardThawed(proto::ScoreboardThawed {}),
+        ),
+        HuntCommand::Release { hunt, clue } => {
+            event::of_kind(&hunt, "", Kind::ClueReleased(proto::ClueReleased { clue }))
+        }
         HuntCommand::List => return list(client, format).await,
         HuntCommand::Locate { hunt } => return locate(client, format, &hunt).await,
-        HuntCommand::Scoreboard { hunt, limit } => {
-            let (rows, last) = scoreboard(client, &hunt, limit).await?;
+        HuntCommand::Scoreboard { hunt, limit, at } => {
+            let at = past::resolve(client, &hunt, at.at).await?;
+            let (rows, last) = scoreboard(client, &hunt, limit, at).await?;
             return print_scoreboard(format, &hunt, &rows, &last);
         }
         HuntCommand::Open { hunt } => event::hunt_opened(&hunt),
@@ -46,7 +72,7 @@ pub(crate) async fn run(
     append_one(client, format, session, vec![submitted], Vec::new()).await
 }
 
-fn read_definition(path: &Path) -> Result<proto::HuntDefinition, Failure> {
+pub(crate) fn read_definition(path: &Path) -> Result<proto::HuntDefinition, Failure> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(Failure::input(&name))?;
     let fault = |words: &dyn std::fmt::Display| Failure::Usage(format!("{name}: {words}"));
@@ -74,9 +100,15 @@ async fn locate(client: &Client, format: Format, hunt: &str) -> Result<(), Failu
     }
 }
 
-async fn get(client: &Client, format: Format, hunt: String) -> Result<(), Failure> {
+async fn get(
+    client: &Client,
+    format: Format,
+    hunt: String,
+    at: Option<proto::Moment>,
+) -> Result<(), Failure> {
     let request = proto::GetHuntRequest {
         hunt,
+        at,
         ..Default::default()
     };
     let answer = client.hunt(request).await?;
@@ -95,6 +127,8 @@ async fn get(client: &Client, format: Format, hunt: String) -> Result<(), Failur
             "hunt": hunt.id,
             "state": state,
             "revision": hunt.revision,
+            "state_revision": hunt.state_revision,
+            "started_at": format_time_if(hunt.started_at.as_ref()),
             "players": hunt.players,
             "definition": hunt.definition.as_ref().map(Definition::from),
             "clues": clue_stats(&hunt.clues),
@@ -102,6 +136,7 @@ async fn get(client: &Client, format: Format, hunt: String) -> Result<(), Failur
             "as_of": as_of(answer.as_of.as_ref()),
         }));
     }
+    note_moment(answer.as_of);
     output::line(&format!(
         "{}: {state}, revision {}, {} players",
         hunt.id, hunt.revision, hunt.players
@@ -188,6 +223,7 @@ pub(crate) async fn scoreboard(
     client: &Client,
     hunt: &str,
     limit: u64,
+    at: Option<proto::Moment>,
 ) -> Result<(Vec<proto::ScoreboardRow>, proto::GetScoreboardResponse), Failure> {
     let wanted = if limit == 0 { u64::MAX } else { limit };
     let mut rows = Vec::new();
@@ -199,6 +235,7 @@ pub(crate) async fn scoreboard(
             page_size: u32::try_from(left).unwrap_or(PAGE).min(PAGE),
             skip: rows.len() as u64,
             consistency: None,
+            at,
         };
         let mut page = client.scoreboard(request).await?;
         let got = page.rows.len();
@@ -216,17 +253,7 @@ fn print_scoreboard(
     last: &proto::GetScoreboardResponse,
 ) -> Result<(), Failure> {
     if format == Format::Json {
-        let rows = rows.iter().map(|row| {
-            json!({
-                "rank": row.rank,
-                "player": row.player,
-                "points": row.points,
-                "solved": row.solved,
-                "last_solve_offset": row.last_solve_offset,
-                "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
-                "last_solve_occurred_at": format_time_if(row.last_solve_occurred_at.as_ref()),
-            })
-        });
+        let rows = rows.iter().map(row_to_json);
         return output::json(&json!({
             "hunt": hunt,
             "total": last.total,
@@ -235,6 +262,7 @@ fn print_scoreboard(
             "as_of": as_of(last.as_of.as_ref()),
         }));
     }
+    note_moment(last.as_of);
     let rows = rows.iter().map(|row| {
         let time = row
             .last_solve_occurred_at
@@ -268,13 +296,52 @@ fn clue_stats(clues: &[proto::ClueStats]) -> Vec<Value> {
         .collect()
 }
 
+pub(crate) fn row_to_json(row: &proto::ScoreboardRow) -> Value {
+    json!({
+        "rank": row.rank,
+        "player": row.player,
+        "points": row.points,
+        "solved": row.solved,
+        "last_solve_offset": row.last_solve_offset,
+        "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
+        "last_solve_occurred_at": format_time_if(row.last_solve_occurred_at.as_ref()),
+    })
+}
+
+/// Says on standard error if a table shows a past moment, or a frozen hunt.
+pub(super) fn note_moment(as_of: Option<proto::AsOf>) {
+    let as_of = as_of.unwrap_or_default();
+    if as_of.fold.is_some() {
+        let (time, offset, revision) = (
+            format_time(&as_of.time.unwrap_or_default()),
+            as_of.offset,
+            as_of.revision,
+        );
+        output::print_message(&format!("as of {time}, offset:{offset}, rev:{revision}"));
+    }
+    if as_of.frozen {
+        output::print_message("the public's view of this hunt is frozen");
+    }
+}
+
 /// Returns, as JSON, the log position that an answer reflects.
 pub(crate) fn as_of(as_of: Option<&proto::AsOf>) -> Value {
+    let fold = |fold: proto::Fold| {
+        json!({
+            "origin": document::short_name(fold.origin().as_str_name(), "FOLD_ORIGIN_"),
+            "first_log_index": fold.first_log_index,
+            "changes": fold.changes,
+        })
+    };
     as_of.map_or(Value::Null, |as_of| {
         json!({
             "partition": as_of.partition,
             "offset": as_of.offset,
             "time": format_time_if(as_of.time.as_ref()),
+            "revision": as_of.revision,
+            "provisional": as_of.provisional,
+            "frozen": as_of.frozen,
+            "fold": as_of.fold.map(fold),
         })
     })
 }

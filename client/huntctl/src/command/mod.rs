@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use crate::document;
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::time::format_time;
 
 /// Appends a batch under `session` and prints the outcomes.
 async fn append_one(
@@ -39,7 +40,11 @@ async fn append_one(
 
 /// Opens the session to append under, in the partition of the first hunt. In other partitions it is
 /// opened on demand. If this call fails, no event was sent.
-async fn open(client: &Client, session: &str, first_hunt: &str) -> Result<Producer, Failure> {
+pub(crate) async fn open(
+    client: &Client,
+    session: &str,
+    first_hunt: &str,
+) -> Result<Producer, Failure> {
     let opening = async {
         let producer = client.session(session).await?;
         producer.at(client.locate(first_hunt).await?).await?;
@@ -114,7 +119,14 @@ fn describe(outcome: &proto::EventOutcome) -> String {
             )
         }
         Some(Outcome::Rejected(rejected)) => {
-            format!("rejected: {}", document::reject_reason(rejected.reason()))
+            let until = rejected
+                .until
+                .map(|until| format!(" until {}", format_time(&until)));
+            format!(
+                "rejected: {}{}",
+                document::reject_reason(rejected.reason()),
+                until.unwrap_or_default()
+            )
         }
         None => "no outcome".to_owned(),
     }

@@ -76,6 +76,7 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         UnknownOutcomes => nodes(&node::unknown_outcomes),
         SubscriberLagging => nodes(&node::subscriber_lagging),
         SubscribersDropped => lately("huntlog_subscribers_dropped_total", 0.0, "disconnected"),
+        FoldsRefused => lately("huntlog_folds_refused_total", 0.0, "refused"),
         GroupLagging => groups("huntlog_group_lag_seconds", GROUP_LAG_SECONDS, "s behind"),
         GroupKeysHeld => groups("huntlog_group_held_keys", 0.0, "keys held"),
         GroupEventsParked => groups("huntlog_group_parked_events", 0.0, "events parked"),

@@ -3,12 +3,8 @@
 use huntlog_client::proto;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{DocumentError, bytes, time};
+use super::{DocumentError, bytes, duration, format_duration, is_default, time};
 use crate::time::format_time_if;
-
-fn is_zero(number: &u32) -> bool {
-    *number == 0
-}
 
 /// Reads a time as text. TOML has a type for times, which is accepted as well as a string.
 fn time_as_text<'de, D: Deserializer<'de>>(time: D) -> Result<Option<String>, D::Error> {
@@ -46,10 +42,18 @@ pub struct Definition {
         skip_serializing_if = "Option::is_none"
     )]
     ends_at: Option<String>,
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(
+        default,
+        deserialize_with = "time_as_text",
+        skip_serializing_if = "Option::is_none"
+    )]
+    freeze_at: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    time_per_solve: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     max_players: u32,
     /// The rule by which answers are compared; 0 lets the node choose.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     answer_rule: u32,
     /// Whether the node has left out hashes and salts. Set in output only.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -73,10 +77,35 @@ struct Clue {
     answer_hashes: Vec<String>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     answer_salt: String,
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     max_attempts: u32,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     hints: Vec<Hint>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lockout: Option<Lockout>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unlock_after: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    requires_count: Option<RequiredCount>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Lockout {
+    after: u32,
+    initial: String,
+    #[serde(default)]
+    factor: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    max: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RequiredCount {
+    count: u32,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    of: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -106,12 +135,25 @@ impl TryFrom<Definition> for proto::HuntDefinition {
     fn try_from(document: Definition) -> Result<Self, DocumentError> {
         let clues = document.clues.into_iter().map(|clue| {
             let hashes = clue.answer_hashes.iter();
+            let lockout = clue.lockout.map(|it| {
+                Ok(proto::Lockout {
+                    after: it.after,
+                    initial: duration("lockout.initial", Some(it.initial))?,
+                    factor: it.factor,
+                    max: duration("lockout.max", it.max)?,
+                })
+            });
             Ok(proto::Clue {
                 id: clue.id,
                 title: clue.title,
                 requires: clue.requires,
                 points: clue.points,
                 answers: clue.answers,
+                lockout: lockout.transpose()?,
+                unlock_after: duration("unlock_after", clue.unlock_after)?,
+                requires_count: clue
+                    .requires_count
+                    .map(|RequiredCount { count, of }| proto::RequiredCount { count, of }),
                 answer_hashes: hashes
                     .map(|hash| bytes("answer_hashes", hash).map(Into::into))
                     .collect::<Result<_, _>>()?,
@@ -142,6 +184,8 @@ impl TryFrom<Definition> for proto::HuntDefinition {
                 .collect(),
             starts_at: time("starts_at", document.starts_at)?,
             ends_at: time("ends_at", document.ends_at)?,
+            freeze_at: time("freeze_at", document.freeze_at)?,
+            time_per_solve: duration("time_per_solve", document.time_per_solve)?,
             max_players: document.max_players,
             answer_rule: document.answer_rule,
             answers_cut: document.answers_cut,
@@ -157,6 +201,17 @@ impl From<&proto::HuntDefinition> for Definition {
             requires: clue.requires.clone(),
             points: clue.points,
             answers: clue.answers.clone(),
+            lockout: clue.lockout.map(|it| Lockout {
+                after: it.after,
+                initial: format_duration(it.initial).unwrap_or_default(),
+                factor: it.factor,
+                max: format_duration(it.max),
+            }),
+            unlock_after: format_duration(clue.unlock_after),
+            requires_count: clue
+                .requires_count
+                .clone()
+                .map(|proto::RequiredCount { count, of }| RequiredCount { count, of }),
             answer_hashes: clue.answer_hashes.iter().map(hex::encode).collect(),
             answer_salt: hex::encode(&clue.answer_salt),
             max_attempts: clue.max_attempts,
@@ -182,6 +237,8 @@ impl From<&proto::HuntDefinition> for Definition {
             treasures: definition.treasures.iter().map(treasure).collect(),
             starts_at: format_time_if(definition.starts_at.as_ref()),
             ends_at: format_time_if(definition.ends_at.as_ref()),
+            freeze_at: format_time_if(definition.freeze_at.as_ref()),
+            time_per_solve: format_duration(definition.time_per_solve),
             max_players: definition.max_players,
             answer_rule: definition.answer_rule,
             answers_cut: definition.answers_cut,

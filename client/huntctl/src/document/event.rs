@@ -5,7 +5,7 @@ use huntlog_client::proto::event::Kind;
 use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
-use super::{DocumentError, bytes, time};
+use super::{DocumentError, bytes, duration, format_duration, is_default, ruling, time};
 use crate::time::format_time_if;
 
 /// An event; exactly one of the kinds is set.
@@ -47,6 +47,26 @@ pub struct Event {
     custom: Option<Custom>,
     #[serde(skip_serializing_if = "Option::is_none")]
     announced: Option<Announced>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    answers_changed: Option<ruling::AnswersChanged>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clue_changed: Option<ruling::ClueChanged>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clue_credited: Option<ruling::ClueCredited>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clue_revoked: Option<ruling::ClueRevoked>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    points_adjusted: Option<ruling::PointsAdjusted>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempts_granted: Option<ruling::AttemptsGranted>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    player_visibility_changed: Option<ruling::PlayerVisibilityChanged>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scoreboard_frozen: Option<ruling::ScoreboardFrozen>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scoreboard_thawed: Option<ruling::ScoreboardThawed>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clue_released: Option<ruling::ClueReleased>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -71,6 +91,10 @@ struct Reasoned {
 struct Registered {
     #[serde(default)]
     display_name: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    hidden: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    early_by: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -157,13 +181,19 @@ impl TryFrom<Event> for proto::Event {
         kinds.extend(document.player_disqualified.map(|Reasoned { reason }| {
             Kind::PlayerDisqualified(proto::PlayerDisqualified { reason })
         }));
-        kinds.extend(
-            document
-                .player_registered
-                .map(|Registered { display_name }| {
-                    Kind::PlayerRegistered(proto::PlayerRegistered { display_name })
-                }),
-        );
+        if let Some(Registered {
+            display_name,
+            hidden,
+            early_by,
+        }) = document.player_registered
+        {
+            let early_by = duration("early_by", early_by)?;
+            kinds.push(Kind::PlayerRegistered(proto::PlayerRegistered {
+                display_name,
+                hidden,
+                early_by,
+            }));
+        }
         kinds.extend(document.clue_attempted.map(|Attempted { clue, answer }| {
             Kind::ClueAttempted(proto::ClueAttempted { clue, answer })
         }));
@@ -192,6 +222,19 @@ impl TryFrom<Event> for proto::Event {
                 .announced
                 .map(|Announced { clue, text }| Kind::Announced(proto::Announced { clue, text })),
         );
+        let rulings = [
+            document.answers_changed.map(Kind::try_from).transpose()?,
+            document.clue_changed.map(Kind::from),
+            document.clue_credited.map(Kind::try_from).transpose()?,
+            document.clue_revoked.map(Kind::from),
+            document.points_adjusted.map(Kind::from),
+            document.attempts_granted.map(Kind::from),
+            document.player_visibility_changed.map(Kind::from),
+            document.scoreboard_frozen.map(Kind::from),
+            document.scoreboard_thawed.map(Kind::from),
+            document.clue_released.map(Kind::from),
+        ];
+        kinds.extend(rulings.into_iter().flatten());
         let count = kinds.len();
         let kind = kinds
             .pop()
@@ -228,8 +271,17 @@ impl From<&proto::Event> for Event {
             Some(Kind::HuntCancelled(proto::HuntCancelled { reason })) => {
                 document.hunt_cancelled = Some(Reasoned { reason });
             }
-            Some(Kind::PlayerRegistered(proto::PlayerRegistered { display_name })) => {
-                document.player_registered = Some(Registered { display_name });
+            Some(Kind::PlayerRegistered(proto::PlayerRegistered {
+                display_name,
+                hidden,
+                early_by,
+            })) => {
+                let early_by = format_duration(early_by);
+                document.player_registered = Some(Registered {
+                    display_name,
+                    hidden,
+                    early_by,
+                });
             }
             Some(Kind::PlayerWithdrawn(_)) => document.player_withdrawn = Some(Empty {}),
             Some(Kind::PlayerDisqualified(proto::PlayerDisqualified { reason })) => {
@@ -255,6 +307,18 @@ impl From<&proto::Event> for Event {
             Some(Kind::Announced(proto::Announced { clue, text })) => {
                 document.announced = Some(Announced { clue, text });
             }
+            Some(Kind::AnswersChanged(it)) => document.answers_changed = Some(it.into()),
+            Some(Kind::ClueChanged(it)) => document.clue_changed = Some(it.into()),
+            Some(Kind::ClueCredited(it)) => document.clue_credited = Some(it.into()),
+            Some(Kind::ClueRevoked(it)) => document.clue_revoked = Some(it.into()),
+            Some(Kind::PointsAdjusted(it)) => document.points_adjusted = Some(it.into()),
+            Some(Kind::AttemptsGranted(it)) => document.attempts_granted = Some(it.into()),
+            Some(Kind::PlayerVisibilityChanged(it)) => {
+                document.player_visibility_changed = Some(it.into())
+            }
+            Some(Kind::ScoreboardFrozen(it)) => document.scoreboard_frozen = Some(it.into()),
+            Some(Kind::ScoreboardThawed(it)) => document.scoreboard_thawed = Some(it.into()),
+            Some(Kind::ClueReleased(it)) => document.clue_released = Some(it.into()),
             None => {}
         }
         document

@@ -3,12 +3,13 @@
 
 mod definition;
 mod event;
+mod ruling;
 
 use huntlog_client::proto;
 use huntlog_client::proto::event::Kind;
 use serde_json::{Value, json};
 
-use crate::time::{TimeError, format_time, parse_time};
+use crate::time::{TimeError, format_time, format_time_if, parse_time};
 pub(crate) use definition::Definition;
 pub(crate) use event::Event;
 
@@ -22,6 +23,14 @@ pub enum DocumentError {
         field: &'static str,
         /// The fault.
         source: TimeError,
+    },
+    /// Text that is not a duration.
+    #[error("{field}: {text:?} is no duration such as \"90m\" or \"1h 30s\"")]
+    Duration {
+        /// The field that has the duration.
+        field: &'static str,
+        /// The text given.
+        text: String,
     },
     /// Bytes that are not hexadecimal.
     #[error("{field}: {source}")]
@@ -47,6 +56,28 @@ fn time(
         .transpose()
 }
 
+fn duration(
+    field: &'static str,
+    text: Option<String>,
+) -> Result<Option<prost_types::Duration>, DocumentError> {
+    let parse = |text: &str| {
+        std::time::Duration::try_from(text.parse::<jiff::SignedDuration>().ok()?)
+            .ok()?
+            .try_into()
+            .ok()
+    };
+    text.map(|text| parse(&text).ok_or(DocumentError::Duration { field, text }))
+        .transpose()
+}
+
+fn format_duration(duration: Option<prost_types::Duration>) -> Option<String> {
+    duration.map(|it| format!("{:#}", jiff::SignedDuration::new(it.seconds, it.nanos)))
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 fn bytes(field: &'static str, text: &str) -> Result<Vec<u8>, DocumentError> {
     hex::decode(text).map_err(|source| DocumentError::Hex { field, source })
 }
@@ -69,6 +100,16 @@ pub(crate) fn kind_name(event: &proto::Event) -> &'static str {
         Some(Kind::HintTaken(_)) => "hint_taken",
         Some(Kind::Custom(_)) => "custom",
         Some(Kind::Announced(_)) => "announced",
+        Some(Kind::AnswersChanged(_)) => "answers_changed",
+        Some(Kind::ClueChanged(_)) => "clue_changed",
+        Some(Kind::ClueCredited(_)) => "clue_credited",
+        Some(Kind::ClueRevoked(_)) => "clue_revoked",
+        Some(Kind::PointsAdjusted(_)) => "points_adjusted",
+        Some(Kind::AttemptsGranted(_)) => "attempts_granted",
+        Some(Kind::PlayerVisibilityChanged(_)) => "player_visibility_changed",
+        Some(Kind::ScoreboardFrozen(_)) => "scoreboard_frozen",
+        Some(Kind::ScoreboardThawed(_)) => "scoreboard_thawed",
+        Some(Kind::ClueReleased(_)) => "clue_released",
         None => "unknown",
     }
 }
@@ -128,9 +169,13 @@ pub(crate) fn outcome(outcome: Option<&proto::EventOutcome>) -> Value {
             "revision": accepted.revision,
             "effects": accepted.effects.iter().map(effect).collect::<Vec<_>>(),
         }}),
-        Some(Outcome::Rejected(rejected)) => json!({"rejected": {
-            "reason": reject_reason(rejected.reason()),
-        }}),
+        Some(Outcome::Rejected(rejected)) => {
+            let mut fields = json!({"reason": reject_reason(rejected.reason())});
+            if let Some(until) = format_time_if(rejected.until.as_ref()) {
+                fields["until"] = until.into();
+            }
+            json!({"rejected": fields})
+        }
         None => Value::Null,
     }
 }
@@ -138,6 +183,11 @@ pub(crate) fn outcome(outcome: Option<&proto::EventOutcome>) -> Value {
 /// Returns a reason's name without its prefix, in lower case.
 pub(crate) fn reject_reason(reason: proto::RejectReason) -> String {
     short_name(reason.as_str_name(), "REJECT_REASON_")
+}
+
+/// Returns the name of a kind of event, as a field of an event has it.
+pub(crate) fn event_type(kind: proto::EventType) -> String {
+    short_name(kind.as_str_name(), "EVENT_TYPE_")
 }
 
 /// Returns a state's name without its prefix, in lower case.

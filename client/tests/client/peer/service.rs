@@ -378,6 +378,22 @@ impl proto::event_service_server::EventService for Service {
 
 #[tonic::async_trait]
 impl proto::hunt_service_server::HuntService for Service {
+    type GetScoreboardHistoryStream = Answers<proto::GetScoreboardHistoryResponse>;
+
+    async fn get_scoreboard_history(
+        &self,
+        _: Request<proto::GetScoreboardHistoryRequest>,
+    ) -> Result<Response<Self::GetScoreboardHistoryStream>, Status> {
+        Err(Status::unimplemented("the peer keeps no past"))
+    }
+
+    async fn what_if(
+        &self,
+        _: Request<proto::WhatIfRequest>,
+    ) -> Result<Response<proto::WhatIfResponse>, Status> {
+        Err(Status::unimplemented("the peer keeps no past"))
+    }
+
     async fn get_hunt(
         &self,
         request: Request<proto::GetHuntRequest>,

@@ -315,6 +315,7 @@ impl State {
             }
             Err(reason) => Outcome::Rejected(proto::Rejected {
                 reason: reason.into(),
+                ..Default::default()
             }),
         };
         proto::EventOutcome {

@@ -4,6 +4,7 @@
 mod claimer;
 mod collector;
 mod grouped;
+mod historian;
 mod kept;
 mod operator;
 mod prober;
@@ -32,6 +33,7 @@ use tokio::sync::watch;
 pub(super) use claimer::{Claimer, Disk as ClaimerDisk};
 pub(super) use collector::Collector;
 pub(super) use grouped::{GroupRole, Grouped};
+pub(super) use historian::Historian;
 pub(super) use operator::{Operator, Order, State as OperatorState};
 pub(super) use prober::Prober;
 pub(super) use producer::{Disk as ProducerDisk, Producer, TIMEOUTS as PRODUCER_TIMEOUTS};

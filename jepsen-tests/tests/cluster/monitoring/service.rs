@@ -156,6 +156,15 @@ async fn a_subscriber_takes_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
+async fn a_hunt_is_too_large_to_be_folded() {
+    let ward = Ward::start(1, "").await;
+    let client = huntlog_client::Client::connect(ward.cluster.endpoints(), Default::default());
+    crate::past::ask_about_too_large_a_hunt(&client.expect("addresses")).await;
+    ward.finds(FoldsRefused, "1 refused").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
 async fn a_group_fails_at_more_keys_than_it_can_list() {
     let cluster = Cluster::prepare(1, CALM).and_then(|it| it.with_partitions(2));
     let stage = Stage::of(cluster.expect("files"), "--max-deliveries 1").await;

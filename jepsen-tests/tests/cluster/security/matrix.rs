@@ -51,6 +51,8 @@ const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.HuntService/GetScoreboard", &["reader", "public"], Members),
     ("huntlog.v1.HuntService/ListHunts", &["reader"], Members),
     ("huntlog.v1.HuntService/GetPlayer", &["reader"], Members),
+    ("huntlog.v1.HuntService/GetScoreboardHistory", &["reader"], Members),
+    ("huntlog.v1.HuntService/WhatIf", &["reader"], Members),
     ("huntlog.v1.HuntService/LocateHunt", EVERYONE, Members),
     ("huntlog.v1.GroupService/CreateGroup", &["operator"], Members),
     ("huntlog.v1.GroupService/UpdateGroup", &["operator"], Members),

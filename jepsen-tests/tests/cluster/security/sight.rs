@@ -1,7 +1,7 @@
 //! Redacted answers and the public view. Forwarded reads need a purged log, so their test is
 //! in `node/src/node/tests/sight.rs`.
 
-use huntlog_client::event;
+use huntlog_client::{CallError, event};
 use huntlog_proto::v1::{self, event::Kind};
 use prost::Message;
 
@@ -135,4 +135,153 @@ async fn answers_are_neither_echoed_nor_logged() {
     });
     assert!(!reveals(&logged.await.expect("logged"), GUESS.as_bytes()));
     assert!(!callers.cluster.nodes()[0].log().contains(GUESS));
+}
+
+/// Asks every RPC that the role `public` has. The matrix checks that it has no other, and no group.
+#[tokio::test]
+async fn the_public_learns_nothing_of_a_hidden_player_or_after_the_freeze() {
+    let callers = Callers::start(1, &[("public", "roles = ['public']")]).await;
+    let public = callers.client(1, "public");
+    let of_hunt = |kind| event::of_kind("h", "", kind);
+    let register = |player, hidden| {
+        event::of_kind(
+            "h",
+            player,
+            Kind::PlayerRegistered(v1::PlayerRegistered {
+                hidden,
+                ..Default::default()
+            }),
+        )
+    };
+    let solve = |player| event::clue_attempted("h", player, "c", SOLUTION);
+    let before_freeze = vec![
+        register("tester", true),
+        solve("tester"),
+        register("cheat", false),
+        solve("ann"),
+    ];
+    callers
+        .append_events([running_hunt("h"), before_freeze].concat())
+        .await;
+    callers
+        .append_events(vec![of_hunt(Kind::ScoreboardFrozen(
+            v1::ScoreboardFrozen {},
+        ))])
+        .await;
+    callers
+        .append_events(vec![event::player_visibility_changed("h", "cheat", true)])
+        .await;
+
+    let hunt = v1::GetHuntRequest {
+        hunt: "h".into(),
+        ..Default::default()
+    };
+    let scoreboard = v1::GetScoreboardRequest {
+        hunt: "h".into(),
+        ..Default::default()
+    };
+    let look = async || {
+        (
+            public.hunt(hunt.clone()).await.expect("found"),
+            public.scoreboard(scoreboard.clone()).await.expect("found"),
+        )
+    };
+    let frozen = look().await;
+    assert_eq!(
+        Vec::from_iter(frozen.1.rows.iter().map(|row| &*row.player)),
+        ["ann"]
+    );
+    assert_eq!(
+        (
+            frozen.1.total,
+            frozen.1.clues[0].solves,
+            frozen.1.clues[0].attempts
+        ),
+        (1, 1, 1)
+    );
+    assert!(frozen.1.as_of.is_some_and(|as_of| as_of.frozen));
+
+    callers
+        .append_events(vec![register("latecomer", false), solve("latecomer")])
+        .await;
+    assert_eq!(look().await, frozen, "not even a revision moves");
+
+    // A moment, a history or a what-if would show the hidden and the frozen.
+    let at = Some(v1::Moment {
+        moment: Some(v1::moment::Moment::Revision(12)),
+        ..Default::default()
+    });
+    let refusals = [
+        public
+            .hunt(v1::GetHuntRequest { at, ..hunt.clone() })
+            .await
+            .map(drop),
+        public
+            .scoreboard(v1::GetScoreboardRequest {
+                at,
+                ..scoreboard.clone()
+            })
+            .await
+            .map(drop),
+        public
+            .player(v1::GetPlayerRequest {
+                hunt: "h".into(),
+                player: "ann".into(),
+                ..Default::default()
+            })
+            .await
+            .map(drop),
+        public
+            .scoreboard_history(v1::GetScoreboardHistoryRequest {
+                hunt: "h".into(),
+                ..Default::default()
+            })
+            .await
+            .map(drop),
+        public
+            .what_if(v1::WhatIfRequest {
+                hunt: "h".into(),
+                ..Default::default()
+            })
+            .await
+            .map(drop),
+        public
+            .read(v1::ReadRequest::default())
+            .next()
+            .await
+            .map(drop),
+    ];
+    for refused in refusals {
+        let is_forbidden = matches!(&refused, Err(CallError::Refused(it)) if it.code == tonic::Code::PermissionDenied);
+        assert!(is_forbidden, "{refused:?}");
+    }
+
+    // The creation of another hunt marks the end of what a subscription has to tell.
+    callers.append_events(running_hunt("end")).await;
+    let offsets = async |count| {
+        Vec::from_iter(
+            subscribed_events(&public, count)
+                .await
+                .iter()
+                .map(|it| it.offset),
+        )
+    };
+    assert_eq!(offsets(7).await, [0, 1, 2, 3, 7, 8, 12]);
+
+    let show_tester = |shown: bool| vec![event::player_visibility_changed("h", "tester", !shown)];
+    callers.append_events(show_tester(true)).await;
+    assert_eq!(offsets(7).await, [0, 1, 2, 3, 7, 8, 12], "it would be news");
+    callers.append_events(show_tester(false)).await;
+
+    callers
+        .append_events(vec![of_hunt(Kind::ScoreboardThawed(
+            v1::ScoreboardThawed {},
+        ))])
+        .await;
+    assert_eq!(offsets(9).await, [0, 1, 2, 3, 7, 8, 10, 11, 12]);
+    let thawed = look().await.1;
+    assert_eq!(
+        Vec::from_iter(thawed.rows.iter().map(|row| &*row.player)),
+        ["ann", "latecomer"]
+    );
 }

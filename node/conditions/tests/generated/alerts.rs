@@ -167,6 +167,7 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         GroupGap => ("5m", "sum by (job, group) (huntlog_group_gap_offsets) > 0"),
         GroupDiffers => ("5m", &format!("max by (job) ({reported})")),
         SubscribersDropped => ("0m", "increase(huntlog_subscribers_dropped_total[10m]) > 0"),
+        FoldsRefused => ("0m", "increase(huntlog_folds_refused_total[10m]) > 0"),
         NearLimit => (
             "5m",
             &format!("huntlog:limit_used:ratio{{what!~'.*_bytes'}} > {LIMIT_RATIO}"),

@@ -223,6 +223,15 @@ const HUNTS: &[PanelRow] = &[
             "sum by (method) (rate(huntlog_rpc_total{@, port='client', \
              method=~'.*HuntService.*'}[~]))"),
     ]),
+    ("The past", &[
+        graph("Time of a fold, p99", "s", "{{instance}}",
+            "histogram_quantile(0.99, sum by (instance, le) (rate(huntlog_fold_seconds_bucket{@}[~])))"),
+        graph("Changes folded", "cps", "{{instance}}",
+            "sum by (instance) (rate(huntlog_changes_folded_total{@}[~]))"),
+        graph("Questions refused", "cps", "{{instance}}",
+            "sum by (instance) (rate(huntlog_folds_refused_total{@}[~]))")
+            .runbook(FoldsRefused),
+    ]),
     ("Handlers", &[
         graph("Events that the slowest subscriber lacks", "short", "{{instance}}",
             "max by (instance) (huntlog_subscriber_lag_events_max{@})")

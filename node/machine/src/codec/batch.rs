@@ -10,7 +10,7 @@
 //!              | 7 session:str epoch sequence hash:8 acks:bytes body
 //!                                                           a batch with acknowledgements
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
-//! revision-tag = 0 (none) | 1 revision
+//! revision-tag = 0 (none) | 1 revision | 2 state-revision
 //! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
 //! ```
 //! Two batches are the same if their bodies are equal. The hash of the body detects a
@@ -22,7 +22,7 @@ use bytes::Bytes;
 use huntlog_ids::PARTITIONS_MAX;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::event::{EventRef, KindRef, put_event};
+use super::event::{EventRef, put_event};
 use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
@@ -102,7 +102,7 @@ impl EncodedCommand {
         let (events, level) = match CommandRef::decode(&bytes)? {
             CommandRef::OpenSession { .. } | CommandRef::RaiseLevel { .. } => (0, FIRST_LEVEL),
             CommandRef::Partitions { .. } => (0, RELEASE_0_4),
-            CommandRef::Group(bytes) => GroupCommand::decode(bytes).map(|_| (0, RELEASE_0_5))?,
+            CommandRef::Group(bytes) => GroupCommand::decode(bytes).map(|it| (0, it.level()))?,
             CommandRef::Batch(batch) => {
                 batch.acks()?;
                 let body = Body::decode(batch.body)?;
@@ -151,7 +151,7 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
         .map(|(hunt, revision)| (hunts.index(hunt), *revision))
         .collect();
     let mut events = Vec::new();
-    let mut level = FIRST_LEVEL;
+    let mut level = level_of(&expected);
     for event in &batch.events {
         level = level.max(event.kind.level());
         let hunt = hunts.index(&event.hunt);
@@ -176,6 +176,10 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
         out.put_len(hunt);
         match revision {
             ExpectedRevision::None => out.put_u8(0),
+            ExpectedRevision::StateExactly(revision) => {
+                out.put_u8(2);
+                out.put_varint(revision);
+            }
             ExpectedRevision::Exactly(revision) => {
                 out.put_u8(1);
                 out.put_varint(revision);
@@ -189,6 +193,12 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
         events: u32::try_from(batch.events.len()).expect("a batch has at most 4,096 events"),
         level,
     }
+}
+
+fn level_of(expected: &[(usize, ExpectedRevision)]) -> u32 {
+    expected
+        .iter()
+        .fold(FIRST_LEVEL, |level, (_, it)| level.max(it.level()))
 }
 
 /// Encodes a command that opens a session and takes it over from any current owner.
@@ -255,7 +265,7 @@ pub fn encode_group_command(command: &GroupCommand) -> EncodedCommand {
     EncodedCommand {
         bytes: out.into(),
         events: 0,
-        level: RELEASE_0_5,
+        level: command.level(),
     }
 }
 
@@ -461,6 +471,7 @@ impl<'a> Body<'a> {
                 let revision = match reader.u8("expected revision")? {
                     0 => ExpectedRevision::None,
                     1 => ExpectedRevision::Exactly(reader.varint("expected revision")?),
+                    2 => ExpectedRevision::StateExactly(reader.varint("expected revision")?),
                     tag => {
                         return Err(DecodeError::UnknownTag {
                             what: "expected revision",
@@ -496,13 +507,9 @@ impl<'a> Body<'a> {
 
     /// Validates a batch whose hunts are known to be distinct.
     pub(crate) fn validate_events(&self) -> Result<u32, DecodeError> {
-        let mut level = FIRST_LEVEL;
+        let mut level = level_of(&self.expected);
         for event in self.events.clone() {
-            let kind = event?.kind;
-            level = level.max(kind.event_type().level());
-            if let KindRef::HuntCreated(definition) = kind {
-                level = level.max(definition.decode()?.answer_rule.level());
-            }
+            level = level.max(event?.kind.validate()?);
         }
         Ok(level)
     }
@@ -521,6 +528,18 @@ impl<'a> Events<'a> {
     #[must_use]
     pub fn remaining(&self) -> u32 {
         self.remaining
+    }
+
+    /// Returns the next event with its encoding.
+    #[inline]
+    pub(crate) fn next_with_bytes(
+        &mut self,
+    ) -> Option<Result<(EventRef<'a>, &'a [u8]), DecodeError>> {
+        let start = self.reader;
+        Some(
+            self.next()?
+                .map(|event| (event, self.reader.taken_since(start))),
+        )
     }
 }
 

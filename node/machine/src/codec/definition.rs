@@ -3,7 +3,13 @@
 use bytes::Bytes;
 
 use super::{DecodeError, Put, Reader};
-use crate::{AnswerRule, Clue, Hint, HuntDefinition, Treasure};
+use crate::{
+    AnswerRule, Clue, Hint, HuntDefinition, Lockout, RELEASE_0_6, RequiredCount, Treasure,
+};
+
+/// The mark before the fields of feature level 6. It stands where a rule of answers can, and is
+/// the number of none.
+const EXTENDED: u8 = 0;
 
 /// A definition, not yet decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,15 +22,19 @@ impl EncodedDefinition<'_> {
     /// When the bytes are damaged.
     pub fn decode(&self) -> Result<HuntDefinition, DecodeError> {
         let mut reader = Reader::new(self.0);
-        let definition = HuntDefinition {
+        let mut definition = HuntDefinition {
             title: reader.string("title")?,
             clues: reader.list("clues", read_clue)?,
             treasures: reader.list("treasures", read_treasure)?,
             starts_at: reader.option("time", Reader::timestamp)?,
             ends_at: reader.option("time", Reader::timestamp)?,
             max_players: reader.varint_u32("most players")?,
-            answer_rule: read_answer_rule(&mut reader)?,
+            ..HuntDefinition::default()
         };
+        if reader.rest().first() == Some(&EXTENDED) {
+            read_extension(&mut reader, &mut definition)?;
+        }
+        definition.answer_rule = read_answer_rule(&mut reader)?;
         reader.finish("definition")?;
         Ok(definition)
     }
@@ -51,10 +61,64 @@ pub(crate) fn put_definition(out: &mut Vec<u8>, definition: &HuntDefinition) {
         }
     }
     out.put_varint(definition.max_players.into());
+    if definition.level() >= RELEASE_0_6 {
+        put_extension(out, definition);
+    }
     // The default rule is omitted, so that the encoding matches that of releases with only one
     // rule.
     if definition.answer_rule != AnswerRule::default() {
         out.put_varint(definition.answer_rule.number().into());
+    }
+}
+
+fn put_extension(out: &mut Vec<u8>, definition: &HuntDefinition) {
+    out.put_u8(EXTENDED);
+    out.put_option(definition.freeze_at, Put::put_timestamp);
+    out.put_varint(definition.time_per_solve_ms);
+    for clue in &definition.clues {
+        out.put_option(clue.lockout, |out, lockout| {
+            out.put_varint(lockout.after.into());
+            out.put_varint(lockout.initial_ms);
+            out.put_varint(lockout.factor.into());
+            out.put_varint(lockout.max_ms);
+        });
+        out.put_option(clue.unlock_after_ms, Put::put_varint);
+        out.put_option(clue.requires_count.as_ref(), |out, required| {
+            out.put_varint(required.count.into());
+            put_strings(out, &required.of);
+        });
+    }
+}
+
+fn read_extension(
+    reader: &mut Reader<'_>,
+    definition: &mut HuntDefinition,
+) -> Result<(), DecodeError> {
+    let what = "extension of a definition";
+    reader.u8(what)?;
+    definition.freeze_at = reader.option(what, Reader::timestamp)?;
+    definition.time_per_solve_ms = reader.varint(what)?;
+    for clue in &mut definition.clues {
+        clue.lockout = reader.option(what, |r| {
+            Ok(Lockout {
+                after: r.varint_u32(what)?,
+                initial_ms: r.varint(what)?,
+                factor: r.varint_u32(what)?,
+                max_ms: r.varint(what)?,
+            })
+        })?;
+        clue.unlock_after_ms = reader.option(what, |r| r.varint(what))?;
+        clue.requires_count = reader.option(what, |r| {
+            Ok(RequiredCount {
+                count: r.varint_u32(what)?,
+                of: r.list(what, |r| r.string(what))?,
+            })
+        })?;
+    }
+    // An empty extension is refused, so that each definition has only one encoding.
+    match definition.level() {
+        RELEASE_0_6 => Ok(()),
+        _ => Err(DecodeError::Contradiction { what }),
     }
 }
 
@@ -108,6 +172,7 @@ fn read_clue(reader: &mut Reader<'_>) -> Result<Clue, DecodeError> {
                 cost: r.varint_u32("cost")?,
             })
         })?,
+        ..Clue::default()
     })
 }
 

@@ -17,7 +17,7 @@ use super::batch::{Body, CommandRef, EncodedCommand};
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
-use crate::level::{FIRST_LEVEL, RELEASE_0_4, RELEASE_0_5};
+use crate::level::{FIRST_LEVEL, RELEASE_0_4};
 use crate::{Digest, DigestCheck};
 
 const VERSION: u8 = 1;
@@ -254,8 +254,7 @@ impl<'a> EntryRef<'a> {
                 needs.level = needs.level.max(RELEASE_0_4);
             }
             if let CommandRef::Group(bytes) = command {
-                GroupCommand::decode(bytes)?;
-                needs.level = needs.level.max(RELEASE_0_5);
+                needs.level = needs.level.max(GroupCommand::decode(bytes)?.level());
             }
             if let CommandRef::Batch(batch) = command {
                 batch.acks()?;

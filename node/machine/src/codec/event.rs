@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::definition::{EncodedDefinition, put_definition};
 use super::hunts::HuntTable;
 use super::{DecodeError, Put, Reader};
-use crate::{Event, EventKind, EventType, Timestamp, normalise};
+use crate::{EncodedRuling, Event, EventKind, EventType, RELEASE_0_6, Timestamp, normalise};
 
 const KIND_MASK: u8 = 0x0f;
 /// The escape value for kinds whose number does not fit into [`KIND_MASK`]. The real number
@@ -16,6 +16,8 @@ const HAS_OCCURRED_AT: u8 = 0x20;
 /// The flag for an answer that differs from its normal form. The normal form then follows
 /// the answer.
 const HAS_NORMALISED: u8 = 0x40;
+/// The same bit for a registration: `hidden` and `early_by_ms` follow the display name.
+const HAS_STANDING: u8 = 0x40;
 
 /// Appends an event of the hunt with the index `hunt`.
 pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event) {
@@ -34,6 +36,10 @@ pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event) {
     }
     if normalised.is_some() {
         head |= HAS_NORMALISED;
+    }
+    if matches!(event.kind, EventKind::PlayerRegistered { .. }) && event.kind.level() == RELEASE_0_6
+    {
+        head |= HAS_STANDING;
     }
     out.put_u8(head);
     if kind >= KIND_FOLLOWS {
@@ -65,7 +71,21 @@ pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event) {
         EventKind::HuntCancelled { reason } | EventKind::PlayerDisqualified { reason } => {
             out.put_str(reason);
         }
-        EventKind::PlayerRegistered { display_name } => out.put_str(display_name),
+        EventKind::PlayerRegistered {
+            display_name,
+            hidden,
+            early_by_ms,
+        } => {
+            out.put_str(display_name);
+            if head & HAS_STANDING != 0 {
+                out.put_flag(*hidden);
+                out.put_varint(*early_by_ms);
+            }
+        }
+        EventKind::Ruling(ruling) => {
+            out.put_str(&ruling.clue);
+            out.put_bytes(&ruling.content());
+        }
         EventKind::ClueAttempted { clue, answer } => {
             out.put_str(clue);
             out.put_str(answer);
@@ -119,6 +139,8 @@ pub enum KindRef<'a> {
     },
     PlayerRegistered {
         display_name: &'a str,
+        hidden: bool,
+        early_by_ms: u64,
     },
     PlayerWithdrawn,
     PlayerDisqualified {
@@ -146,6 +168,7 @@ pub enum KindRef<'a> {
         clue: &'a str,
         text: &'a str,
     },
+    Ruling(EncodedRuling<'a>),
 }
 
 impl KindRef<'_> {
@@ -168,15 +191,77 @@ impl KindRef<'_> {
             Self::HintTaken { .. } => EventType::HintTaken,
             Self::Custom { .. } => EventType::Custom,
             Self::Announced { .. } => EventType::Announced,
+            Self::Ruling(ruling) => ruling.event_type,
         }
+    }
+
+    /// Decodes the whole content. Returns the lowest feature level at which a log may hold it.
+    #[inline]
+    pub(crate) fn validate(&self) -> Result<u32, DecodeError> {
+        Ok(match self {
+            Self::HuntCreated(definition) => definition.decode()?.level(),
+            Self::Ruling(ruling) => ruling.decode().map(|_| RELEASE_0_6)?,
+            Self::PlayerRegistered { hidden: true, .. }
+            | Self::PlayerRegistered {
+                early_by_ms: 1.., ..
+            } => RELEASE_0_6,
+            kind => kind.event_type().level(),
+        })
     }
 }
 
 impl<'a> EventRef<'a> {
+    /// Returns an event that the clock brings.
+    pub(crate) fn of_clock(hunt: &'a str, kind: EventType) -> Result<Self, DecodeError> {
+        let kind = match kind {
+            EventType::HuntStarted => KindRef::HuntStarted,
+            EventType::HuntFinished => KindRef::HuntFinished,
+            EventType::ClueReleased | EventType::ScoreboardFrozen => {
+                KindRef::Ruling(EncodedRuling::of_clock(kind))
+            }
+            other => {
+                return Err(DecodeError::UnknownTag {
+                    what: "clock event",
+                    tag: other.number(),
+                });
+            }
+        };
+        Ok(Self {
+            hunt_index: 0,
+            hunt,
+            player: "",
+            occurred_at: None,
+            kind,
+        })
+    }
+
+    /// Decodes an event of `hunt` that was copied out of its batch.
+    pub(crate) fn decode(bytes: &'a [u8], hunt: &'a str) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(bytes);
+        let event = Self::read_with(&mut reader, |reader| {
+            reader.varint("hunt index").map(|_| (0, hunt))
+        })?;
+        reader.finish("event")?;
+        event.kind.validate()?;
+        Ok(event)
+    }
+
     #[inline]
     pub(crate) fn read(
         reader: &mut Reader<'a>,
         hunts: &HuntTable<'a>,
+    ) -> Result<Self, DecodeError> {
+        Self::read_with(reader, |reader| {
+            hunts
+                .read_index(reader)
+                .map(|index| (index, hunts.name(index)))
+        })
+    }
+
+    #[inline]
+    fn read_with(
+        reader: &mut Reader<'a>,
+        read_hunt: impl FnOnce(&mut Reader<'a>) -> Result<(usize, &'a str), DecodeError>,
     ) -> Result<Self, DecodeError> {
         // The head: kind and flags. The flags must be valid for the kind.
         let head = reader.u8("event")?;
@@ -188,14 +273,16 @@ impl<'a> EventRef<'a> {
             KIND_FOLLOWS => Self::read_kind(reader)?,
             number => EventType::from_number(number).ok_or(unknown)?,
         };
-        if head & 0x80 != 0
-            || (head & HAS_NORMALISED != 0 && event_type != EventType::ClueAttempted)
-        {
+        let has_flag = matches!(
+            event_type,
+            EventType::ClueAttempted | EventType::PlayerRegistered
+        );
+        if head & 0x80 != 0 || (head & HAS_NORMALISED != 0 && !has_flag) {
             return Err(unknown);
         }
 
         // The fields common to all kinds.
-        let hunt_index = hunts.read_index(reader)?;
+        let (hunt_index, hunt) = read_hunt(reader)?;
         let player = if head & HAS_PLAYER == 0 {
             ""
         } else {
@@ -220,9 +307,7 @@ impl<'a> EventRef<'a> {
             EventType::HuntCancelled => KindRef::HuntCancelled {
                 reason: reader.str("reason")?,
             },
-            EventType::PlayerRegistered => KindRef::PlayerRegistered {
-                display_name: reader.str("display name")?,
-            },
+            EventType::PlayerRegistered => Self::read_registration(reader, head)?,
             EventType::PlayerWithdrawn => KindRef::PlayerWithdrawn,
             EventType::PlayerDisqualified => KindRef::PlayerDisqualified {
                 reason: reader.str("reason")?,
@@ -256,13 +341,34 @@ impl<'a> EventRef<'a> {
                 clue: reader.str("clue")?,
                 text: reader.str("text")?,
             },
+            event_type => KindRef::Ruling(EncodedRuling {
+                event_type,
+                clue: reader.str("clue")?,
+                content: reader.bytes("ruling")?,
+            }),
         };
         Ok(Self {
             hunt_index,
-            hunt: hunts.name(hunt_index),
+            hunt,
             player,
             occurred_at,
             kind,
+        })
+    }
+
+    fn read_registration(reader: &mut Reader<'a>, head: u8) -> Result<KindRef<'a>, DecodeError> {
+        let (what, display_name) = ("registration", reader.str("display name")?);
+        let (hidden, early_by_ms) = match head & HAS_STANDING {
+            0 => (false, 0),
+            // The defaults are encoded by omission only.
+            _ => Some((reader.flag(what)?, reader.varint(what)?))
+                .filter(|it| *it != (false, 0))
+                .ok_or(DecodeError::Contradiction { what })?,
+        };
+        Ok(KindRef::PlayerRegistered {
+            display_name,
+            hidden,
+            early_by_ms,
         })
     }
 
@@ -281,7 +387,7 @@ impl<'a> EventRef<'a> {
     /// Returns an owned copy of the event.
     ///
     /// # Errors
-    /// When the event creates a hunt and the definition is damaged.
+    /// When the event's definition or ruling is damaged.
     pub fn to_owned(&self) -> Result<Event, DecodeError> {
         let kind = match self.kind {
             KindRef::HuntCreated(definition) => {
@@ -295,9 +401,16 @@ impl<'a> EventRef<'a> {
             KindRef::HuntCancelled { reason } => EventKind::HuntCancelled {
                 reason: reason.to_owned(),
             },
-            KindRef::PlayerRegistered { display_name } => EventKind::PlayerRegistered {
+            KindRef::PlayerRegistered {
+                display_name,
+                hidden,
+                early_by_ms,
+            } => EventKind::PlayerRegistered {
                 display_name: display_name.to_owned(),
+                hidden,
+                early_by_ms,
             },
+            KindRef::Ruling(ruling) => EventKind::Ruling(Box::new(ruling.decode()?)),
             KindRef::PlayerWithdrawn => EventKind::PlayerWithdrawn,
             KindRef::PlayerDisqualified { reason } => EventKind::PlayerDisqualified {
                 reason: reason.to_owned(),

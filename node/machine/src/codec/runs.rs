@@ -3,7 +3,7 @@
 //! ```text
 //! runs     = [run]
 //! run      = count*4+0                   accepted, without effects
-//!          | count*4+1 reason:u8         rejected
+//!          | count*4+1 reason:u8 [until] rejected; LOCKED_OUT has the time of its end
 //!          | count*4+2 effects:bytes     accepted, each with these effects
 //! outcomes = first-offset base-revisions:[revision] runs
 //! ```
@@ -12,6 +12,7 @@
 
 use super::{DecodeError, Put, Reader};
 use crate::RejectReason;
+use crate::reject::Rejection;
 
 const PLAIN: u64 = 0;
 const REJECTED: u64 = 1;
@@ -21,14 +22,14 @@ const EFFECTS: u64 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Run<'a> {
     Plain,
-    Rejected(RejectReason),
+    Rejected(Rejection),
     Effects(&'a [u8]),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Open {
     Plain,
-    Rejected(RejectReason),
+    Rejected(Rejection),
     Effects,
 }
 
@@ -60,11 +61,11 @@ impl RunWriter {
         }
     }
 
-    pub(crate) fn rejected(&mut self, reason: RejectReason) {
-        if self.open == Some(Open::Rejected(reason)) {
+    pub(crate) fn rejected(&mut self, rejection: Rejection) {
+        if self.open == Some(Open::Rejected(rejection)) {
             self.count += 1;
         } else {
-            self.start(Open::Rejected(reason));
+            self.start(Open::Rejected(rejection));
         }
     }
 
@@ -91,9 +92,12 @@ impl RunWriter {
         self.closed_runs += 1;
         match open {
             Open::Plain => self.closed.put_varint(self.count << 2 | PLAIN),
-            Open::Rejected(reason) => {
+            Open::Rejected(rejection) => {
                 self.closed.put_varint(self.count << 2 | REJECTED);
-                self.closed.put_u8(reason.number());
+                self.closed.put_u8(rejection.reason.number());
+                if rejection.reason == RejectReason::LockedOut {
+                    self.closed.put_varint(rejection.until_ms);
+                }
             }
             Open::Effects => {
                 self.closed.put_varint(self.count << 2 | EFFECTS);
@@ -238,12 +242,18 @@ impl<'a> RunReader<'a> {
             PLAIN => Run::Plain,
             REJECTED => {
                 let number = reader.u8("reject reason")?;
-                Run::Rejected(
-                    RejectReason::from_number(number).ok_or(DecodeError::UnknownTag {
-                        what: "reject reason",
-                        tag: number,
-                    })?,
-                )
+                Run::Rejected(match RejectReason::from_number(number) {
+                    Some(RejectReason::LockedOut) => {
+                        Rejection::locked_out(reader.varint("lockout")?)
+                    }
+                    Some(reason) => reason.into(),
+                    None => {
+                        return Err(DecodeError::UnknownTag {
+                            what: "reject reason",
+                            tag: number,
+                        });
+                    }
+                })
             }
             EFFECTS => Run::Effects(reader.bytes("effects")?),
             _ => {
@@ -306,7 +316,7 @@ mod tests {
             for event in &events {
                 match event {
                     None => writer.plain(),
-                    Some(Err(reason)) => writer.rejected(*reason),
+                    Some(Err(reason)) => writer.rejected((*reason).into()),
                     Some(Ok(effects)) => writer.accepted(effects),
                 }
             }
@@ -321,7 +331,7 @@ mod tests {
             for event in &events {
                 let expected = match event {
                     None => Run::Plain,
-                    Some(Err(reason)) => Run::Rejected(*reason),
+                    Some(Err(reason)) => Run::Rejected((*reason).into()),
                     Some(Ok(effects)) => Run::Effects(effects),
                 };
                 prop_assert_eq!(runs.next().unwrap(), expected);

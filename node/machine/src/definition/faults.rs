@@ -43,6 +43,9 @@ impl HuntDefinition {
             faults.clue(format_args!("clues[{position}]"), clue, &indexes);
         }
         faults.unreachable(&self.clues, &indexes);
+        if faults.0.is_empty() && self.clues.iter().any(|clue| clue.requires_count.is_some()) {
+            faults.uncountable(&self.clues, &indexes);
+        }
         faults.ids(
             "treasures",
             self.treasures.iter().map(|treasure| treasure.id.as_str()),
@@ -55,7 +58,12 @@ impl HuntDefinition {
                     "at least one player must be able to win it",
                 );
             }
-            faults.requires(path, None, &treasure.requires, &indexes);
+            faults.requires(
+                format_args!("{path}.requires"),
+                None,
+                &treasure.requires,
+                &indexes,
+            );
         }
         faults.times(self);
         faults.0
@@ -119,7 +127,51 @@ impl Faults {
     }
 
     fn clue(&mut self, path: impl fmt::Display, clue: &Clue, indexes: &BTreeMap<&str, usize>) {
-        self.requires(&path, Some(&clue.id), &clue.requires, indexes);
+        self.requires(
+            format_args!("{path}.requires"),
+            Some(&clue.id),
+            &clue.requires,
+            indexes,
+        );
+        if let Some(required) = &clue.requires_count {
+            self.requires(
+                format_args!("{path}.requires_count.of"),
+                Some(&clue.id),
+                &required.of,
+                indexes,
+            );
+            let available = if required.of.is_empty() {
+                indexes.len().saturating_sub(1)
+            } else {
+                required.of.len()
+            };
+            if !(1..=available).contains(&(required.count as usize)) {
+                self.add(
+                    format_args!("{path}.requires_count.count"),
+                    format!("1 to {available} solves are possible"),
+                );
+            }
+        }
+        if let Some(lockout) = clue.lockout {
+            for (field, is_valid, message) in [
+                ("after", lockout.after > 0, "must be at least 1"),
+                (
+                    "initial",
+                    lockout.initial_ms > 0,
+                    "must be at least a millisecond",
+                ),
+                ("factor", lockout.factor > 0, "must be at least 1"),
+                (
+                    "max",
+                    lockout.max_ms >= lockout.initial_ms,
+                    "must be at least `initial`",
+                ),
+            ] {
+                if !is_valid {
+                    self.add(format_args!("{path}.lockout.{field}"), message);
+                }
+            }
+        }
         if clue.answer_hashes.is_empty() {
             self.add(
                 format_args!("{path}.answers"),
@@ -146,7 +198,7 @@ impl Faults {
     ) {
         let mut seen = BTreeSet::new();
         for (position, required) in requires.iter().enumerate() {
-            let path = format_args!("{path}.requires[{position}]");
+            let path = format_args!("{path}[{position}]");
             if own == Some(required) {
                 self.add(path, "a clue cannot require itself");
             } else if !indexes.contains_key(required.as_str()) {
@@ -161,6 +213,7 @@ impl Faults {
         let times = [
             ("starts_at", definition.starts_at),
             ("ends_at", definition.ends_at),
+            ("freeze_at", definition.freeze_at),
         ];
         for (path, time) in times {
             if time.is_some_and(|time| time.nanos >= 1_000_000_000) {
@@ -171,6 +224,61 @@ impl Faults {
             && ends_at <= starts_at
         {
             self.add("ends_at", "must be later than starts_at");
+        }
+        if let Some(freeze_at) = definition.freeze_at
+            && (definition.starts_at.is_some_and(|start| freeze_at < start)
+                || definition.ends_at.is_some_and(|end| freeze_at > end))
+        {
+            self.add("freeze_at", "must be between starts_at and ends_at");
+        }
+    }
+
+    /// Reports clues whose counts of solves can never be met. The other prerequisites are valid.
+    fn uncountable(&mut self, clues: &[Clue], indexes: &BTreeMap<&str, usize>) {
+        // For each clue, the required clues and the counted solves that are still missing.
+        let count = |clue: &Clue| {
+            clue.requires_count
+                .as_ref()
+                .map_or(0, |it| it.count as usize)
+        };
+        let mut missing: Vec<_> = clues
+            .iter()
+            .map(|clue| [clue.requires.len(), count(clue)])
+            .collect();
+        let (mut waiting, mut waiting_for_any) = (vec![Vec::new(); clues.len()], Vec::new());
+        for (position, clue) in clues.iter().enumerate() {
+            let of = clue.requires_count.as_ref().map(|it| &it.of[..]);
+            if of.is_some_and(<[_]>::is_empty) {
+                waiting_for_any.push((position, 1));
+            }
+            for (list, ids) in [&clue.requires[..], of.unwrap_or_default()]
+                .into_iter()
+                .enumerate()
+            {
+                for id in ids {
+                    waiting[indexes[id.as_str()]].push((position, list));
+                }
+            }
+        }
+
+        let is_free =
+            |clue: usize| missing[clue] == [0, 0] || clues[clue].unlock_after_ms.is_some();
+        let mut reached: Vec<bool> = (0..clues.len()).map(is_free).collect();
+        let mut ready: Vec<usize> = (0..clues.len()).filter(|&clue| reached[clue]).collect();
+        while let Some(solved) = ready.pop() {
+            waiting_for_any.retain(|&(clue, _)| missing[clue][1] > 0);
+            for &(clue, list) in waiting[solved].iter().chain(&waiting_for_any) {
+                missing[clue][list] = missing[clue][list].saturating_sub(1);
+                if missing[clue] == [0, 0] && !std::mem::replace(&mut reached[clue], true) {
+                    ready.push(clue);
+                }
+            }
+        }
+        for position in (0..clues.len()).filter(|&clue| missing[clue][1] > 0 && !reached[clue]) {
+            self.add(
+                format_args!("clues[{position}].requires_count"),
+                "so many of these clues cannot be solved first",
+            );
         }
     }
 

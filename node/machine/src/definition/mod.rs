@@ -7,7 +7,7 @@ pub use faults::DefinitionFault;
 
 use bytes::Bytes;
 
-use crate::{AnswerRule, Timestamp};
+use crate::{AnswerRule, RELEASE_0_6, Timestamp};
 
 /// The definition of a hunt.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -28,6 +28,29 @@ pub struct HuntDefinition {
     pub max_players: u32,
     /// The rule for comparing attempts with the right answers.
     pub answer_rule: AnswerRule,
+    /// The log time at which the public's view of the hunt freezes.
+    pub freeze_at: Option<Timestamp>,
+    /// The time by which each solve brings a player's timed clues forward, in milliseconds.
+    pub time_per_solve_ms: u64,
+}
+
+impl HuntDefinition {
+    /// Returns the lowest feature level at which a log may hold the definition.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        let is_extended = |clue: &Clue| {
+            clue.lockout.is_some()
+                || clue.unlock_after_ms.is_some()
+                || clue.requires_count.is_some()
+        };
+        match self.freeze_at.is_some()
+            || self.time_per_solve_ms > 0
+            || self.clues.iter().any(is_extended)
+        {
+            true => RELEASE_0_6,
+            false => self.answer_rule.level(),
+        }
+    }
 }
 
 /// A question, its answers, and its place in the hunt.
@@ -49,6 +72,43 @@ pub struct Clue {
     pub max_attempts: u32,
     /// Hints that players can buy with points.
     pub hints: Vec<Hint>,
+    /// The pauses after wrong attempts.
+    pub lockout: Option<Lockout>,
+    /// The time after the hunt's start at which the clue unlocks, in milliseconds. A clue with
+    /// prerequisites unlocks earlier for a player who meets them.
+    pub unlock_after_ms: Option<u64>,
+    /// A number of solves that the clue requires, besides `requires`.
+    pub requires_count: Option<RequiredCount>,
+}
+
+/// Pauses that grow with each wrong attempt at a clue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lockout {
+    /// The number of the wrong attempt that the first pause follows, at least 1.
+    pub after: u32,
+    /// The first pause, in milliseconds.
+    pub initial_ms: u64,
+    /// The factor from one pause to the next, at least 1.
+    pub factor: u32,
+    /// The longest pause, in milliseconds.
+    pub max_ms: u64,
+}
+
+impl Lockout {
+    /// Returns the pause after the `wrong`-th wrong attempt.
+    pub(crate) fn duration_ms(self, wrong: u32) -> Option<u64> {
+        let growth = u64::from(self.factor).saturating_pow(wrong.checked_sub(self.after)?);
+        Some(self.initial_ms.saturating_mul(growth).min(self.max_ms))
+    }
+}
+
+/// A prerequisite that any `count` of some clues meet.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RequiredCount {
+    /// The number of solves, at least 1.
+    pub count: u32,
+    /// The clues that count; empty for all.
+    pub of: Vec<String>,
 }
 
 /// Help with a clue.

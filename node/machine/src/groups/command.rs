@@ -8,6 +8,7 @@
 
 use super::{Key, Parked, Policy};
 use crate::codec::{DecodeError, Put, Reader};
+use crate::level::RELEASE_0_5;
 
 /// A command that changes one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +17,19 @@ pub struct GroupCommand {
     pub group: String,
     /// The change.
     pub change: GroupChange,
+}
+
+impl GroupCommand {
+    /// Returns the lowest feature level at which a log may hold the command.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        let (GroupChange::Create { policy, .. } | GroupChange::Update(policy)) = &self.change
+        else {
+            return RELEASE_0_5;
+        };
+        let kinds = policy.filter.types.iter();
+        kinds.map(|kind| kind.level()).fold(RELEASE_0_5, u32::max)
+    }
 }
 
 /// A change of a group.

@@ -1,6 +1,7 @@
 //! Committed events for readers. They are rebuilt from a log entry and its record, which holds
 //! the decisions made in applying the entry.
 
+pub(crate) mod changes;
 pub(crate) mod record;
 mod recorded;
 
@@ -9,7 +10,7 @@ pub use recorded::batch_outcome;
 
 use crate::codec::batch::{Body, CommandRef, Events};
 use crate::codec::entry::{Commands, EncodedCommandRef, EntryRef};
-use crate::codec::event::{EventRef, KindRef};
+use crate::codec::event::EventRef;
 use crate::codec::runs::{Run, RunReader};
 use crate::effect::{Effects, EventNames};
 use crate::{DecodeError, EffectType, EventType};
@@ -25,7 +26,7 @@ pub enum Origin<'a> {
         /// The batch's number in the session.
         sequence: u64,
     },
-    /// The clock: the hunt's start or end was due.
+    /// The clock: a start, a release of clues, a freeze or an end was due.
     Clock,
 }
 
@@ -262,16 +263,7 @@ impl<'a> CommittedEvents<'a> {
     }
 
     fn clock_event(&mut self, event: &ClockEvent<'a>) -> Result<CommittedEvent<'a>, DecodeError> {
-        let kind = match event.kind {
-            EventType::HuntStarted => KindRef::HuntStarted,
-            EventType::HuntFinished => KindRef::HuntFinished,
-            other => {
-                return Err(DecodeError::UnknownTag {
-                    what: "clock event",
-                    tag: other.number(),
-                });
-            }
-        };
+        let brought = EventRef::of_clock(event.hunt, event.kind)?;
         let offset = self.offset;
         advance(&mut self.offset, 1)?;
         Ok(CommittedEvent {
@@ -279,14 +271,8 @@ impl<'a> CommittedEvents<'a> {
             revision: event.revision,
             time_ms: self.time_ms,
             origin: Origin::Clock,
-            event: EventRef {
-                hunt_index: 0,
-                hunt: event.hunt,
-                player: "",
-                occurred_at: None,
-                kind,
-            },
-            effects: Effects::decode(event.effects, EventNames::of(&kind))?,
+            event: brought,
+            effects: Effects::decode(event.effects, EventNames::of(&brought.kind))?,
         })
     }
 

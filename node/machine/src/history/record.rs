@@ -1,7 +1,8 @@
 //! Records, stored beside the log. Each holds the decisions made in applying one entry.
 //!
 //! ```text
-//! record      = version:u8 first-offset accepted time_ms clock:[clock-event]
+//! record      = decisions | 2 changes:bytes hash:8 decisions
+//! decisions   = 1 first-offset accepted time_ms clock:[clock-event]
 //!               base-revisions:[revision] result-and-repeat... digest:16
 //! clock-event = hunt:str kind:u8 revision effects:bytes
 //! result      = 0 runs | tag ...         see `read_result`
@@ -10,20 +11,25 @@
 //! offsets and revisions of single events by counting, and equal results of consecutive
 //! commands are written once. So the record of thousands of position reports takes tens
 //! of bytes, whether they came in one batch or in thousands.
+//!
+//! From feature level 6 on, a record can repeat its entry's changes (version 2). The digest does
+//! not cover them, since they follow from the entry and the decisions.
 
 use bytes::Bytes;
 use huntlog_planted::machine as planted;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
+use super::changes::{Judged, put_change};
 use crate::codec::runs::{RunReader, RunWriter, copy_runs};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::groups::{GroupRefusal, Stale};
 use crate::hunt::{JUST_PUT, Length, UnlockedNames, without_names};
-use crate::limits::RECORD_RESULTS_BYTES_MAX;
+use crate::limits::{RECORD_CHANGES_BYTES_MAX, RECORD_CLOCK_BYTES_MAX, RECORD_RESULTS_BYTES_MAX};
 use crate::sessions::Opened;
 use crate::{Digest, EventType, LogId, Refusal, SessionRefusal};
 
 const VERSION: u8 = 1;
+const VERSION_WITH_CHANGES: u8 = 2;
 
 const APPLIED: u8 = 0;
 const DUPLICATE: u8 = 1;
@@ -60,7 +66,7 @@ impl RecordHeader {
     /// # Errors
     /// When the bytes are damaged or of a later release.
     pub fn decode(record: &[u8]) -> Result<Self, DecodeError> {
-        Self::read(&mut Reader::new(record))
+        Self::read(&mut Reader::new(split_changes(record)?.1))
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -69,7 +75,7 @@ impl RecordHeader {
             return Err(DecodeError::UnknownVersion {
                 what: "record",
                 version,
-                supported: VERSION,
+                supported: VERSION_WITH_CHANGES,
             });
         }
         Ok(Self {
@@ -104,6 +110,9 @@ pub(crate) struct RecordWriter {
     /// part of the digest, not of the record.
     payloads: Vec<u8>,
     covered: Vec<u8>,
+    changes: Vec<u8>,
+    /// The most bytes of changes worth repeating; 0 once that is exceeded.
+    changes_bytes_max: usize,
 }
 
 /// The most capacity that a buffer keeps between entries, in bytes.
@@ -131,6 +140,30 @@ impl RecordWriter {
         self.results.clear();
         self.repeated = 0;
         self.payloads.clear();
+        self.changes.clear();
+        self.changes_bytes_max = 0;
+    }
+
+    /// Makes the record repeat the changes of an entry of `entry_bytes`, if they are a small part.
+    pub(crate) fn repeat_changes(&mut self, entry_bytes: usize) {
+        self.changes_bytes_max = (entry_bytes / 2).min(RECORD_CHANGES_BYTES_MAX);
+    }
+
+    pub(crate) fn change(&mut self, hunt: &str, offset: u64, revision: u64, judged: Judged<'_>) {
+        if self.changes_bytes_max == 0 {
+            return;
+        }
+        put_change(&mut self.changes, hunt, offset, revision, judged);
+        if self.changes.len() > self.changes_bytes_max {
+            self.changes.clear();
+            self.changes.shrink_to(RECORD_CHANGES_BYTES_MAX);
+            self.changes_bytes_max = 0;
+        }
+    }
+
+    /// Returns whether the entry can take another event of the clock.
+    pub(crate) fn has_room_for_clock(&self) -> bool {
+        self.clock.len() < RECORD_CLOCK_BYTES_MAX
     }
 
     pub(crate) fn clock_event(
@@ -311,7 +344,12 @@ impl RecordWriter {
         } else {
             Digest::of(covered)
         };
-        let mut record = Vec::with_capacity(end - Digest::HEAD_BYTES + digest.0.len());
+        let mut record = Vec::with_capacity(self.changes.len() + end);
+        if !self.changes.is_empty() {
+            record.put_u8(VERSION_WITH_CHANGES);
+            record.put_bytes(&self.changes);
+            record.put_raw(&xxh3_64(&self.changes).to_le_bytes());
+        }
         record.put_raw(&covered[Digest::HEAD_BYTES..end]);
         record.put_raw(&digest.0);
         if is_cut {
@@ -417,6 +455,19 @@ pub fn digest_after(record: &[u8]) -> Result<Digest, DecodeError> {
     split_digest(record).map(|(_, digest)| digest)
 }
 
+/// Splits a record into the changes that it repeats, and the rest.
+pub(super) fn split_changes(record: &[u8]) -> Result<(Option<&[u8]>, &[u8]), DecodeError> {
+    let Some((&VERSION_WITH_CHANGES, rest)) = record.split_first() else {
+        return Ok((None, record));
+    };
+    let mut reader = Reader::new(rest);
+    let (changes, hash) = (reader.bytes("changes")?, reader.array("changes")?);
+    match xxh3_64(changes).to_le_bytes() == hash {
+        true => Ok((Some(changes), reader.rest())),
+        false => Err(DecodeError::Contradiction { what: "changes" }),
+    }
+}
+
 fn split_digest(record: &[u8]) -> Result<(&[u8], Digest), DecodeError> {
     let (body, digest) = record
         .split_last_chunk::<16>()
@@ -427,7 +478,7 @@ fn split_digest(record: &[u8]) -> Result<(&[u8], Digest), DecodeError> {
 impl<'a> RecordRef<'a> {
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let (body, _) = split_digest(bytes)?;
-        let mut reader = Reader::new(body);
+        let mut reader = Reader::new(split_changes(body)?.1);
         let header = RecordHeader::read(&mut reader)?;
         let mut clock = ClockEvents {
             remaining: reader.count("clock events")?,

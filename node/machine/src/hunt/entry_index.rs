@@ -55,6 +55,12 @@ impl EntryIndex {
         self.len == 0
     }
 
+    /// Returns the highest index.
+    #[must_use]
+    pub fn last(&self) -> Option<u64> {
+        Some(self.last_block << BLOCK_BITS | u64::from(self.last.max()?))
+    }
+
     /// Returns the indexes from `first` on, ascending.
     pub fn iter_from(&self, first: u64) -> impl Iterator<Item = u64> + '_ {
         let first_block = first >> BLOCK_BITS;

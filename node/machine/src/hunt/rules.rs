@@ -1,10 +1,13 @@
 //! A hunt's definition, with its ids resolved to indexes.
 
+use std::collections::BTreeSet;
+
 use sha2::Sha256;
 
+use super::Player;
 use crate::answer::{hash_normalised, hash_salt};
-use crate::limits::CLUES_MAX;
-use crate::{Clue, DefinitionFault, HuntDefinition};
+use crate::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, CHANGED_ANSWERS_PER_HUNT_MAX, CLUES_MAX};
+use crate::{Clue, DefinitionFault, HuntDefinition, RejectReason};
 
 /// Indexes into a definition's clues.
 pub(crate) type ClueIndex = usize;
@@ -20,7 +23,7 @@ const _: () = assert!(CLUES_MAX <= StoredIndex::MAX as usize);
 /// After a right answer, every clue that requires the solved one is checked: has the
 /// player solved all clues that it requires? With bit sets, even the largest hunt needs
 /// only 4,096 comparisons of at most 64 words each, however the clues are linked.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ClueSet {
     /// The clues, in the order in which the definition names them.
     clues: Box<[StoredIndex]>,
@@ -55,6 +58,17 @@ impl ClueSet {
         self.clues.iter().copied().map(ClueIndex::from)
     }
 
+    /// Returns how many of the clues are among `others`, a bit set that begins with clue 0.
+    pub(crate) fn count_within(&self, others: &[u64]) -> usize {
+        if self.words.is_empty() {
+            return self.clues().filter(|&clue| has_bit(others, clue)).count();
+        }
+        let shared = self.words.iter().zip(others.iter().skip(self.first_word));
+        shared
+            .map(|(own, others)| (own & others).count_ones() as usize)
+            .sum()
+    }
+
     /// Returns whether all clues are among `others`, a bit set that begins with clue 0.
     pub(crate) fn is_within(&self, others: &[u64]) -> bool {
         if self.words.is_empty() {
@@ -83,9 +97,19 @@ pub(crate) fn has_bit(clues: &[u64], clue: ClueIndex) -> bool {
         .is_some_and(|bits| bits >> (clue % 64) & 1 == 1)
 }
 
+/// Adds a clue to a bit set, and returns whether it is new there.
+pub(crate) fn set_bit(clues: &mut Vec<u64>, clue: ClueIndex) -> bool {
+    let is_new = !has_bit(clues, clue);
+    if clues.len() <= clue / 64 {
+        clues.resize(clue / 64 + 1, 0);
+    }
+    clues[clue / 64] |= 1 << (clue % 64);
+    is_new
+}
+
 /// The indexes of a list, sorted by the items that they point to. This allows binary search
 /// without reordering the list.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Order(Box<[u32]>);
 
 impl Order {
@@ -110,7 +134,7 @@ const SHORT_SALT_BYTES_MAX: usize = 64;
 
 /// A clue's right answers, prepared so that checking an attempt is fast even with many answers
 /// or a long salt.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct RightAnswers {
     /// The hasher's state after the salt, precomputed if the salt is long.
     long_salt: Option<Box<Sha256>>,
@@ -129,7 +153,7 @@ impl RightAnswers {
 }
 
 /// A validated definition, and the dependency graph of its clues.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Rules {
     /// The definition without the names of required clues. In memory, those names would take
     /// many times their size in the log. [`Self::whole_definition`] restores them.
@@ -143,6 +167,14 @@ pub(crate) struct Rules {
     required_by: Vec<Vec<StoredIndex>>,
     /// The clues that each treasure requires.
     treasure_requires: Vec<ClueSet>,
+    /// The clues that count for each clue's `requires_count`; empty if no clue has one.
+    counted: Vec<ClueSet>,
+    /// The clues that any solve can unlock, since a count or a time decides.
+    open_ended: Vec<StoredIndex>,
+    /// The clues that unlock by time, each with its time after the start, soonest first.
+    timed: Vec<(u64, ClueIndex)>,
+    /// The number of answers, over all clues.
+    answer_count: usize,
 }
 
 impl Rules {
@@ -170,9 +202,28 @@ impl Rules {
                 required_by[required].push(stored(clue));
             }
         }
+        let of = |clue: &Clue| resolve(clue.requires_count.as_ref().map_or(&[], |it| &it.of));
+        let has_counts = clues.iter().any(|clue| clue.requires_count.is_some());
+        let counted = clues.iter().filter(|_| has_counts).map(of).collect();
+        let is_open_ended = |clue: &Clue| {
+            clue.requires_count.is_some()
+                || clue.unlock_after_ms.is_some() && definition.time_per_solve_ms > 0
+        };
+        let open_ended = (0..clues.len())
+            .filter(|&clue| is_open_ended(&clues[clue]))
+            .map(stored)
+            .collect();
+        let mut timed: Vec<_> = (0..clues.len())
+            .filter_map(|clue| Some((clues[clue].unlock_after_ms?, clue)))
+            .collect();
+        timed.sort_unstable();
+        let answer_count = clues.iter().map(|clue| clue.answer_hashes.len()).sum();
         let answers = clues.iter().map(RightAnswers::of).collect();
         for clue in &mut definition.clues {
             clue.requires = Vec::new();
+            if let Some(required) = &mut clue.requires_count {
+                required.of = Vec::new();
+            }
         }
         for treasure in &mut definition.treasures {
             treasure.requires = Vec::new();
@@ -184,6 +235,10 @@ impl Rules {
             requires,
             required_by,
             treasure_requires,
+            counted,
+            open_ended,
+            timed,
+            answer_count,
             definition,
         })
     }
@@ -197,6 +252,11 @@ impl Rules {
         let mut whole = self.definition.clone();
         for (clue, required) in whole.clues.iter_mut().zip(&self.requires) {
             clue.requires = names(required);
+        }
+        for (clue, counted) in whole.clues.iter_mut().zip(&self.counted) {
+            if let Some(required) = &mut clue.requires_count {
+                required.of = names(counted);
+            }
         }
         for (treasure, required) in whole.treasures.iter_mut().zip(&self.treasure_requires) {
             treasure.requires = names(required);
@@ -229,14 +289,75 @@ impl Rules {
         found.is_some()
     }
 
-    /// Returns the clues that a clue requires.
-    pub(crate) fn requires(&self, clue: ClueIndex) -> &ClueSet {
-        &self.requires[clue]
+    /// Changes the right answers of a clue. An answer in both lists is added.
+    pub(crate) fn change_answers(
+        &mut self,
+        index: ClueIndex,
+        add: &[[u8; 32]],
+        remove: &[[u8; 32]],
+    ) -> Result<(), RejectReason> {
+        let clue = &mut self.definition.clues[index];
+        let before = clue.answer_hashes.len();
+        if before.max(add.len()).max(remove.len()) > CHANGED_ANSWERS_PER_CLUE_MAX {
+            return Err(RejectReason::DefinitionInvalid);
+        }
+        let mut answers: BTreeSet<_> = clue.answer_hashes.iter().copied().collect();
+        for hash in remove {
+            answers.remove(hash);
+        }
+        answers.extend(add);
+        let count = self.answer_count - before + answers.len();
+        if !(1..=CHANGED_ANSWERS_PER_CLUE_MAX).contains(&answers.len())
+            || count > self.answer_count.max(CHANGED_ANSWERS_PER_HUNT_MAX)
+        {
+            return Err(RejectReason::DefinitionInvalid);
+        }
+        clue.answer_hashes = answers.into_iter().collect();
+        let hashes = &clue.answer_hashes;
+        self.answers[index].hashes = Order::of(hashes.len(), |place| &hashes[place]);
+        self.answer_count = count;
+        Ok(())
     }
 
-    /// Returns the clues that require a clue, in the order of the definition.
-    pub(crate) fn required_by(&self, clue: ClueIndex) -> impl Iterator<Item = ClueIndex> {
-        self.required_by[clue].iter().copied().map(ClueIndex::from)
+    /// Returns whether solving other clues can unlock this one.
+    pub(crate) fn has_prerequisites(&self, clue: ClueIndex) -> bool {
+        !self.requires[clue].clues.is_empty()
+            || self.definition.clues[clue].requires_count.is_some()
+    }
+
+    /// Returns whether the player's solves meet all prerequisites of a clue.
+    pub(crate) fn is_earned(&self, clue: ClueIndex, player: &Player) -> bool {
+        let solves = || match &self.counted[clue] {
+            any if any.clues.is_empty() => player.solved.len(),
+            some => player.solved_among(some),
+        };
+        let required = self.definition.clues[clue].requires_count.as_ref();
+        player.has_solved_all(&self.requires[clue])
+            && required.is_none_or(|it| solves() >= it.count as usize)
+    }
+
+    /// Returns the clues that solving `clue` may unlock, in the order of the definition.
+    pub(crate) fn affected_by(&self, clue: ClueIndex) -> Vec<ClueIndex> {
+        let both = self.required_by[clue].iter().chain(&self.open_ended);
+        let mut affected: Vec<_> = both.copied().map(ClueIndex::from).collect();
+        if !self.open_ended.is_empty() {
+            affected.sort_unstable();
+            affected.dedup();
+        }
+        affected
+    }
+
+    /// Returns the clues that unlock by time, each with its time after the start, soonest first.
+    pub(crate) fn timed(&self) -> &[(u64, ClueIndex)] {
+        &self.timed
+    }
+
+    /// Returns the estimated memory.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let clue =
+            |it: &Clue| 2 * size_of::<Clue>() + it.title.len() + 2 * size_of_val(&it.hints[..]);
+        let clues: usize = self.definition.clues.iter().map(clue).sum();
+        clues + 2 * size_of_val(&self.definition.treasures[..]) + self.answer_count * 36
     }
 
     /// Returns the clues that a treasure requires.

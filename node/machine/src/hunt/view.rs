@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Hunt, LastSolve, Player, PlayerStatus};
-use crate::{EntryIndex, HuntDefinition, HuntState};
+use super::{Freeze, Frozen, Hunt, LastSolve, Player, PlayerStatus};
+use crate::{AnswerRule, EntryIndex, HuntDefinition, HuntState};
 
 /// The statistics of a clue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,6 +104,55 @@ impl Hunt {
         self.revision
     }
 
+    /// Returns the number of accepted events that are not `Custom`, counted from feature level 6 on.
+    #[must_use]
+    pub fn state_revision(&self) -> u64 {
+        self.state_revision
+    }
+
+    /// Returns the log's time of the start, if that was at feature level 6 or later.
+    #[must_use]
+    pub fn started_ms(&self) -> Option<u64> {
+        self.schedule.started_ms
+    }
+
+    /// Returns the public's copy of the hunt while the scoreboard is frozen.
+    #[must_use]
+    pub fn frozen(&self) -> Option<&Frozen> {
+        match &self.freeze {
+            Freeze::Frozen(frozen) => Some(frozen),
+            Freeze::Ahead | Freeze::Thawed => None,
+        }
+    }
+
+    /// Returns the number of hidden players.
+    #[must_use]
+    pub fn hidden_player_count(&self) -> u64 {
+        self.hidden_players.into()
+    }
+
+    /// Returns the rule and the salt by which the answers of a clue are hashed.
+    #[must_use]
+    pub fn answer_hashing(&self, clue: &str) -> Option<(AnswerRule, &[u8])> {
+        let definition = &self.rules.definition;
+        Some((
+            definition.answer_rule,
+            &definition.clues[self.rules.clue(clue)?].answer_salt,
+        ))
+    }
+
+    /// Returns the estimated memory of the hunt, as if it shared nothing. Looks at every player.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        let players: usize = self
+            .players
+            .values()
+            .map(|player| player.size_bytes())
+            .sum();
+        let copy = self.frozen().map_or(0, |frozen| frozen.hunt.size_bytes());
+        (size_of::<Self>() + self.rules.size_bytes() + players) as u64 + copy
+    }
+
     /// Returns the number of players who have registered, including those who withdrew or
     /// were disqualified.
     #[must_use]
@@ -195,7 +244,7 @@ fn row(player: &Player, rank: u64) -> ScoreboardRow<'_> {
         player: &player.id,
         points: player.points,
         solved: u32::try_from(player.solved.len()).expect("a hunt has at most 4,096 clues"),
-        last_solve: player.last_solve,
+        last_solve: player.last_solve(),
     }
 }
 
@@ -225,10 +274,33 @@ impl<'a> PlayerRef<'a> {
         self.player.status
     }
 
+    /// Returns whether the player is left out of the scoreboard and of all statistics.
+    #[must_use]
+    pub fn is_hidden(&self) -> bool {
+        self.player.hidden
+    }
+
+    /// Returns the player's points, also for a player who is not on the scoreboard.
+    #[must_use]
+    pub fn points(&self) -> u64 {
+        self.player.points
+    }
+
+    /// Returns the unsolved clues from which the player is locked out at log time `time_ms`, each
+    /// with the time at which that ends.
+    pub fn lockouts(&self, time_ms: u64) -> impl Iterator<Item = (&'a str, u64)> {
+        let (clues, player) = (&self.hunt.rules.definition.clues, self.player);
+        let lasting = player
+            .allowances
+            .iter()
+            .filter(move |(clue, it)| it.locked_until_ms > time_ms && !player.has_solved(*clue));
+        lasting.map(|(clue, it)| (clues[*clue].id.as_str(), it.locked_until_ms))
+    }
+
     /// Returns the player's row of the scoreboard; `None` for a player who is not on it.
     #[must_use]
     pub fn row(&self) -> Option<ScoreboardRow<'a>> {
-        (self.player.status == PlayerStatus::Active).then(|| {
+        self.player.is_ranked().then(|| {
             let rank = self.hunt.ranking.rank(&self.player.standing());
             row(self.player, rank as u64 + 1)
         })
@@ -243,16 +315,17 @@ impl<'a> PlayerRef<'a> {
             .map(|&clue| clues[clue].id.as_str())
     }
 
-    /// Returns the clues unlocked and not solved, in the order of the definition.
-    pub fn open_clues(&self) -> impl Iterator<Item = &'a str> {
-        let (rules, player) = (&self.hunt.rules, self.player);
+    /// Returns the clues that are unlocked at log time `time_ms` and not solved, in the order of
+    /// the definition.
+    pub fn open_clues(&self, time_ms: u64) -> impl Iterator<Item = &'a str> {
+        let (rules, schedule, player) = (&self.hunt.rules, &self.hunt.schedule, self.player);
         rules
             .definition
             .clues
             .iter()
             .enumerate()
             .filter(move |&(index, _)| {
-                !player.has_solved(index) && player.has_solved_all(rules.requires(index))
+                !player.has_solved(index) && schedule.is_unlocked(rules, player, index, time_ms)
             })
             .map(|(_, clue)| clue.id.as_str())
     }

@@ -9,6 +9,8 @@
 //! begins with the level, the first release that reads that level, and a list of the
 //! limits that are not at their defaults. The head frame ends with the number of partitions if
 //! there are several. From level 5 on it always has that number, and then the first indexed entry.
+//! From level 6 on the first counted entry follows, and the frames of hunts and players are longer:
+//! see `extension`.
 //!
 //! Frames come in the order of their kinds, except that a hunt is followed by the rest of its
 //! winners and by its players, and that topics and groups come before the digests. The last frame
@@ -16,6 +18,7 @@
 //! applied the same entries. A snapshot does not depend on whether its machine reached the state by
 //! replay or from another snapshot.
 
+mod extension;
 mod restore;
 mod write;
 

@@ -9,6 +9,7 @@ use huntlog_planted::machine as planted;
 use imbl::Vector;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::extension;
 use super::{
     DEFAULTS, Frame, MAGIC, RestoreError, VERSION_1, VERSION_1_LIMITS, VERSION_2, check_limit_list,
     check_limits, read_result,
@@ -17,8 +18,10 @@ use crate::codec::batch::read_partition_count;
 use crate::codec::definition::EncodedDefinition;
 use crate::codec::{DecodeError, Reader};
 use crate::groups::ConsumerGroup;
-use crate::hunt::{ClueIndex, EntryIndex, Hunt, LastSolve, Player, PlayerStatus, Rules};
-use crate::level::{FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, RELEASE_0_5, release_of};
+use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
+use crate::level::{
+    FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, release_of,
+};
 use crate::sessions::{Queued, ResultQueue, Session, Sessions};
 use crate::view::{Digests, Hunts};
 use crate::{Digest, HuntState, Limits, LogId, Machine, PartitionId, View};
@@ -48,6 +51,37 @@ impl Machine {
     }
 }
 
+impl Hunt {
+    /// Reads one hunt out of a snapshot, and nothing after it. So the snapshot's hash is not
+    /// checked: the source has to detect damage itself.
+    ///
+    /// # Errors
+    /// As [`Machine::restore`].
+    pub fn restore(
+        snapshot: impl Read,
+        limits: &Limits,
+        id: &str,
+    ) -> Result<Option<Self>, RestoreError> {
+        let mut frames = FrameReader::start(snapshot)?;
+        let version = frames.version;
+        let mut parts = Parts::head(version, frames.next()?, limits)?;
+        let mut is_wanted = false;
+        loop {
+            let (kind, content) = frames.next()?;
+            let is_of_hunt = matches!(kind, Frame::Hunt | Frame::Winners | Frame::Player);
+            if kind == Frame::Hunt {
+                is_wanted = Reader::new(content).str("hunt")? == id;
+            }
+            if is_of_hunt && is_wanted {
+                parts.add(kind, Reader::new(content))?;
+            } else if !is_of_hunt || parts.hunt.is_some() {
+                parts.close_hunt()?;
+                return Ok(parts.hunts.get(id).cloned());
+            }
+        }
+    }
+}
+
 fn contradiction<T>(what: &'static str) -> Result<T, DecodeError> {
     Err(DecodeError::Contradiction { what })
 }
@@ -57,6 +91,10 @@ struct Parts {
     view: View,
     /// The hunt whose players are being read.
     hunt: Option<Hunt>,
+    /// The offset and the time of the freeze, if `hunt` is a frozen copy.
+    copy_of: Option<(u64, u64)>,
+    /// A frozen copy that has been read, for the hunt that follows it.
+    frozen: Option<Frozen>,
     hunts: Hunts,
     groups: Vec<ConsumerGroup>,
     sessions: Vec<Session>,
@@ -106,6 +144,8 @@ impl Parts {
         let mut parts = Self {
             view,
             hunt: None,
+            copy_of: None,
+            frozen: None,
             hunts: Hunts::default(),
             groups: Vec::new(),
             sessions: Vec::new(),
@@ -120,12 +160,16 @@ impl Parts {
         if level >= RELEASE_0_5 {
             parts.view.topics.first_index = Some(reader.varint("first indexed entry")?);
         }
+        if level >= RELEASE_0_6 {
+            parts.view.counted_from = Some(reader.varint("first counted entry")?);
+        }
         reader.finish("head")?;
         Ok(parts)
     }
 
     fn add(&mut self, kind: Frame, mut reader: Reader<'_>) -> Result<(), DecodeError> {
         let is_indexed = self.view.topics.first_index.is_some();
+        let is_extended = self.view.counted_from.is_some();
         let in_order = match kind {
             Frame::Head | Frame::End => false,
             Frame::Hunt => matches!(self.stage, Frame::Head | Frame::Hunt | Frame::Player),
@@ -146,7 +190,12 @@ impl Parts {
             self.stage = kind;
         }
         match kind {
-            Frame::Hunt => self.hunt = Some(read_hunt(&mut reader, is_indexed)?),
+            Frame::Hunt => {
+                let hunt = self.hunt.insert(read_hunt(&mut reader, is_indexed)?);
+                if is_extended {
+                    self.copy_of = extension::read_hunt(&mut reader, hunt, self.frozen.take())?;
+                }
+            }
             Frame::Topic => {
                 let (topic, entries) = (reader.u8("topic")?, EntryIndex::read(&mut reader)?);
                 self.view.topics.entries.insert(topic, entries);
@@ -169,7 +218,7 @@ impl Parts {
             }
             Frame::Player => {
                 let hunt = self.hunt.as_mut().expect("checked above");
-                add_player(hunt, &mut reader)?;
+                add_player(hunt, &mut reader, is_extended)?;
             }
             Frame::Session => {
                 let session = read_session(&mut reader)?;
@@ -211,6 +260,15 @@ impl Parts {
 
     fn close_hunt(&mut self) -> Result<(), DecodeError> {
         if let Some(hunt) = self.hunt.take() {
+            if let Some((end_offset, time_ms)) = self.copy_of.take() {
+                self.frozen = Some(Frozen {
+                    hunt,
+                    end_offset,
+                    time_ms,
+                });
+                return Ok(());
+            }
+
             if self.hunts.slot(&hunt.id).is_some() {
                 return contradiction("hunts");
             }
@@ -223,6 +281,7 @@ impl Parts {
         self.close_hunt()?;
         let last_digest = self.view.digests.first + self.view.digests.list.len() as u64;
         let complete = self.stage == Frame::Digests
+            && self.frozen.is_none()
             && self
                 .view
                 .last_applied
@@ -274,7 +333,11 @@ fn first_result(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
 }
 
 /// Reads an index into a list of `len` items.
-fn index(reader: &mut Reader<'_>, what: &'static str, len: usize) -> Result<usize, DecodeError> {
+pub(super) fn index(
+    reader: &mut Reader<'_>,
+    what: &'static str,
+    len: usize,
+) -> Result<usize, DecodeError> {
     usize::try_from(reader.varint(what)?)
         .ok()
         .filter(|&index| index < len)
@@ -311,7 +374,11 @@ fn add_winners(winners: &mut Vector<Arc<str>>, reader: &mut Reader<'_>) -> Resul
     Ok(())
 }
 
-fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+fn add_player(
+    hunt: &mut Hunt,
+    reader: &mut Reader<'_>,
+    is_extended: bool,
+) -> Result<(), DecodeError> {
     let definition = &hunt.rules.definition;
     let clues = definition.clues.len();
     let id: Arc<str> = reader.str("player")?.into();
@@ -335,17 +402,7 @@ fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>) -> Result<(), DecodeErro
     );
     player.status = status;
     player.points = reader.varint("points")?;
-    if reader.flag("flag")? {
-        player.last_solve = Some(LastSolve {
-            offset: reader.varint("offset")?,
-            time_ms: reader.varint("time")?,
-            occurred_at: if reader.flag("flag")? {
-                Some(reader.timestamp()?)
-            } else {
-                None
-            },
-        });
-    }
+    let last_solve = reader.option("flag", extension::read_solve_time)?;
     for _ in 0..reader.count("solved clues")? {
         player.add_solved(index(reader, "clue", clues)?);
     }
@@ -362,7 +419,22 @@ fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>) -> Result<(), DecodeErro
         let treasure = index(reader, "treasure", definition.treasures.len())?;
         player.treasures.push(treasure);
     }
-    if status == PlayerStatus::Active {
+    if let Some(at) = last_solve {
+        let Some(&clue) = player.solved.last() else {
+            return contradiction("last solve");
+        };
+        let points = definition.clues[clue].points;
+        player.positions.push(Solve {
+            at,
+            rejected_position: 0,
+            points,
+        });
+    }
+    if is_extended {
+        extension::read_player(reader, &mut player, clues)?;
+    }
+    hunt.hidden_players += u32::from(player.hidden);
+    if player.is_ranked() {
         hunt.ranking.insert(player.standing());
     }
     if hunt.players.insert(id, Arc::new(player)).is_some() {

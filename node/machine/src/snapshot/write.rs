@@ -6,7 +6,9 @@ use std::sync::Arc;
 use huntlog_planted::machine as planted;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Frame, MAGIC, VERSION_1, VERSION_2, put_limit_list, put_limits, put_result};
+use super::{
+    Frame, MAGIC, VERSION_1, VERSION_2, extension, put_limit_list, put_limits, put_result,
+};
 use crate::codec::Put;
 use crate::codec::definition::put_definition;
 use crate::groups::ConsumerGroup;
@@ -34,14 +36,24 @@ impl View {
             false => WINNERS_PER_FRAME_MAX,
         };
         for hunt in self.hunts.iter() {
-            put_hunt(
-                &mut frames,
-                hunt,
-                winners_max,
-                self.topics.first_index.is_some(),
-            )?;
-            for player in hunt.players.values() {
-                frames.frame(Frame::Player, |frame| put_player(frame, player))?;
+            let frozen = hunt.frozen().map(|frozen| (&frozen.hunt, Some(frozen)));
+            for (hunt, copy) in frozen.into_iter().chain([(&**hunt, None)]) {
+                put_hunt(&mut frames, hunt, winners_max, |frame| {
+                    if self.topics.first_index.is_some() {
+                        hunt.changes.put(frame);
+                    }
+                    if self.counted_from.is_some() {
+                        extension::put_hunt(frame, hunt, copy);
+                    }
+                })?;
+                for player in hunt.players.values() {
+                    frames.frame(Frame::Player, |frame| {
+                        put_player(frame, player);
+                        if self.counted_from.is_some() {
+                            extension::put_player(frame, player);
+                        }
+                    })?;
+                }
             }
         }
         let mut sessions = self.sessions.iter();
@@ -111,6 +123,9 @@ impl View {
         if let Some(first_index) = self.topics.first_index {
             out.put_varint(first_index);
         }
+        if let Some(counted_from) = self.counted_from {
+            out.put_varint(counted_from);
+        }
     }
 }
 
@@ -119,7 +134,7 @@ fn put_hunt<W: Write>(
     frames: &mut FrameWriter<'_, W>,
     hunt: &Hunt,
     winners_max: usize,
-    has_changes: bool,
+    put_rest: impl FnOnce(&mut Vec<u8>),
 ) -> io::Result<()> {
     let mut left = winners_max;
     let mut further: Vec<_> = hunt.winners.iter().map(|winners| winners.iter()).collect();
@@ -131,9 +146,7 @@ fn put_hunt<W: Write>(
             put_winners(frame, winners.by_ref().take(count));
         }
         hunt.entries.put(frame);
-        if has_changes {
-            hunt.changes.put(frame);
-        }
+        put_rest(frame);
     })?;
     for (treasure, winners) in further.iter_mut().enumerate() {
         while winners.len() > 0 {
@@ -184,15 +197,7 @@ fn put_player(out: &mut Vec<u8>, player: &Player) {
     out.put_u8(player.status as u8);
     out.put_varint(player.registration);
     out.put_varint(player.points);
-    out.put_u8(player.last_solve.is_some().into());
-    if let Some(solve) = player.last_solve {
-        out.put_varint(solve.offset);
-        out.put_varint(solve.time_ms);
-        out.put_u8(solve.occurred_at.is_some().into());
-        if let Some(time) = solve.occurred_at {
-            out.put_timestamp(time);
-        }
-    }
+    out.put_option(player.last_solve(), extension::put_solve_time);
     out.put_len(player.solved.len());
     for &clue in &player.solved {
         out.put_len(clue);

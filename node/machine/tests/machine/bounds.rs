@@ -23,6 +23,7 @@ fn hunts_are_bounded() {
         .map(|outcome| match outcome {
             EventOutcome::Accepted { .. } => None,
             EventOutcome::Rejected(reason) => Some(reason),
+            EventOutcome::LockedOut { .. } => Some(RejectReason::LockedOut),
         })
         .collect();
     assert_eq!(

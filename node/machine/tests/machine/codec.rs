@@ -7,8 +7,8 @@ use bytes::Bytes;
 use huntlog_machine::{
     AnswerRule, Batch, Clue, CommandRef, Digest, DigestCheck, EncodedCommand, EntryBuilder,
     EntryRef, Event, EventKind, ExpectedRevision, Hint, HuntDefinition, KindRef, LATEST_LEVEL,
-    Limits, LogId, Machine, Timestamp, Treasure, encode_batch, encode_open_session,
-    encode_raise_level, normalise,
+    Limits, Lockout, LogId, Machine, RequiredCount, Timestamp, Treasure, encode_batch,
+    encode_open_session, encode_raise_level, normalise,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -35,8 +35,14 @@ prop_compose! {
         answer_hashes in vec(any::<[u8; 32]>(), 0..3),
         max_attempts: u32,
         hints in vec((any_name(), any::<u32>()).prop_map(|(id, cost)| Hint { id, cost }), 0..3),
+        (lockout, unlock_after_ms) in any::<(Option<(u32, u64, u32, u64)>, Option<u64>)>(),
+        count in option::of((any::<u32>(), vec(any_name(), 0..3))),
     ) -> Clue {
-        Clue { id, title, requires, points, answer_salt, answer_hashes, max_attempts, hints }
+        Clue {
+            id, title, requires, points, answer_salt, answer_hashes, max_attempts, hints, unlock_after_ms,
+            lockout: lockout.map(|(after, initial_ms, factor, max_ms)| Lockout { after, initial_ms, factor, max_ms }),
+            requires_count: count.map(|(count, of)| RequiredCount { count, of }),
+        }
     }
 }
 
@@ -58,8 +64,11 @@ prop_compose! {
         (starts_at, ends_at) in (option::of(any_timestamp()), option::of(any_timestamp())),
         max_players: u32,
         answer_rule in prop::sample::select(vec![AnswerRule::UpperCase, AnswerRule::CaseFolding]),
+        (freeze_at, time_per_solve_ms) in (option::of(any_timestamp()), 0..2_u64),
     ) -> HuntDefinition {
-        HuntDefinition { title, clues, treasures, starts_at, ends_at, max_players, answer_rule }
+        HuntDefinition {
+            title, clues, treasures, starts_at, ends_at, max_players, answer_rule, freeze_at, time_per_solve_ms,
+        }
     }
 }
 
@@ -73,7 +82,14 @@ fn any_kind() -> impl Strategy<Value = EventKind> {
         Just(HuntResumed),
         Just(HuntFinished),
         any_name().prop_map(|reason| HuntCancelled { reason }),
-        any_name().prop_map(|display_name| PlayerRegistered { display_name }),
+        (any_name(), any::<bool>(), 0..2_u64).prop_map(|(display_name, hidden, early_by_ms)| {
+            PlayerRegistered {
+                display_name,
+                hidden,
+                early_by_ms,
+            }
+        }),
+        crate::past::plays::any_ruling().prop_map(|event| event.kind),
         Just(PlayerWithdrawn),
         any_name().prop_map(|reason| PlayerDisqualified { reason }),
         (any_name(), any_name()).prop_map(|(clue, answer)| ClueAttempted { clue, answer }),
@@ -101,6 +117,7 @@ prop_compose! {
         expected in vec((any_name(), prop_oneof![
             Just(ExpectedRevision::None),
             any::<u64>().prop_map(ExpectedRevision::Exactly),
+            any::<u64>().prop_map(ExpectedRevision::StateExactly),
         ]), 0..3),
         events in vec(any_event(), 0..6),
     ) -> Batch {

@@ -79,7 +79,7 @@ fn solve(players: std::ops::Range<usize>) -> Vec<Event> {
 fn unlocked(outcome: &BatchOutcome) -> Vec<(usize, u32)> {
     let effects = outcome.iter().map(|outcome| match outcome {
         EventOutcome::Accepted { effects, .. } => effects,
-        EventOutcome::Rejected(reason) => panic!("{reason:?}"),
+        rejected => panic!("{rejected:?}"),
     });
     effects
         .map(|effects| {
@@ -124,7 +124,7 @@ fn thousands_of_players_who_unlock_thousands_of_clues_leave_a_small_record() {
         .view()
         .player("h", "1999")
         .expect("registered");
-    assert_eq!(last.open_clues().count(), others);
+    assert_eq!(last.open_clues(0).count(), others);
 }
 
 /// At level 2, this release has the same digests and state as release 0.2.0, although it no
@@ -208,7 +208,7 @@ fn players_who_unlock_different_clues_leave_a_small_record() {
             assert!(logged.record.len() < 1 << 20);
             for (player, (named, further)) in unlocked(&outcome).into_iter().enumerate() {
                 let player = replica.machine.view().player("h", &player.to_string());
-                let open = player.expect("registered").open_clues().count();
+                let open = player.expect("registered").open_clues(0).count();
                 let lacking = 1;
                 assert_eq!(named + further as usize + lacking, open);
             }

@@ -7,8 +7,8 @@
 //!
 //! | command | meaning |
 //! |---|---|
-//! | `define NAME [title=] [players=] [starts=MS] [ends=MS]` | starts a definition |
-//! | `clue DEF ID [answer=] [points=] [attempts=] [requires=a,b] [hints=id:cost,...]` | adds a clue |
+//! | `define NAME [title=] [players=] [starts=MS] [ends=MS] [freeze=MS] [per_solve=MS]` | starts a definition |
+//! | `clue DEF ID [answer=] [points=] [attempts=] [requires=a,b] [hints=id:cost,...] [after=MS] [count=N[:a,b]] [lockout=AFTER:MS:FACTOR:MS]` | adds a clue |
 //! | `treasure DEF ID [limit=] [points=] [requires=a,b]` | adds a treasure |
 //! | `faults DEF` | prints the definition's faults |
 //! | `at MS` | the stamp of the entries that follow |
@@ -23,7 +23,7 @@
 //! An EVENT is quoted words: `"HUNT create DEF"`, `"HUNT open"`, `"HUNT
 //! register PLAYER"`, `"HUNT attempt PLAYER CLUE ANSWER..."`, `"HUNT claim PLAYER
 //! TREASURE"`, `"HUNT hint PLAYER CLUE HINT"`, `"HUNT custom PLAYER TEXT"`, `"HUNT announce
-//! CLUE TEXT"` (`-` for no clue), ...
+//! CLUE TEXT"` (`-` for no clue), ... For the rulings see `Runner::ruling`.
 
 use huntlog_ids::PartitionId;
 
@@ -34,8 +34,9 @@ use goldenscript::{ArgumentConsumer, Command, Context};
 use huntlog_machine::groups::GroupCommand;
 use huntlog_machine::{
     Batch, Clue, EncodedCommand, Event, EventKind, EventOutcome, ExpectedRevision, Hint,
-    HuntDefinition, Limits, Machine, ScoreboardRow, Timestamp, Treasure, answer_hash, derived_salt,
-    encode_batch, encode_group_command, encode_open_session, encode_raise_level, history,
+    HuntDefinition, Limits, Lockout, Machine, RequiredCount, Ruling, RulingKind, ScoreboardRow,
+    Timestamp, Treasure, answer_hash, derived_salt, encode_batch, encode_group_command,
+    encode_open_session, encode_raise_level, history,
 };
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -251,6 +252,8 @@ impl Runner {
                 title: args.take_key("title").unwrap_or(id).into(),
                 starts_at: millis(args.take_key("starts"))?,
                 ends_at: millis(args.take_key("ends"))?,
+                freeze_at: millis(args.take_key("freeze"))?,
+                time_per_solve_ms: number(args.take_key("per_solve"), 0)?,
                 max_players: number(args.take_key("players"), 0)?,
                 ..HuntDefinition::default()
             };
@@ -274,6 +277,9 @@ impl Runner {
                         .collect(),
                     answer_salt: Bytes::copy_from_slice(&salt),
                     max_attempts: number(args.take_key("attempts"), 0)?,
+                    unlock_after_ms: args.take_key("after").map(str::parse).transpose()?,
+                    requires_count: args.take_key("count").map(required_count).transpose()?,
+                    lockout: args.take_key("lockout").map(lockout).transpose()?,
                     hints: list(args.take_key("hints"))
                         .iter()
                         .map(|hint| {
@@ -316,6 +322,9 @@ impl Runner {
                         expected.split_once(':').ok_or("expect is hunt:revision")?;
                     let revision = match revision {
                         "none" => ExpectedRevision::None,
+                        state if state.starts_with('s') => {
+                            ExpectedRevision::StateExactly(state[1..].parse()?)
+                        }
                         exactly => ExpectedRevision::Exactly(exactly.parse()?),
                     };
                     Ok((hunt.to_owned(), revision))
@@ -392,8 +401,90 @@ impl Runner {
                 clue: if clue == "-" { "" } else { clue }.into(),
                 text: text.join(" "),
             }),
-            _ => Err(format!("unknown event {words:?}").into()),
+            ["tester", player, early_by_ms] => {
+                let (display_name, early_by_ms) = (String::new(), early_by_ms.parse()?);
+                Ok(event(
+                    hunt,
+                    player,
+                    EventKind::PlayerRegistered {
+                        display_name,
+                        hidden: true,
+                        early_by_ms,
+                    },
+                ))
+            }
+            _ => {
+                let (player, clue, kind) = Self::ruling(words)?;
+                Ok(event(
+                    hunt,
+                    player,
+                    EventKind::Ruling(Box::new(Ruling::new(clue, kind))),
+                ))
+            }
         }
+    }
+
+    /// Returns the player, the clue and the kind of a ruling.
+    fn ruling<'w>(words: &[&'w str]) -> Outcome<(&'w str, &'w str, RulingKind)> {
+        use RulingKind::*;
+        Ok(match *words {
+            ["freeze"] => ("", "", ScoreboardFrozen),
+            ["thaw"] => ("", "", ScoreboardThawed),
+            ["release", clue] => ("", clue, ClueReleased),
+            [verb @ ("hide" | "unhide"), player] => (
+                player,
+                "",
+                PlayerVisibilityChanged {
+                    hidden: verb == "hide",
+                },
+            ),
+            ["grant", player, clue, extra] => (
+                player,
+                clue,
+                AttemptsGranted {
+                    extra: extra.parse()?,
+                },
+            ),
+            ["revoke", player, clue] => (player, clue, ClueRevoked),
+            ["adjust", player, delta] => (
+                player,
+                "",
+                PointsAdjusted {
+                    delta: delta.parse()?,
+                },
+            ),
+            ["credit", player, clue, ref offset @ ..] => {
+                let attempt_offset = offset.first().map(|it| it.parse()).transpose()?;
+                (
+                    player,
+                    clue,
+                    ClueCredited {
+                        attempt_offset,
+                        rejected_position: 0,
+                        solved_ms: None,
+                        without_points: false,
+                    },
+                )
+            }
+            ["answers", definition, clue, answer] => {
+                let hash = |sign| {
+                    Vec::from_iter(
+                        answer
+                            .strip_prefix(sign)
+                            .map(|it| answer_hash(&derived_salt(definition, clue), it)),
+                    )
+                };
+                (
+                    "",
+                    clue,
+                    AnswersChanged {
+                        add: hash('+'),
+                        remove: hash('-'),
+                    },
+                )
+            }
+            _ => return Err(format!("unknown event {words:?}").into()),
+        })
     }
 
     fn query(&self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
@@ -431,7 +522,7 @@ impl Runner {
                     player.display_name(),
                     player.status(),
                     player.solved_clues().collect::<Vec<_>>(),
-                    player.open_clues().collect::<Vec<_>>(),
+                    player.open_clues(machine.time_ms()).collect::<Vec<_>>(),
                     player.attempts().collect::<Vec<_>>(),
                     player.hints().collect::<Vec<_>>(),
                     player.treasures().collect::<Vec<_>>(),
@@ -445,12 +536,14 @@ impl Runner {
                 let hunt = positional(args)?;
                 let skip = number(args.take_key("skip"), 0)?;
                 let limit = number(args.take_key("limit"), 100)?;
-                let board = machine
-                    .scoreboard(hunt, skip, limit)
-                    .ok_or("no such hunt")?;
+                let mut hunt = machine.hunt(hunt).ok_or("no such hunt")?;
+                if args.take_key("frozen").is_some() {
+                    hunt = &hunt.frozen().ok_or("not frozen")?.hunt;
+                }
+                let board = hunt.scoreboard(skip, limit);
                 for row in &board.rows {
                     writeln!(out, "{}", scoreboard_row(row))?;
-                    assert_eq!(machine.rank(hunt, row.player).as_ref(), Some(row));
+                    assert_eq!(hunt.player(row.player).and_then(|it| it.row()), Some(*row));
                 }
                 writeln!(out, "of {}", board.total)?;
             }
@@ -522,6 +615,28 @@ where
 pub(crate) fn list(text: Option<&str>) -> Vec<String> {
     text.map(|text| text.split(',').map(str::to_owned).collect())
         .unwrap_or_default()
+}
+
+fn required_count(text: &str) -> Outcome<RequiredCount> {
+    let (count, of) = text
+        .split_once(':')
+        .map_or((text, None), |(count, of)| (count, Some(of)));
+    Ok(RequiredCount {
+        count: count.parse()?,
+        of: list(of),
+    })
+}
+
+fn lockout(text: &str) -> Outcome<Lockout> {
+    let [after, initial_ms, factor, max_ms] = Vec::from_iter(text.split(':'))[..] else {
+        return Err("a lockout has four numbers".into());
+    };
+    Ok(Lockout {
+        after: after.parse()?,
+        initial_ms: initial_ms.parse()?,
+        factor: factor.parse()?,
+        max_ms: max_ms.parse()?,
+    })
 }
 
 fn millis(text: Option<&str>) -> Outcome<Option<Timestamp>> {

@@ -103,7 +103,7 @@ proptest! {
         // The entries listed in a hunt's entry index contain all of the hunt's events.
         for hunt in ["g", "h"] {
             let filter = Filter { hunts: vec![hunt.into()], ..Filter::default() };
-            let Some(entries) = replica.machine.view().hunt_entries(hunt) else { continue };
+            let Some(entries) = replica.machine.view().hunt(hunt).map(|it| it.entries()) else { continue };
             let found: Vec<_> = entries
                 .iter_from(0)
                 .map(|index| &replica.log[usize::try_from(index).expect("small")])

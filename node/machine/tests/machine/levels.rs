@@ -7,6 +7,7 @@
 
 use huntlog_ids::{NodeId, PartitionId};
 
+use crate::past::plays;
 use crate::support::{Replica, announce, batch, create, custom, small_definition};
 use crate::{groups, model};
 use bytes::Bytes;
@@ -53,6 +54,15 @@ fn snapshot(machine: &Machine) -> Vec<u8> {
     snapshot
 }
 
+fn put_log(out: &mut Vec<u8>, replica: &Replica) {
+    out.extend_from_slice(&(replica.log.len() as u32).to_le_bytes());
+    for logged in &replica.log {
+        put(out, logged.entry.as_deref().unwrap_or_default());
+        put(out, &logged.record);
+    }
+    put(out, &snapshot(&replica.machine));
+}
+
 /// Writes random logs of this release, each with its records and its last snapshot.
 #[test]
 #[ignore = "writes the fixture"]
@@ -77,12 +87,12 @@ fn write_the_fixture() {
         replica.blank();
         let tick = replica.entry(10_000_000, &[]);
         replica.apply_entry(tick).expect("sound");
-        out.extend_from_slice(&(replica.log.len() as u32).to_le_bytes());
-        for logged in &replica.log {
-            put(&mut out, logged.entry.as_deref().unwrap_or_default());
-            put(&mut out, &logged.record);
-        }
-        put(&mut out, &snapshot(&replica.machine));
+        put_log(&mut out, &replica);
+    }
+    for _ in 0..4 {
+        let entries = plays::any_entries().new_tree(&mut runner).expect("one");
+        let game = plays::Game::with_limits(model::limits(), LATEST_LEVEL, plays::definition());
+        put_log(&mut out, &game.play(&entries.current()).replica);
     }
     fs::write(fixture(LATEST_LEVEL), out).expect("written");
 }
@@ -147,7 +157,8 @@ fn logs_of_every_level_are_applied_as_they_were_at_first() {
             assert_eq!(restored.view().level(), level);
             logs += 1;
         }
-        assert_eq!(logs, 8);
+        // Level 6 adds four logs with rulings.
+        assert_eq!(logs, if level < 6 { 8 } else { 12 });
     }
 }
 
@@ -312,5 +323,22 @@ fn limits_in_snapshots_are_those_of_the_machine() {
             );
             Machine::restore(snapshot.as_slice(), theirs).expect("the same limits");
         }
+    }
+}
+
+#[test]
+fn a_group_that_filters_on_a_ruling_needs_the_level_of_rulings() {
+    use huntlog_machine::EventType;
+    use huntlog_machine::groups::{GroupChange, Policy};
+    for (kind, level) in [(EventType::Custom, 5), (EventType::ClueCredited, 6)] {
+        let mut policy = Policy::default();
+        policy.filter.types.push(kind);
+        let command = encode_group_command(&GroupCommand {
+            group: "g".to_owned(),
+            change: GroupChange::Update(policy),
+        });
+        let decoded =
+            EncodedCommand::decode(Bytes::copy_from_slice(command.bytes())).expect("sound");
+        assert_eq!((command.level(), decoded.level()), (level, level));
     }
 }

@@ -18,6 +18,7 @@ mod history;
 mod levels;
 mod model;
 mod partitions;
+mod past;
 mod real_hunt;
 mod sessions;
 mod support;

@@ -2,6 +2,7 @@
 //! published ones. The recording is not part of the project; where it is absent, the test
 //! says so and does nothing.
 
+use crate::past::what_if::what_if;
 use crate::support::{Replica, attempt, batch, create, event, register};
 use huntlog_machine::{
     Batch, BatchResult, Clue, Effect, EventKind, EventOutcome, HuntDefinition, Machine, answer_hash,
@@ -65,7 +66,9 @@ fn applied(replica: &mut Replica, batch: &Batch) -> Vec<Option<bool>> {
         panic!("each batch is new");
     };
     let verdict = |outcome: EventOutcome<'_>| match outcome {
-        EventOutcome::Rejected(reason) => panic!("rejected: {reason:?}"),
+        EventOutcome::Rejected(_) | EventOutcome::LockedOut { .. } => {
+            panic!("rejected: {outcome:?}")
+        }
         EventOutcome::Accepted { mut effects, .. } => effects.find_map(|effect| match effect {
             Effect::ClueSolved { .. } => Some(true),
             Effect::AnswerWrong { .. } => Some(false),
@@ -73,6 +76,43 @@ fn applied(replica: &mut Replica, batch: &Batch) -> Vec<Option<bool>> {
         }),
     };
     outcome.iter().map(verdict).collect()
+}
+
+/// With the most frequent wrong guess at a puzzle accepted, every team that made it has the puzzle.
+fn check_what_ifs(replica: &Replica, guesses: &[Guess]) {
+    let own = definition(guesses);
+    let same = what_if(replica, HUNT, &own, &[]);
+    assert_eq!(
+        (same.outcome_count, same.matrix.values().sum::<u64>()),
+        (0, 38_508)
+    );
+    for (place, clue) in own.clues.iter().enumerate().step_by(14) {
+        let at_clue = || guesses.iter().filter(|guess| guess.puzzle == clue.id);
+        let mut teams: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for guess in at_clue().filter(|guess| !guess.right) {
+            teams
+                .entry(answer_hash(b"", &guess.guess))
+                .or_default()
+                .insert(&guess.team);
+        }
+        let (hash, mut gaining) = teams
+            .into_iter()
+            .max_by_key(|(_, teams)| teams.len())
+            .unwrap();
+        at_clue()
+            .filter(|guess| guess.right)
+            .for_each(|guess| _ = gaining.remove(&guess.team));
+        let mut changed = own.clone();
+        changed.clues[place].answer_hashes.push(hash);
+        let ranks = what_if(replica, HUNT, &changed, &[]).ranks;
+        let gained = ranks
+            .iter()
+            .filter(|it| it.after.unwrap().points != it.before.unwrap().points);
+        assert_eq!(
+            BTreeSet::from_iter(gained.map(|it| &*it.player)),
+            gaining.into_iter().map(String::as_str).collect()
+        );
+    }
 }
 
 #[test]
@@ -134,6 +174,7 @@ fn a_recorded_hunt_has_its_published_results() {
         }
     };
     check(&replica.machine);
+    check_what_ifs(&replica, &guesses);
     let mut snapshot = Vec::new();
     let view = replica.machine.view();
     view.write_to(&mut snapshot).expect("a Vec takes all");

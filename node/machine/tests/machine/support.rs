@@ -167,7 +167,15 @@ pub(crate) fn announce(hunt: &str, clue: &str, text: &str) -> Event {
 
 pub(crate) fn register(hunt: &str, player: &str) -> Event {
     let display_name = player.to_uppercase();
-    event(hunt, player, EventKind::PlayerRegistered { display_name })
+    event(
+        hunt,
+        player,
+        EventKind::PlayerRegistered {
+            display_name,
+            hidden: false,
+            early_by_ms: 0,
+        },
+    )
 }
 
 pub(crate) fn attempt(hunt: &str, player: &str, clue: &str, answer: &str) -> Event {

@@ -29,6 +29,7 @@ pub(crate) fn effect(effect: &Effect<'_>) -> String {
 pub(crate) fn outcome(outcome: &EventOutcome<'_>) -> String {
     match outcome {
         EventOutcome::Rejected(reason) => format!("rejected {}", reason.name()),
+        EventOutcome::LockedOut { until_ms } => format!("rejected LOCKED_OUT until {until_ms}"),
         EventOutcome::Accepted {
             offset,
             revision,
@@ -92,7 +93,7 @@ pub(crate) fn event(event: &EventRef<'_>) -> String {
         EventKind::HuntCancelled { reason } | EventKind::PlayerDisqualified { reason } => {
             format!(" {reason:?}")
         }
-        EventKind::PlayerRegistered { display_name } => format!(" {display_name:?}"),
+        EventKind::PlayerRegistered { display_name, .. } => format!(" {display_name:?}"),
         EventKind::ClueAttempted { clue, answer } => format!(" {clue} {answer:?}"),
         EventKind::TreasureClaimed { treasure } => format!(" {treasure}"),
         EventKind::HintTaken { clue, hint } => format!(" {clue} {hint}"),

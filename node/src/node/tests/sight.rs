@@ -57,7 +57,10 @@ async fn play_hunt(nodes: &Nodes, hunt: &str) {
         ("", Kind::HuntOpened(v1::HuntOpened {})),
         (
             "ann",
-            Kind::PlayerRegistered(v1::PlayerRegistered { display_name }),
+            Kind::PlayerRegistered(v1::PlayerRegistered {
+                display_name,
+                ..Default::default()
+            }),
         ),
         ("", Kind::HuntStarted(v1::HuntStarted {})),
         ("ann", attempt(SECRET.repeat(2))),
@@ -89,6 +92,56 @@ async fn play_hunt(nodes: &Nodes, hunt: &str) {
         .expect("appended");
 }
 
+/// Asks the node `away`, which has the hunt `a` only from a snapshot, about the hunt's past.
+async fn check_forwarded_past(nodes: &Nodes, away: NodeId) {
+    let address = format!("http://{}:7650", address(away, &nodes.dir));
+    let mut hunts = v1::hunt_service_client::HuntServiceClient::connect(address)
+        .await
+        .expect("it listens");
+    let at = Some(v1::Moment {
+        moment: Some(v1::moment::Moment::Revision(2)),
+        ..Default::default()
+    });
+    for name in [None, Some("reader")] {
+        let request = v1::GetHuntRequest {
+            hunt: "a".into(),
+            at,
+            ..Default::default()
+        };
+        let answer = hunts
+            .get_hunt(request_by(name, request))
+            .await
+            .expect("forwarded");
+        let hunt = answer.into_inner().hunt.expect("a hunt");
+        assert_eq!(hunt.state(), v1::HuntState::Open);
+        let clue = &hunt.definition.expect("defined").clues[0];
+        assert_eq!(clue.answer_hashes.is_empty(), name.is_some());
+    }
+
+    let request = v1::GetScoreboardHistoryRequest {
+        hunt: "a".into(),
+        frames: Some(v1::get_scoreboard_history_request::Frames::Count(1)),
+        ..Default::default()
+    };
+    let frames = hunts
+        .get_scoreboard_history(request_by(Some("reader"), request))
+        .await;
+    let mut frames = frames.expect("forwarded").into_inner();
+    let last = frames
+        .message()
+        .await
+        .expect("read")
+        .expect("a frame")
+        .frames
+        .remove(0);
+    assert_eq!(
+        last.as_of.expect("set").offset,
+        12,
+        "the hunt's last change, not the present"
+    );
+    assert_eq!(frames.message().await.expect("it ends"), None);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn forwarded_history_shows_only_what_the_reader_may_see() {
     let mut nodes = Nodes::start_with(3, add_identities).await;
@@ -106,6 +159,7 @@ async fn forwarded_history_shows_only_what_the_reader_may_see() {
     nodes.ready(away).await;
     assert!(nodes.partition(away).earliest_offset().await.expect("read") > 0);
     read(&nodes, away, 0).await.expect("a holder is known");
+    check_forwarded_past(&nodes, away).await;
 
     let check = |name: Option<&str>, events: &[v1::CommittedEvent], offsets: &[u64]| {
         assert_eq!(

@@ -1,11 +1,15 @@
 //! Reading from the log: applied events, read indexes, and older history.
 
+mod archive;
+mod folds;
 mod histories;
 mod read_index;
 mod reader;
 mod recorded;
 mod tail;
 
+pub(crate) use archive::LogArchive;
+pub(crate) use folds::{Folds, Work};
 pub(super) use histories::Histories;
 pub(crate) use histories::HistoryElsewhere;
 pub(crate) use read_index::ReadIndexError;

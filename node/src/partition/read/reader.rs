@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use huntlog_machine::history::{self, CommittedEvent, Filter};
-use huntlog_machine::{DecodeError, RecordHeader};
+use huntlog_machine::{DecodeError, RecordHeader, View};
 use huntlog_storage::ReadError;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -124,6 +124,11 @@ impl EventReader {
     /// Returns the offset to resume from: every matching event below it has been delivered.
     pub(crate) fn next_offset(&self) -> u64 {
         self.next_offset
+    }
+
+    /// Returns the partition's present state.
+    pub(crate) fn view(&self) -> View {
+        self.replica.machine().view().clone()
     }
 
     /// Returns the size of the entries that have been passed so far, without those skipped unread.
@@ -291,7 +296,11 @@ fn read_entries(
 /// Returns the record, cut to the present size limit. Releases before 0.3.0 stored the
 /// names of all unlocked clues in a record, up to a gigabyte. Such a record is replaced on
 /// disk when it is first read.
-fn cut_record(replica: &Replica, index: u64, record: Bytes) -> Result<Bytes, ReadEventsError> {
+pub(super) fn cut_record(
+    replica: &Replica,
+    index: u64,
+    record: Bytes,
+) -> Result<Bytes, ReadEventsError> {
     let cut = history::cut_record(&record);
     let Some(cut) = cut.map_err(|source| ReadEventsError::Decode { index, source })? else {
         return Ok(record);
@@ -336,7 +345,7 @@ fn earliest_on_disk(replica: &Replica, mark: AppliedMark) -> Result<(u64, u64), 
 }
 
 /// Returns the log index of [`earliest_on_disk`], without reading the disk.
-fn earliest_index(replica: &Replica, mark: AppliedMark) -> u64 {
+pub(super) fn earliest_index(replica: &Replica, mark: AppliedMark) -> u64 {
     let log = replica.log();
     let start = log.history_start();
     let gaps = log.missing_records(start..mark.next_index);
@@ -434,7 +443,11 @@ mod tests {
             event(0, EventKind::HuntStarted),
         ];
         let display_name = String::new();
-        let registered = EventKind::PlayerRegistered { display_name };
+        let registered = EventKind::PlayerRegistered {
+            display_name,
+            hidden: false,
+            early_by_ms: 0,
+        };
         events.extend((0..players).map(|player| event(player, registered.clone())));
         let answer = "a".to_owned();
         let attempted = EventKind::ClueAttempted { clue, answer };

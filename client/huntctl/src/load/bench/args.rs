@@ -55,6 +55,8 @@ pub(crate) enum ClusterCommand {
     Connect(ConnectArguments),
     /// Let the workers of a group consume a backlog, or follow a steady load.
     Group(GroupArguments),
+    /// Play a recorded hunt among position reports, then ask for its past.
+    Past(PastArguments),
 }
 
 /// The cluster to measure, and the conditions on its figures.
@@ -294,6 +296,29 @@ pub(crate) struct GroupArguments {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct PastArguments {
+    #[command(flatten)]
+    pub common: CommonArguments,
+    /// The recorded hunt, as for `replay`.
+    pub recording: PathBuf,
+    /// The number of position reports between its guesses.
+    #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
+    pub events: u64,
+    /// The size of a position report's payload, in bytes.
+    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=512))]
+    pub event_bytes: u32,
+    /// The number of further hunts, among which the recorded teams are divided.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=10_000))]
+    pub hunts: u32,
+    /// The number of random moments to ask for.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(2..=10_000_000))]
+    pub moments: u32,
+    /// The number of callers, each with one question at a time.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=64))]
+    pub callers: u16,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct DiskArguments {
     /// A directory on the disk, such as a node's data_dir. The benchmark briefly needs 128
     /// MiB there: it creates the next file of 64 MiB before it removes the previous one.
@@ -355,6 +380,7 @@ impl ClusterCommand {
             Self::Restart(arguments) => &arguments.common,
             Self::Connect(arguments) => &arguments.common,
             Self::Group(arguments) => &arguments.common,
+            Self::Past(arguments) => &arguments.common,
         }
     }
 
@@ -368,7 +394,8 @@ impl ClusterCommand {
             | Self::Failover(_)
             | Self::Restart(_)
             | Self::Connect(_)
-            | Self::Group(_) => None,
+            | Self::Group(_)
+            | Self::Past(_) => None,
         }
     }
 
@@ -386,6 +413,7 @@ impl ClusterCommand {
             Self::Failover(_) => &[figures::FAILOVERS],
             Self::Restart(_) => &[figures::RESTARTS],
             Self::Group(_) => &[figures::GROUPS, figures::NODES],
+            Self::Past(_) => &[figures::PAST],
             Self::Connect(_) => &[figures::CONNECTIONS],
         };
         sets.iter().copied().flatten().collect()
@@ -416,7 +444,7 @@ impl ClusterCommand {
             Self::Group(arguments) if arguments.kills > 0 => {
                 need_spawn("--kills kills leaders", common, 3)?
             }
-            Self::Read(_) | Self::Connect(_) | Self::Group(_) => {}
+            Self::Read(_) | Self::Connect(_) | Self::Group(_) | Self::Past(_) => {}
         }
         Ok(())
     }

@@ -97,6 +97,24 @@ pub(super) const GROUPS: &[Kind] = kinds! {
     "redelivered" Count "events that a handler got twice";
 };
 
+/// Figures of questions about the past.
+pub(super) const PAST: &[Kind] = kinds! {
+    "moment_p50" Millis "a scoreboard of any hunt at a random offset, without checkpoints";
+    "moment_p99" Millis "";
+    "recorded_p50" Millis "the same, of the recorded hunt only";
+    "recorded_p99" Millis "";
+    "cached_p50" Millis "of the recorded hunt only, with checkpoints";
+    "cached_p99" Millis "";
+    "cold_p50" Millis "of any hunt, without checkpoints, after a restart with an empty page cache";
+    "cold_p99" Millis "";
+    "history" Millis "200 frames of the recorded hunt";
+    "what_if" Millis "the recorded hunt with one answer more";
+    "alone_p50" Millis "until an append is acknowledged, at 20,000 events a second";
+    "alone_p99" Millis "";
+    "beside_p50" Millis "the same while moments are asked for";
+    "beside_p99" Millis "";
+};
+
 /// Figures of readers.
 pub(super) const READS: &[Kind] = kinds! {
     "read" PerSecond "events read, all readers together";

@@ -15,6 +15,7 @@ use super::args::GroupArguments;
 use super::figures::{Figures, median};
 use super::observe::Usages;
 use super::payload::{Payloads, due_of};
+use super::recorder::{new_histogram, record};
 use super::report::{Report, RunReport};
 use super::target::Target;
 use crate::failure::Failure;
@@ -67,9 +68,10 @@ impl Tally {
                     seen.redelivered += 1;
                 }
                 if let Some(due) = due_of(0, event).filter(|_| self.is_measuring.load(Relaxed)) {
-                    let took_us = (now - self.origin).saturating_sub(due).as_micros();
-                    seen.delivery_us
-                        .saturating_record(u64::try_from(took_us).unwrap_or(u64::MAX));
+                    record(
+                        &mut seen.delivery_us,
+                        (now - self.origin).saturating_sub(due),
+                    );
                 }
             }
         }
@@ -163,9 +165,7 @@ impl Load {
             tickets.spawn(async move { ticket.await.map(|_| is_measured.then(|| due.elapsed())) });
             due += step;
             while let Some(Ok(answered)) = tickets.try_join_next() {
-                answered?.inspect(|took| {
-                    times_us.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX))
-                });
+                answered?.inspect(|took| record(&mut times_us, *took));
             }
         }
         tickets
@@ -354,12 +354,11 @@ async fn measure(
     Ok(figures)
 }
 
-/// Returns a histogram of microseconds, up to an hour.
-fn new_histogram() -> Histogram<u64> {
-    Histogram::new_with_max(3_600_000_000, 3).expect("three digits are possible")
-}
-
-fn add_percentiles(figures: &mut Figures, names: [&'static str; 2], times_us: &Histogram<u64>) {
+pub(super) fn add_percentiles(
+    figures: &mut Figures,
+    names: [&'static str; 2],
+    times_us: &Histogram<u64>,
+) {
     let values = [0.5, 0.99].map(|quantile| times_us.value_at_quantile(quantile) as f64 / 1e3);
     figures.extend(
         names

@@ -17,6 +17,7 @@ mod group;
 mod history;
 mod load;
 mod observe;
+mod past;
 mod payload;
 mod readers;
 mod recorder;
@@ -81,6 +82,7 @@ async fn of_cluster(
         }
         ClusterCommand::Connect(bench) => connect::run(&target, bench).await,
         ClusterCommand::Group(bench) => group::run(&mut target, bench).await,
+        ClusterCommand::Past(bench) => past::run(&mut target, bench).await,
         ClusterCommand::Read(bench) => history::read(&target, bench).await,
         ClusterCommand::Failover(bench) => failover::run(&mut target, bench).await,
         ClusterCommand::Restart(bench) => history::restart(&mut target, bench).await,

@@ -184,6 +184,17 @@ impl Spawned {
         self.nodes[position].kill()
     }
 
+    /// Kills all nodes, drops their files from the page cache, and starts them again.
+    pub(super) async fn restart_cold(&mut self) -> Result<(), Failure> {
+        for node in &mut self.nodes {
+            node.kill()?;
+            drop_from_page_cache(&node.directory)
+                .map_err(Failure::io("dropping files from the page cache"))?;
+        }
+        self.nodes.iter_mut().try_for_each(Node::start)?;
+        self.wait_ready().await.map(drop)
+    }
+
     /// Starts the node at this position again.
     pub(super) fn restart(&mut self, position: usize) -> Result<(), Failure> {
         self.nodes[position].start()
@@ -258,6 +269,21 @@ impl Drop for Node {
         // A process that has already ended needs no killing.
         let _ = self.kill();
     }
+}
+
+fn drop_from_page_cache(path: &Path) -> std::io::Result<()> {
+    if path.is_dir() {
+        return fs::read_dir(path)?.try_for_each(|entry| drop_from_page_cache(&entry?.path()));
+    }
+    let file = File::open(path)?;
+    // Only clean pages can be dropped.
+    file.sync_data()?;
+    Ok(rustix::fs::fadvise(
+        &file,
+        0,
+        None,
+        rustix::fs::Advice::DontNeed,
+    )?)
 }
 
 /// Returns the path of `huntlog-node` in the directory of this binary. Both are of the same

@@ -254,7 +254,7 @@ async fn check_scoreboard(
     world: &World,
     surprises: &mut Surprises,
 ) -> Result<(), Failure> {
-    let (rows, _) = scoreboard(client, world.hunt(), 0).await?;
+    let (rows, _) = scoreboard(client, world.hunt(), 0, None).await?;
     let mut solved: BTreeMap<String, u32> = rows
         .into_iter()
         .map(|row| (row.player, row.solved))

@@ -170,10 +170,10 @@ fn the_random_logs_reach_every_decision() {
             reached.extend(line.split([' ', ',']).map(str::to_owned));
         }
     }
-    // The limit on hunts has a test of its own.
+    // The limit on hunts has a test of its own, and the rules of level 6 have a model of their own.
     let mut wanted: Vec<String> = RejectReason::ALL
         .into_iter()
-        .filter(|reason| *reason != RejectReason::HuntsFull)
+        .filter(|reason| *reason < RejectReason::HuntsFull)
         .map(|reason| reason.name().to_owned())
         .collect();
     for word in [

@@ -483,7 +483,7 @@ impl Model {
                 assert_eq!(row.last_solve.map_or(u64::MAX, |solve| solve.offset), *last);
                 let player = hunt.player(&model.id).expect("it is on the board");
                 assert_eq!(player.row().as_ref(), Some(row));
-                assert!(player.open_clues().eq(model.open()));
+                assert!(player.open_clues(self.time_ms).eq(model.open()));
             }
             assert_eq!(rows.rows.len(), board.len());
         }

@@ -1,0 +1,163 @@
+//! Moments as people write them.
+
+use std::str::FromStr;
+use std::time::{Duration, SystemTime};
+
+use huntlog_client::proto::moment::Moment;
+use huntlog_client::{Client, proto};
+use jiff::SignedDuration;
+
+use crate::failure::Failure;
+use crate::time::parse_time;
+
+/// A moment of a hunt.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum At {
+    Exactly(proto::Moment),
+    /// So much log time after the hunt's start.
+    AfterStart(Duration),
+}
+
+impl From<Moment> for At {
+    fn from(moment: Moment) -> Self {
+        Self::Exactly(proto::Moment {
+            moment: Some(moment),
+            ..Default::default()
+        })
+    }
+}
+
+impl FromStr for At {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let not_a_number = |_| "a whole number has to follow the colon".to_owned();
+        if let Some(revision) = text.strip_prefix("rev:") {
+            return Ok(Moment::Revision(revision.parse().map_err(not_a_number)?).into());
+        }
+        if let Some(place) = text.strip_prefix("offset:") {
+            // `event read` prints offsets as PARTITION:OFFSET if there are several partitions.
+            let (partition, offset) = place
+                .split_once(':')
+                .map_or((None, place), |(partition, offset)| {
+                    (Some(partition), offset)
+                });
+            return Ok(Self::Exactly(proto::Moment {
+                moment: Some(Moment::Offset(offset.parse().map_err(not_a_number)?)),
+                partition: partition
+                    .map(str::parse)
+                    .transpose()
+                    .map_err(not_a_number)?,
+                without_cache: false,
+            }));
+        }
+        if text.starts_with(['+', '-']) {
+            let duration: SignedDuration = text
+                .parse()
+                .map_err(|error: jiff::Error| error.to_string())?;
+            return duration
+                .try_into()
+                .map(Self::AfterStart)
+                .map_err(|_| "it is before the hunt's start".to_owned());
+        }
+        let time = parse_time(text)
+            .map_err(|error| format!("{error}; other forms are +90m, offset:N and rev:N"))?;
+        Ok(Moment::Time(time).into())
+    }
+}
+
+/// Converts a moment for a request. One after the start needs a look at the hunt.
+pub(crate) async fn resolve(
+    client: &Client,
+    hunt: &str,
+    at: Option<At>,
+) -> Result<Option<proto::Moment>, Failure> {
+    let after = match at {
+        None => return Ok(None),
+        Some(At::Exactly(moment)) => return Ok(Some(moment)),
+        Some(At::AfterStart(after)) => after,
+    };
+    let refused =
+        |why: &str| Failure::Refused(format!("hunt {hunt} {why}; name a time, offset:N or rev:N"));
+    let start = started_at(client, hunt)
+        .await?
+        .ok_or_else(|| refused("has not started"))?;
+    let time = SystemTime::try_from(start)
+        .ok()
+        .and_then(|start| start.checked_add(after));
+    let time = time.ok_or_else(|| refused("does not last that long"))?;
+    Ok(Some(proto::Moment {
+        moment: Some(Moment::Time(time.into())),
+        ..Default::default()
+    }))
+}
+
+async fn started_at(
+    client: &Client,
+    hunt: &str,
+) -> Result<Option<prost_types::Timestamp>, Failure> {
+    let request = proto::GetHuntRequest {
+        hunt: hunt.to_owned(),
+        ..Default::default()
+    };
+    let state = client.hunt(request).await?.hunt.unwrap_or_default();
+    if state.started_at.is_some() || state.state() < proto::HuntState::Running {
+        return Ok(state.started_at);
+    }
+    // A start below feature level 6 is only in the log.
+    let filter = proto::Filter {
+        hunts: vec![state.id],
+        types: vec![proto::EventType::HuntStarted.into()],
+        ..Default::default()
+    };
+    let request = proto::ReadRequest {
+        filter: Some(filter),
+        max_events: 1,
+        ..Default::default()
+    };
+    let started = client
+        .at(client.locate(hunt).await?)
+        .read(request)
+        .next()
+        .await?;
+    Ok(started.and_then(|event| event.committed_at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_form_of_a_moment_is_read() {
+        let time = prost_types::Timestamp {
+            seconds: 1_795_168_800,
+            nanos: 0,
+        };
+        assert_eq!(
+            "2026-11-20T10:00Z".parse(),
+            Ok(At::from(Moment::Time(time)))
+        );
+        assert_eq!("+90m".parse(), Ok(At::AfterStart(Duration::from_mins(90))));
+        assert_eq!("+0s".parse(), Ok(At::AfterStart(Duration::ZERO)));
+        assert_eq!("offset:7".parse(), Ok(At::from(Moment::Offset(7))));
+        assert_eq!("rev:7".parse(), Ok(At::from(Moment::Revision(7))));
+        assert!(matches!(
+            "offset:2:7".parse(),
+            Ok(At::Exactly(proto::Moment {
+                partition: Some(2),
+                ..
+            }))
+        ));
+        for (wrong, told) in [
+            ("-5m", "before the hunt's start"),
+            ("rev:x", "whole number"),
+            ("7", "offset:N"),
+            ("2026-11-20T10:00", "UTC"),
+        ] {
+            assert!(
+                wrong.parse::<At>().is_err_and(|error| error.contains(told)),
+                "{wrong}"
+            );
+        }
+    }
+}

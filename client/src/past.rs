@@ -1,0 +1,65 @@
+//! The calls about a hunt's past, other than those with a moment.
+
+use huntlog_proto::v1;
+use tonic::Response;
+
+use crate::Client;
+use crate::cluster::Repeat;
+use crate::error::CallError;
+
+impl Client {
+    /// Returns all frames of a scoreboard's history. If the stream breaks, it begins again.
+    ///
+    /// # Errors
+    /// NOT_FOUND, OUT_OF_RANGE, or not all frames within
+    /// [`answer_timeout`](crate::ClientOptions::answer_timeout).
+    pub async fn scoreboard_history(
+        &self,
+        request: v1::GetScoreboardHistoryRequest,
+    ) -> Result<Vec<v1::ScoreboardFrame>, CallError> {
+        self.at(self.locate(&request.hunt).await?)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                let (headers, mut messages, extensions) = attempt
+                    .hunts()
+                    .get_scoreboard_history(request)
+                    .await?
+                    .into_parts();
+                let mut frames = Vec::new();
+                while let Some(message) = messages.message().await? {
+                    frames.extend(message.frames);
+                }
+                Ok(Response::from_parts(headers, frames, extensions))
+            })
+            .await
+    }
+
+    /// Judges a hunt's history by another definition. To bring the result about, append its events
+    /// as one batch that expects [`expect_state_revision`](crate::event::expect_state_revision).
+    ///
+    /// # Errors
+    /// NOT_FOUND, OUT_OF_RANGE, a change with faults, or no answer in time.
+    pub async fn what_if(
+        &self,
+        request: v1::WhatIfRequest,
+    ) -> Result<v1::WhatIfResponse, CallError> {
+        self.at(self.locate(&request.hunt).await?)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                attempt.hunts().what_if(request).await
+            })
+            .await
+    }
+}
+
+/// Refuses the answer of a release before 0.6.0 to a request with a moment: it is the present.
+pub(crate) fn check_moment_honoured(
+    at: Option<v1::Moment>,
+    as_of: Option<v1::AsOf>,
+) -> Result<(), CallError> {
+    match at.is_some() && as_of.is_none_or(|as_of| as_of.fold.is_none()) {
+        true => Err(CallError::Protocol {
+            node: "a node".to_owned(),
+            fault: "it has ignored the moment, which needs release 0.6.0".to_owned(),
+        }),
+        false => Ok(()),
+    }
+}

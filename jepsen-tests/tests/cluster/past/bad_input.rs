@@ -1,0 +1,160 @@
+//! Questions about the past that cannot be answered. Each refusal says what can be asked instead.
+
+use huntlog_client::proto::{self, moment::Moment};
+use huntlog_client::{CallError, Client, event};
+
+use super::{Played, append, definition};
+
+async fn scoreboard_at(
+    client: &Client,
+    hunt: &str,
+    moment: Moment,
+    partition: Option<u32>,
+) -> Result<proto::GetScoreboardResponse, CallError> {
+    let at = Some(proto::Moment {
+        moment: Some(moment),
+        partition,
+        without_cache: false,
+    });
+    client
+        .scoreboard(proto::GetScoreboardRequest {
+            hunt: hunt.to_owned(),
+            at,
+            ..Default::default()
+        })
+        .await
+}
+
+#[track_caller]
+fn refusal<T: std::fmt::Debug>(
+    answer: Result<T, CallError>,
+    reason: &str,
+) -> huntlog_client::Refusal {
+    match answer {
+        Err(CallError::Refused(refusal)) if refusal.reason.as_str() == reason => (*refusal).clone(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_moment_outside_the_hunt_is_refused_with_the_nearest_one() {
+    let played = Played::start(1, "").await;
+    let time = |seconds| Moment::Time(prost_types::Timestamp { seconds, nanos: 0 });
+    for (moment, why, offset) in [
+        (Moment::Offset(10), "future", 9),
+        (Moment::Revision(9), "future", 9),
+        (time(4_000_000_000), "future", 9),
+        (Moment::Offset(1), "before_creation", 2),
+        (Moment::Revision(0), "before_creation", 2),
+        (time(1), "before_creation", 2),
+    ] {
+        let refused = refusal(
+            scoreboard_at(&played.client, "h", moment, None).await,
+            "OUT_OF_RANGE",
+        );
+        assert_eq!(
+            (&*refused.metadata["why"], refused.number("offset")),
+            (why, Some(offset)),
+            "{moment:?}"
+        );
+        scoreboard_at(&played.client, "h", Moment::Offset(offset), None)
+            .await
+            .expect("the nearest");
+    }
+    refusal(
+        scoreboard_at(&played.client, "h", Moment::Offset(5), Some(3)).await,
+        "NOT_HERE",
+    );
+    refusal(
+        scoreboard_at(&played.client, "none", Moment::Offset(5), None).await,
+        "NOT_FOUND",
+    );
+    played.ask("hunt get other --at +1m").await.refused("start");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_is_refused_with_all_its_faults() {
+    let played = Played::start(1, "").await;
+    let unknown = played
+        .ask("hunt amend h --accept x=1 --points y=2 --yes")
+        .await
+        .refused("INVALID");
+    assert!(
+        unknown.contains("`x`") && unknown.contains("`y`"),
+        "{unknown}"
+    );
+
+    let mut faulty = definition();
+    faulty.clues[0].requires.push("nowhere".to_owned());
+    faulty.clues[1].answers.clear();
+    let change = Some(proto::what_if_request::Change::Definition(faulty));
+    let request = proto::WhatIfRequest {
+        hunt: "h".to_owned(),
+        change,
+        ..Default::default()
+    };
+    let refused = refusal(played.client.what_if(request).await, "INVALID");
+    assert_eq!(refused.violations.len(), 3, "{refused:?}");
+    assert_eq!(played.scoreboard("").await, "bob=2 ann=0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_retention_the_past_begins_at_a_snapshot() {
+    let played = Played::start(1, "[retention]\nmax_age_seconds = 1\n").await;
+    let client = &played.client;
+    let refused = loop {
+        append(
+            client,
+            vec![event::custom("other", "", "large", vec![0; 1_000_000]); 4],
+        )
+        .await;
+        if let refused @ Err(_) = scoreboard_at(client, "h", Moment::Offset(8), None).await {
+            break refusal(refused, "OUT_OF_RANGE");
+        }
+    };
+    assert_eq!(refused.metadata["why"], "not_kept");
+    assert!(refused.number("earliest") > Some(8), "{refused:?}");
+    played
+        .ask("hunt whatif h --accept a=aye")
+        .await
+        .refused("from the creation on");
+
+    let solves = ["a", "b"].map(|clue| event::clue_attempted("h", "ann", clue, "yes"));
+    append(client, solves.into()).await;
+    let between = played.ask("hunt scoreboard h --at rev:9").await.done();
+    assert_eq!(super::rows_of(&between), "bob=2 ann=1");
+    assert_eq!(between["as_of"]["fold"]["origin"], "snapshot");
+}
+
+/// Makes a hunt with more state than a fold may have, and asks for its past.
+pub(crate) async fn ask_about_too_large_a_hunt(client: &Client) {
+    append(
+        client,
+        vec![
+            event::hunt_created("large", definition()),
+            event::hunt_opened("large"),
+        ],
+    )
+    .await;
+    let mut revision = 2;
+    let refused = loop {
+        let register = |number| {
+            event::player_registered("large", &format!("{number:0>128}"), &"n".repeat(256))
+        };
+        append(client, (revision..revision + 4_000).map(register).collect()).await;
+        revision += 4_000;
+        if let refused @ Err(_) =
+            scoreboard_at(client, "large", Moment::Revision(revision - 1), None).await
+        {
+            break refusal(refused, "HUNT_TOO_LARGE");
+        }
+    };
+    assert!(
+        refused.number("state_bytes") > refused.number("state_bytes_max"),
+        "{refused:?}"
+    );
+    assert!(refused.number("changes").is_some() && refused.number("changes_max").is_some());
+    scoreboard_at(client, "large", Moment::Revision(10), None)
+        .await
+        .expect("an earlier moment");
+}

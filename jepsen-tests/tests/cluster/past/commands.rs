@@ -1,0 +1,165 @@
+//! The commands of an organiser, through huntctl.
+
+use huntlog_client::proto::{self, what_if_request::Change};
+use huntlog_client::{AppendError, event};
+use serde_json::{Value, json};
+
+use super::{Played, append, definition, rows_of};
+use crate::support::{huntctl, succeed};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_form_of_a_moment_names_the_same_past() {
+    let played = Played::start(1, "").await;
+    let then = played.ask("hunt scoreboard h --at offset:8").await.done();
+    assert_eq!(rows_of(&then), "bob=1 ann=0");
+    assert_eq!(then["as_of"]["revision"], 7);
+    assert_eq!(then["as_of"]["fold"]["origin"], "creation");
+    assert_eq!(played.scoreboard("--at rev:7").await, "bob=1 ann=0");
+    assert_eq!(played.scoreboard("--at rev:3").await, "ann=0");
+    let time = then["rows"][0]["last_solve_at"].as_str().expect("a time");
+    let by_time = played
+        .ask(&format!("hunt scoreboard h --at {time}"))
+        .await
+        .done();
+    assert_eq!(by_time["rows"][0]["player"], "bob");
+    assert!(by_time["as_of"]["offset"].as_u64() >= Some(8), "{by_time}");
+    let at_start = played.ask("hunt get h --at +0s").await.done();
+    assert!(
+        at_start["as_of"]["offset"].as_u64() >= Some(6),
+        "{at_start}"
+    );
+
+    assert_eq!(
+        played.ask("hunt get h --at rev:2").await.done()["state"],
+        "open"
+    );
+    let bob = played.ask("player get h bob --at rev:7").await.done();
+    assert_eq!(bob["points"], 1, "{bob}");
+    played
+        .ask("player get h bob --at rev:3")
+        .await
+        .refused("NOT_FOUND");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_frame_of_a_history_is_the_scoreboard_of_its_moment() {
+    let played = Played::start(1, "").await;
+    for (spacing, count) in [("--frames=5", 5), ("--changes", 4)] {
+        let mut history = huntctl(&played.cluster.endpoints());
+        history.args([
+            "-o",
+            "json",
+            "hunt",
+            "history",
+            "h",
+            "--from=offset:6",
+            spacing,
+        ]);
+        let output = succeed(history).await.stdout;
+        let frames = serde_json::Deserializer::from_slice(&output).into_iter::<Value>();
+        let frames = Vec::from_iter(frames.map(|frame| frame.expect("JSON")));
+        assert_eq!(frames.len(), count, "{frames:#?}");
+        for frame in &frames {
+            let at = format!("--at offset:{}", frame["as_of"]["offset"]);
+            assert_eq!(rows_of(frame), played.scoreboard(&at).await);
+        }
+        assert_eq!(rows_of(&frames[count - 1]), "bob=2 ann=0");
+    }
+
+    let plot = played.cluster.dir().join("ranks.svg");
+    played
+        .ask(&format!("hunt history h --plot {}", plot.display()))
+        .await
+        .done();
+    let plot = std::fs::read_to_string(plot).expect("written");
+    assert!(plot.starts_with("<svg") && plot.contains("ann") && plot.contains("bob"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_answer_that_should_have_counted_is_amended_after_the_end() {
+    let played = Played::start(3, "").await;
+    played.ask("hunt finish h").await.done();
+    let what_if = played.ask("hunt whatif h --accept a=aye").await.done();
+    let cell = |before, after, count| json!({"type": "clue_attempted", "before": before, "after": after, "count": count});
+    let matrix = what_if["matrix"].as_array().expect("cells");
+    for cell in [
+        cell("wrong", "solved", 1),
+        cell("clue_locked", "solved", 1),
+        cell("solved", "solved", 2),
+    ] {
+        assert!(matrix.contains(&cell), "{matrix:?}");
+    }
+    assert_eq!(
+        played.scoreboard("").await,
+        "bob=2 ann=0",
+        "a what-if changes nothing"
+    );
+
+    let amend = "hunt amend h --accept a=aye --reason typo --yes";
+    assert_eq!(played.ask(amend).await.done()["appended"], 3);
+    assert_eq!(played.scoreboard("").await, "ann=2 bob=2", "ann was first");
+    assert_eq!(played.scoreboard("--at offset:10").await, "bob=2 ann=0");
+    assert_eq!(played.ask(amend).await.done()["appended"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_amendment_is_refused_once_the_hunt_has_moved_on_but_not_for_a_position() {
+    let played = Played::start(1, "").await;
+    let mut changed = definition();
+    changed.clues[0].answers.push("aye".to_owned());
+    let request = proto::WhatIfRequest {
+        hunt: "h".to_owned(),
+        change: Some(Change::Definition(changed)),
+        ..Default::default()
+    };
+    let organiser = played.client.session("organiser").await.expect("opened");
+    let amend_after = async |meanwhile| -> Result<_, AppendError> {
+        let what_if = played
+            .client
+            .what_if(request.clone())
+            .await
+            .expect("computed");
+        append(&played.client, vec![meanwhile]).await;
+        let expected = vec![event::expect_state_revision("h", what_if.state_revision)];
+        organiser
+            .append_batch_expecting(what_if.events, expected)
+            .await?
+            .await
+    };
+    let refused = amend_after(event::clue_attempted("h", "ann", "a", "no")).await;
+    assert!(
+        refused
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains("revision")),
+        "{refused:?}"
+    );
+    assert_eq!(played.scoreboard("").await, "bob=2 ann=0");
+    amend_after(event::custom("h", "ann", "position", "here"))
+        .await
+        .expect("amended");
+    assert_eq!(played.scoreboard("").await, "ann=2 bob=2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_correction_has_a_command() {
+    let played = Played::start(1, "").await;
+    for (command, scoreboard) in [
+        ("player credit h ann a", "bob=2 ann=1"),
+        ("player adjust h ann 5", "ann=6 bob=2"),
+        ("player adjust h ann -5", "bob=2 ann=1"),
+        ("player revoke h bob b", "bob=1 ann=1"),
+        ("player grant h bob b 2", "bob=1 ann=1"),
+        ("player hide h bob", "ann=1"),
+        ("player unhide h bob", "bob=1 ann=1"),
+        (
+            "player register h tester --hidden --early-by 1h",
+            "bob=1 ann=1",
+        ),
+        ("hunt release h b", "bob=1 ann=1"),
+        ("hunt freeze h", "bob=1 ann=1"),
+        ("hunt thaw h", "bob=1 ann=1"),
+    ] {
+        played.ask(command).await.done();
+        assert_eq!(played.scoreboard("").await, scoreboard, "after {command}");
+    }
+}

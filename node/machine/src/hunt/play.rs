@@ -1,0 +1,228 @@
+//! The rules of play: attempts, claims and hints.
+
+use std::sync::Arc;
+
+use huntlog_planted::machine as planted;
+use imbl::OrdMap;
+
+use super::rules::ClueIndex;
+use super::{Hunt, LastSolve, Player, PlayerStatus, Position, Solve, UnlockedNames};
+use crate::RejectReason;
+use crate::codec::event::EventRef;
+use crate::effect::{Effect, put_effect};
+use crate::reject::Rejection;
+
+impl Hunt {
+    pub(super) fn attempt(
+        &mut self,
+        event: &EventRef<'_>,
+        clue: &str,
+        normalised: &str,
+        at: Position,
+        names: &mut UnlockedNames,
+        effects: &mut Vec<u8>,
+    ) -> Result<(), Rejection> {
+        // The player must be allowed to try.
+        let player = active(&mut self.players, event.player)?;
+        let index = self.rules.clue(clue).ok_or(RejectReason::ClueUnknown)?;
+        let definition = &self.rules.definition.clues[index];
+        if player.has_solved(index) {
+            return Err(RejectReason::ClueSolved.into());
+        }
+        if !self
+            .schedule
+            .is_unlocked(&self.rules, player, index, at.time_ms)
+        {
+            return Err(RejectReason::ClueLocked.into());
+        }
+        let allowance = player.allowance(index);
+        let used = player.attempts(index).saturating_sub(allowance.extra);
+        if definition.max_attempts > 0 && used >= definition.max_attempts {
+            return Err(RejectReason::AttemptsExhausted.into());
+        }
+        if at.time_ms < allowance.locked_until_ms {
+            return Err(Rejection::locked_out(allowance.locked_until_ms));
+        }
+
+        // Count the attempt, whether or not it is correct.
+        let player = Arc::make_mut(player);
+        player.add_attempt(index);
+        self.clues[index].0 += u64::from(!player.hidden);
+        if !self.rules.is_right(index, normalised) {
+            let wrong = || player.attempts(index).saturating_sub(allowance.extra);
+            if let Some(duration_ms) = definition.lockout.and_then(|it| it.duration_ms(wrong())) {
+                player.allowance_mut(index).locked_until_ms =
+                    at.time_ms.saturating_add(duration_ms);
+            }
+            put_effect(effects, &Effect::AnswerWrong { clue });
+            return Ok(());
+        }
+
+        let solve = Solve {
+            at: LastSolve {
+                offset: at.offset,
+                time_ms: at.time_ms,
+                occurred_at: event.occurred_at,
+            },
+            rejected_position: at.rejected_position,
+            points: definition.points,
+        };
+        self.solve(event.player, index, solve, at, names, effects);
+        Ok(())
+    }
+
+    /// Gives a registered player a clue that the player has not solved yet.
+    pub(super) fn solve(
+        &mut self,
+        player: &str,
+        index: ClueIndex,
+        solve: Solve,
+        at: Position,
+        names: &mut UnlockedNames,
+        effects: &mut Vec<u8>,
+    ) {
+        let player = Arc::make_mut(
+            self.players
+                .get_mut(player)
+                .expect("the caller has found it"),
+        );
+        let (rules, schedule) = (&self.rules, &self.schedule);
+        let is_unlocked =
+            |player: &Player, clue| schedule.is_unlocked(rules, player, clue, at.time_ms);
+        let mut locked = rules.affected_by(index);
+        locked.retain(|&clue| {
+            clue != index && !player.has_solved(clue) && !is_unlocked(player, clue)
+        });
+
+        // The points and the scoreboard.
+        player.rerank(&mut self.ranking, |player| {
+            // Snapshots below feature level 6 hold the position of the last solve only.
+            if !at.is_counted {
+                player.positions.clear();
+            }
+            player.add_solve(index, solve);
+            player.points = player.points.saturating_add(solve.points.into());
+        });
+
+        // The effects. A hidden player has rank 0, and takes no rank from others.
+        let is_seen = !player.hidden;
+        let solves = &mut self.clues[index].1;
+        *solves += u64::from(is_seen);
+        let solved = Effect::ClueSolved {
+            clue: &rules.definition.clues[index].id,
+            rank: u32::try_from(*solves).unwrap_or(u32::MAX) * u32::from(is_seen),
+            points: solve.points,
+        };
+        put_effect(effects, &solved);
+        names.put(
+            locked.into_iter().filter(|&clue| is_unlocked(player, clue)),
+            rules,
+            effects,
+        );
+        if player.has_finished(rules) {
+            self.finishers = self.finishers.saturating_add(is_seen.into());
+            let rank = self.finishers * u32::from(is_seen);
+            put_effect(effects, &Effect::HuntWon { rank });
+        }
+    }
+
+    pub(super) fn claim(
+        &mut self,
+        player: &str,
+        treasure: &str,
+        effects: &mut Vec<u8>,
+    ) -> Result<(), RejectReason> {
+        let player = active(&mut self.players, player)?;
+        let index = self
+            .rules
+            .treasure(treasure)
+            .ok_or(RejectReason::TreasureUnknown)?;
+        let definition = &self.rules.definition.treasures[index];
+        if player.treasures.contains(&index) {
+            return Err(RejectReason::TreasureAlreadyWon);
+        }
+        if !player.has_solved_all(self.rules.treasure_requires(index)) {
+            return Err(RejectReason::TreasureLocked);
+        }
+
+        // A hidden player takes none of the treasure's places.
+        let mut rank = 0;
+        if !player.hidden {
+            let winners = &mut self.winners[index];
+            let mut limit = definition.limit;
+            planted::claim_counted_twice(&mut limit);
+            if winners.len() >= limit as usize {
+                return Err(RejectReason::TreasureExhausted);
+            }
+            winners.push_back(Arc::clone(&player.id));
+            rank = u32::try_from(winners.len()).expect("at most the limit");
+        }
+
+        let points = definition.points;
+        Arc::make_mut(player).rerank(&mut self.ranking, |player| {
+            player.treasures.push(index);
+            player.points = player.points.saturating_add(points.into());
+        });
+        put_effect(
+            effects,
+            &Effect::TreasureWon {
+                treasure,
+                rank,
+                points,
+            },
+        );
+        Ok(())
+    }
+
+    pub(super) fn take_hint(
+        &mut self,
+        player: &str,
+        clue: &str,
+        hint: &str,
+        time_ms: u64,
+        effects: &mut Vec<u8>,
+    ) -> Result<(), RejectReason> {
+        let player = active(&mut self.players, player)?;
+        let clue_index = self.rules.clue(clue).ok_or(RejectReason::ClueUnknown)?;
+        let hints = &self.rules.definition.clues[clue_index].hints;
+        let hint_index = hints
+            .iter()
+            .position(|known| known.id == hint)
+            .ok_or(RejectReason::HintUnknown)?;
+        // A hint for a solved clue would cost points and help nobody.
+        if player.has_solved(clue_index) {
+            return Err(RejectReason::ClueSolved);
+        }
+        if !self
+            .schedule
+            .is_unlocked(&self.rules, player, clue_index, time_ms)
+        {
+            return Err(RejectReason::ClueLocked);
+        }
+        let Err(position) = player.hints.binary_search(&(clue_index, hint_index)) else {
+            return Err(RejectReason::HintAlreadyTaken);
+        };
+
+        let cost = u64::from(hints[hint_index].cost).min(player.points);
+        Arc::make_mut(player).rerank(&mut self.ranking, |player| {
+            player.hints.insert(position, (clue_index, hint_index));
+            player.points -= cost;
+        });
+        let cost = u32::try_from(cost).expect("at most the hint's cost");
+        put_effect(effects, &Effect::HintRevealed { clue, hint, cost });
+        Ok(())
+    }
+}
+
+/// Finds an active player, or returns the reason to reject the event.
+fn active<'p>(
+    players: &'p mut OrdMap<Arc<str>, Arc<Player>>,
+    id: &str,
+) -> Result<&'p mut Arc<Player>, RejectReason> {
+    let player = players.get_mut(id).ok_or(RejectReason::PlayerUnknown)?;
+    match player.status {
+        PlayerStatus::Active => Ok(player),
+        PlayerStatus::Withdrawn => Err(RejectReason::PlayerWithdrawn),
+        PlayerStatus::Disqualified => Err(RejectReason::PlayerDisqualified),
+    }
+}

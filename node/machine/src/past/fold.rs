@@ -1,0 +1,352 @@
+//! The state of a hunt at a point of its past.
+
+use std::ops::ControlFlow;
+
+use huntlog_planted::machine as planted;
+
+use super::{Archive, Change, Past, PastError, Point, Visitor};
+use crate::effect::{Effects, EventNames};
+use crate::hunt::{PLAYER_BYTES, Position, Rules, UnlockedNames};
+use crate::limits::{CHECKPOINT_BYTES_PER_CHANGE, CHECKPOINT_CHANGES_MIN};
+use crate::reject::Rejection;
+use crate::ruling::EncodedRuling;
+use crate::{
+    DecodeError, EventRef, Hunt, HuntDefinition, KindRef, LATEST_LEVEL, Limits, Ruling, Timestamp,
+};
+
+/// A hunt between two entries. It is derived data: losing it only makes a fold longer.
+#[derive(Debug, Clone)]
+pub struct Checkpoint {
+    /// The hunt reflects every entry below this index.
+    pub next_index: u64,
+    /// The estimated memory, by [`Hunt::size_bytes`].
+    pub size_bytes: u64,
+    hunt: Hunt,
+}
+
+/// The state that a fold began from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// The present, because the hunt has not changed since the moment.
+    Present,
+    /// Nothing: the fold began with the hunt's creation.
+    Creation,
+    /// A checkpoint in memory.
+    Checkpoint,
+    /// A snapshot, because the hunt's creation is no longer kept.
+    Snapshot,
+}
+
+/// A hunt that events are applied to outside the machine.
+#[derive(Debug, Default)]
+pub(super) struct Folded {
+    /// `None` before the creation.
+    pub(super) hunt: Option<Hunt>,
+    /// The estimated memory: as last measured, plus the registrations since.
+    pub(super) size_bytes: u64,
+    names: UnlockedNames,
+    effects: Vec<u8>,
+}
+
+impl Folded {
+    pub(super) fn of(hunt: Hunt) -> Self {
+        Self {
+            size_bytes: hunt.size_bytes(),
+            hunt: Some(hunt),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn created(
+        id: &str,
+        definition: HuntDefinition,
+        at: Position,
+    ) -> Result<Self, DecodeError> {
+        let rules = Rules::new(definition)
+            .map_err(|_| DecodeError::Contradiction { what: "definition" })?;
+        Ok(Self::of(Hunt::created(id.into(), rules, at)))
+    }
+
+    pub(super) fn hunt(&self) -> &Hunt {
+        self.hunt.as_ref().expect("no point is before the creation")
+    }
+
+    /// Applies an event as the machine does, and returns its effects.
+    pub(super) fn apply<'a>(
+        &'a mut self,
+        event: &EventRef<'a>,
+        at: Position,
+        limits: &Limits,
+    ) -> Result<Effects<'a>, Rejection> {
+        let hunt = self.hunt.as_mut().ok_or(crate::RejectReason::HuntUnknown)?;
+        // No fold needs long lists of unlocked clues.
+        self.names.clear(0);
+        self.names.level = LATEST_LEVEL;
+        self.effects.clear();
+        hunt.apply(event, at, limits, &mut self.names, &mut self.effects)?;
+        if let KindRef::PlayerRegistered { display_name, .. } = event.kind {
+            self.size_bytes += (PLAYER_BYTES + event.player.len() + display_name.len()) as u64;
+        }
+        Ok(Effects::decode(&self.effects, EventNames::of(&event.kind))
+            .expect("it has just been encoded"))
+    }
+
+    /// Applies a ruling that is in no log.
+    pub(super) fn rule(
+        &mut self,
+        player: &str,
+        ruling: &Ruling,
+        occurred_at: Option<Timestamp>,
+        at: Position,
+        limits: &Limits,
+    ) -> Result<(), Rejection> {
+        let kind = KindRef::Ruling(EncodedRuling {
+            event_type: ruling.kind.event_type(),
+            clue: &ruling.clue,
+            content: &ruling.content(),
+        });
+        let event = EventRef {
+            hunt_index: 0,
+            hunt: "",
+            player,
+            occurred_at,
+            kind,
+        };
+        self.apply(&event, at, limits).map(drop)
+    }
+
+    /// Returns the number of changes after which the state is worth measuring and keeping.
+    pub(super) fn changes_per_checkpoint(&self) -> u64 {
+        CHECKPOINT_CHANGES_MIN.max(self.size_bytes / CHECKPOINT_BYTES_PER_CHANGE)
+    }
+}
+
+/// A fold that can go on to later points.
+#[derive(Debug)]
+pub struct Fold {
+    /// The state that the fold began from.
+    pub origin: Origin,
+    /// The index of the first entry after that state.
+    pub first_index: u64,
+    folded: Folded,
+    /// The entries below this index, and the events below `next_offset`, have been applied.
+    next_index: u64,
+    next_offset: u64,
+    /// The changes since the last checkpoint.
+    unsaved: u64,
+}
+
+impl Fold {
+    /// Returns the hunt at the point that the fold has reached.
+    #[must_use]
+    pub fn hunt(&self) -> &Hunt {
+        self.folded.hunt()
+    }
+
+    fn save(&mut self, archive: &mut impl Archive) {
+        let Some(hunt) = &self.folded.hunt else {
+            return;
+        };
+        self.folded.size_bytes = hunt.size_bytes();
+        self.unsaved = 0;
+        let mut next_index = self.next_index;
+        planted::checkpoint_one_entry_early(&mut next_index);
+        archive.cache(Checkpoint {
+            next_index,
+            size_bytes: self.folded.size_bytes,
+            hunt: hunt.clone(),
+        });
+    }
+}
+
+impl<A: Archive> Past<A> {
+    /// Returns a fold that has reached `point`.
+    ///
+    /// # Errors
+    /// When no state at or before `point` is kept, when the hunt exceeds the bounds, when the
+    /// caller has gone away, or when the archive cannot be read.
+    pub fn fold_to(&mut self, point: Point) -> Result<Fold, PastError<A::Error>> {
+        let mut fold = self.begin(point)?;
+        self.advance(&mut fold, point, |_, _, _| ControlFlow::Continue(()))?;
+        // A slider's next step goes on from here.
+        if fold.unsaved > 0 && !point.is_within_entry {
+            fold.save(&mut self.archive);
+        }
+        Ok(fold)
+    }
+
+    /// Chooses the latest state from which `point` can be reached.
+    fn begin(&mut self, point: Point) -> Result<Fold, PastError<A::Error>> {
+        let fold = |origin, first_index, folded| Fold {
+            origin,
+            first_index,
+            folded,
+            next_index: first_index,
+            next_offset: 0,
+            unsaved: 0,
+        };
+        if self.concerned(point.next_index, false).next().is_none() {
+            let present = Folded {
+                hunt: Some(self.hunt.without_indexes()),
+                ..Folded::default()
+            };
+            return Ok(fold(Origin::Present, self.present.next_index, present));
+        }
+
+        let first = self.archive.first_index();
+        let cached = self.archive.cached(point.next_index);
+        let is_followed_by_history = |next| {
+            self.concerned(next, false)
+                .next()
+                .is_none_or(|it| it >= first)
+        };
+        if let Some(Checkpoint {
+            next_index,
+            size_bytes,
+            hunt,
+        }) = cached
+            && is_followed_by_history(next_index)
+        {
+            let folded = Folded {
+                hunt: Some(hunt),
+                size_bytes,
+                ..Folded::default()
+            };
+            return Ok(fold(Origin::Checkpoint, next_index, folded));
+        }
+        if self.created_index() >= first {
+            return Ok(fold(
+                Origin::Creation,
+                self.created_index(),
+                Folded::default(),
+            ));
+        }
+
+        // A snapshot's hunt is read whole, so its size is judged beforehand.
+        self.check_bounds(self.hunt.size_bytes())?;
+        let mut snapshots = self.archive.snapshots();
+        snapshots.retain(|next| (first..=point.next_index).contains(next));
+        for next_index in snapshots.into_iter().rev() {
+            if let Some(hunt) = self.archive.restore(next_index) {
+                let mut fold = fold(
+                    Origin::Snapshot,
+                    next_index,
+                    Folded::of(hunt.without_indexes()),
+                );
+                fold.save(&mut self.archive);
+                return Ok(fold);
+            }
+        }
+        Err(self.too_early()?)
+    }
+
+    /// Takes `fold` on to `point`, and shows `observe` the hunt after each accepted change.
+    /// Returns whether the point is reached: `observe` can stop the fold, and a later call goes on.
+    ///
+    /// # Errors
+    /// As [`Self::fold_to`].
+    pub fn advance(
+        &mut self,
+        fold: &mut Fold,
+        point: Point,
+        observe: impl FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>,
+    ) -> Result<bool, PastError<A::Error>> {
+        let range = (fold.next_index, point.last_index());
+        let mut step = Step {
+            fold,
+            end_offset: point.end_offset,
+            observe,
+            is_stopped: false,
+        };
+        let _ = self.walk(range, false, &mut step)?;
+        if step.is_stopped {
+            return Ok(false);
+        }
+        fold.next_index = fold.next_index.max(point.next_index);
+        let missing = DecodeError::Contradiction {
+            what: "list of changes",
+        };
+        let hunt = fold
+            .folded
+            .hunt
+            .as_mut()
+            .ok_or_else(|| super::damaged(range.0)(missing))?;
+        hunt.revision = point.revision;
+        Ok(true)
+    }
+}
+
+/// One call of [`Past::advance`].
+struct Step<'f, O> {
+    fold: &'f mut Fold,
+    end_offset: u64,
+    observe: O,
+    is_stopped: bool,
+}
+
+impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> Visitor<A>
+    for Step<'_, O>
+{
+    fn has_passed(&self, change: &Change<'_>) -> bool {
+        change.offset < self.fold.next_offset
+    }
+
+    fn visit(
+        &mut self,
+        past: &Past<A>,
+        change: &Change<'_>,
+    ) -> Result<ControlFlow<()>, DecodeError> {
+        self.fold.unsaved += 1;
+        if change.rejected.is_some() || planted::clock_left_out_of_fold(change.is_of_clock) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        if change.offset >= self.end_offset {
+            return Ok(ControlFlow::Break(()));
+        }
+        self.fold.next_offset = change.offset + 1;
+
+        let at = Position::of(change, change.log_index >= past.counted_from);
+        let folded = &mut self.fold.folded;
+        if let (KindRef::HuntCreated(definition), None) = (change.event.kind, &folded.hunt) {
+            *folded = Folded::created(change.event.hunt, definition.decode()?, at)?;
+        } else {
+            let applied = folded.apply(&change.event, at, &past.limits);
+            applied.map_err(|_| DecodeError::Contradiction {
+                what: "recorded outcome",
+            })?;
+        }
+        let effects = Effects::decode(&folded.effects, EventNames::of(&change.event.kind))?;
+        let flow = (self.observe)(folded.hunt(), change, effects);
+        self.is_stopped = flow.is_break();
+        Ok(flow)
+    }
+
+    fn leave_entry(&mut self, past: &mut Past<A>, log_index: u64) {
+        self.fold.next_index = log_index + 1;
+        if self.fold.unsaved >= self.fold.folded.changes_per_checkpoint() {
+            self.fold.save(&mut past.archive);
+        }
+    }
+
+    fn state_bytes(&self) -> u64 {
+        self.fold.folded.size_bytes
+    }
+}
+
+impl Position {
+    pub(super) fn of(change: &Change<'_>, is_counted: bool) -> Self {
+        let Change {
+            offset,
+            revision,
+            time_ms,
+            ..
+        } = *change;
+        Self {
+            offset,
+            revision,
+            time_ms,
+            rejected_position: 0,
+            is_counted,
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! The past of one hunt: its state at any moment, and what other rules would have made of it.
+//!
+//! A past state is a fold of the hunt's changes through the rules that apply uses. So it equals
+//! the state after applying the log through that moment, whichever checkpoint the fold begins
+//! from (I21). The work depends on the hunt's changes and players, not on the length of the log.
+//!
+//! | module | content |
+//! |---|---|
+//! | `moment` | from an offset, a revision or a time to a point in the log |
+//! | `fold` | the state at a point |
+//! | `what_if` | the recorded events under another definition |
+//! | `amendment` | the rulings that bring a what-if about |
+
+mod amendment;
+mod fold;
+mod moment;
+mod what_if;
+
+pub use crate::hunt::CluePart;
+pub use amendment::{Amendment, Caveat};
+pub use fold::{Checkpoint, Fold, Origin};
+pub use moment::{Moment, Point};
+pub use what_if::{ChangedOutcome, Place, RankChange, Verdict, WhatIf};
+
+pub use crate::history::changes::Change;
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use huntlog_planted::machine as planted;
+use thiserror::Error;
+
+use crate::codec::Reader;
+use crate::history::changes::{self, Changes};
+use crate::limits::{FOLD_CHANGES_MAX, FOLD_CHANGES_PER_POLL, FOLD_STATE_BYTES_MAX};
+use crate::{DecodeError, DefinitionFault, Hunt, Limits, RecordHeader, View};
+
+/// The stored log of a partition, and the checkpoints of one of its hunts.
+pub trait Archive {
+    /// The error of reading.
+    type Error;
+
+    /// Returns the index from which all applied entries and their records are kept.
+    fn first_index(&self) -> u64;
+
+    /// Reads the record at `index`. Those below `wanted_end` are likely to be read next.
+    ///
+    /// # Errors
+    /// When the record cannot be read.
+    fn record(&mut self, index: u64, wanted_end: u64) -> Result<Bytes, Self::Error>;
+
+    /// Reads the entry at `index`, as [`Self::record`] does. Raft's own entries are empty.
+    ///
+    /// # Errors
+    /// When the entry cannot be read.
+    fn entry(&mut self, index: u64, wanted_end: u64) -> Result<Bytes, Self::Error>;
+
+    /// Returns the latest checkpoint in memory that reflects only entries below `end_index`.
+    fn cached(&mut self, end_index: u64) -> Option<Checkpoint>;
+
+    /// Offers a checkpoint for later folds. It may be dropped at any time.
+    fn cache(&mut self, checkpoint: Checkpoint);
+
+    /// Returns the log index after each snapshot, ascending.
+    fn snapshots(&self) -> Vec<u64>;
+
+    /// Reads the hunt from one of [`Self::snapshots`]; `None` if that snapshot is unusable.
+    fn restore(&mut self, next_index: u64) -> Option<Hunt>;
+
+    /// Returns whether the caller has gone away.
+    fn is_abandoned(&self) -> bool;
+}
+
+/// The reason why the past cannot be told.
+#[derive(Debug, Error)]
+pub enum PastError<E> {
+    /// The moment has not come yet.
+    #[error("the moment is in the future: the hunt is at {present}")]
+    Future {
+        /// The latest moment.
+        present: Point,
+    },
+    /// The hunt did not exist yet.
+    #[error("the moment is before the hunt's creation, which is at {earliest}")]
+    BeforeCreation {
+        /// The moment of the creation.
+        earliest: Point,
+    },
+    /// The history that the answer needs has been given up.
+    #[error(
+        "that part of the hunt's history is no longer kept: its earliest moment is at {earliest}"
+    )]
+    NotKept {
+        /// The earliest moment that can be answered.
+        earliest: Point,
+    },
+    /// The hunt exceeds one of the [`Bounds`].
+    #[error(
+        "the hunt is too large to be folded: it has reached {changes} changes and {state_bytes} bytes of state, and at most {} and {} are possible",
+        bounds.changes_max, bounds.state_bytes_max
+    )]
+    TooLarge {
+        /// The changes read so far.
+        changes: u64,
+        /// The estimated memory of the state so far.
+        state_bytes: u64,
+        /// The bounds.
+        bounds: Bounds,
+    },
+    /// The definition of a what-if is not valid.
+    #[error("the changed definition has {} faults", .0.len())]
+    Definition(Vec<DefinitionFault>),
+    /// The caller has gone away.
+    #[error("the caller has gone away")]
+    Abandoned,
+    /// An entry or its record does not decode, or the rules decide otherwise than it says.
+    #[error("log index {index} is damaged: {source}")]
+    Damaged {
+        /// The log index.
+        index: u64,
+        /// The cause.
+        source: DecodeError,
+    },
+    /// The archive cannot be read.
+    #[error(transparent)]
+    Archive(E),
+}
+
+fn damaged<E>(index: u64) -> impl Fn(DecodeError) -> PastError<E> {
+    move |source| PastError::Damaged { index, source }
+}
+
+/// The bounds of the work for one request (I11).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bounds {
+    /// The most changes read. An entry without a change counts as one.
+    pub changes_max: u64,
+    /// The most memory of a folded hunt, by [`Hunt::size_bytes`].
+    pub state_bytes_max: u64,
+}
+
+impl Default for Bounds {
+    fn default() -> Self {
+        Self {
+            changes_max: FOLD_CHANGES_MAX,
+            state_bytes_max: FOLD_STATE_BYTES_MAX,
+        }
+    }
+}
+
+/// The past of one hunt, up to the view that it was taken from.
+#[derive(Debug)]
+pub struct Past<A> {
+    archive: A,
+    hunt: Hunt,
+    present: Point,
+    limits: Limits,
+    /// The first entry that the hunt's list of changes covers.
+    indexed_from: u64,
+    /// The first entry of feature level 6.
+    counted_from: u64,
+    bounds: Bounds,
+    /// The changes read so far.
+    changes: u64,
+}
+
+/// The widest gap between wanted entries that is read through, and the most entries in a run.
+const GAP_MAX: u64 = 4;
+const RUN_MAX: usize = 256;
+
+impl<A: Archive> Past<A> {
+    /// Takes the past of `hunt`, which is a hunt of `view`.
+    pub fn new(view: &View, hunt: &Hunt, archive: A, bounds: Bounds) -> Self {
+        Self {
+            archive,
+            hunt: hunt.clone(),
+            present: Point::present(view, hunt),
+            limits: view.limits.clone(),
+            indexed_from: view.topics.first_index.unwrap_or(u64::MAX),
+            counted_from: view.counted_from.unwrap_or(u64::MAX),
+            bounds,
+            changes: 0,
+        }
+    }
+
+    /// Returns the latest point.
+    pub fn present(&self) -> Point {
+        self.present
+    }
+
+    /// Returns the hunt at the latest point.
+    pub fn hunt(&self) -> &Hunt {
+        &self.hunt
+    }
+
+    /// Returns the number of changes that have been read so far.
+    pub fn changes_read(&self) -> u64 {
+        self.changes
+    }
+
+    fn created_index(&self) -> u64 {
+        self.hunt
+            .entries
+            .iter_from(0)
+            .next()
+            .expect("a hunt has its creation")
+    }
+
+    /// Returns the entries from `first` on that may hold changes. Below feature level 5 there is
+    /// no list of them. The entries with accepted events stand in for it, or all entries if
+    /// rejected events matter.
+    fn concerned(&self, first: u64, with_rejected: bool) -> impl Iterator<Item = u64> {
+        let unindexed_end = self.indexed_from.min(self.present.next_index);
+        let all = first.max(self.created_index())..if with_rejected { unindexed_end } else { 0 };
+        let accepted = self.hunt.entries.iter_from(first);
+        let accepted = accepted.take_while(move |index| !with_rejected && *index < unindexed_end);
+        all.chain(accepted)
+            .chain(self.hunt.changes.iter_from(first))
+    }
+
+    /// Passes the changes in the entries `first..=last` to `visit`, until it breaks.
+    fn walk(
+        &mut self,
+        (first, last): (u64, u64),
+        with_rejected: bool,
+        visitor: &mut impl Visitor<A>,
+    ) -> Result<ControlFlow<()>, PastError<A::Error>> {
+        let id = self.hunt.id.clone();
+        let mut next = first;
+        loop {
+            // Entries that lie close together are read in one go.
+            let mut previous = None;
+            let is_close = |index: &u64| {
+                previous
+                    .replace(*index)
+                    .is_none_or(|it| *index - it <= GAP_MAX)
+            };
+            let wanted = self
+                .concerned(next, with_rejected)
+                .take_while(|index| *index <= last);
+            let mut run: Vec<u64> = wanted.take_while(is_close).take(RUN_MAX).collect();
+            let Some(&run_last) = run.last() else {
+                return Ok(ControlFlow::Continue(()));
+            };
+            next = run_last + 1;
+            planted::changes_one_short(&mut run);
+
+            for log_index in run {
+                let damaged = damaged(log_index);
+                let record = self
+                    .archive
+                    .record(log_index, next)
+                    .map_err(PastError::Archive)?;
+                let time_ms = RecordHeader::decode(&record).map_err(&damaged)?.time_ms;
+                let extracted;
+                let encoded =
+                    if let Some(encoded) = changes::of_record(&record).map_err(&damaged)? {
+                        encoded
+                    } else {
+                        let entry = self
+                            .archive
+                            .entry(log_index, next)
+                            .map_err(PastError::Archive)?;
+                        extracted = changes::of_entry(&entry, &record, &id).map_err(&damaged)?;
+                        &extracted
+                    };
+
+                let before = self.changes;
+                let mut changes = Changes {
+                    reader: Reader::new(encoded),
+                    hunt: &id,
+                    log_index,
+                    time_ms,
+                };
+                while let Some(change) = changes.next().map_err(&damaged)? {
+                    if visitor.has_passed(&change) {
+                        continue;
+                    }
+                    self.count_change(visitor.state_bytes())?;
+                    if visitor.visit(self, &change).map_err(&damaged)?.is_break() {
+                        return Ok(ControlFlow::Break(()));
+                    }
+                }
+                if self.changes == before {
+                    self.count_change(visitor.state_bytes())?;
+                }
+                visitor.leave_entry(self, log_index);
+            }
+        }
+    }
+
+    /// Counts one change against the bounds, and looks whether the caller is still there.
+    fn count_change(&mut self, state_bytes: u64) -> Result<(), PastError<A::Error>> {
+        if self.changes.is_multiple_of(FOLD_CHANGES_PER_POLL) && self.archive.is_abandoned() {
+            return Err(PastError::Abandoned);
+        }
+        self.changes += 1;
+        self.check_bounds(state_bytes)
+    }
+
+    fn check_bounds(&self, state_bytes: u64) -> Result<(), PastError<A::Error>> {
+        let (changes, bounds) = (self.changes, self.bounds);
+        match changes > bounds.changes_max || state_bytes > bounds.state_bytes_max {
+            true => Err(PastError::TooLarge {
+                changes,
+                state_bytes,
+                bounds,
+            }),
+            false => Ok(()),
+        }
+    }
+}
+
+/// A consumer of a hunt's changes.
+trait Visitor<A> {
+    /// Returns whether an earlier walk has visited `change`.
+    fn has_passed(&self, _change: &Change<'_>) -> bool {
+        false
+    }
+
+    fn visit(
+        &mut self,
+        past: &Past<A>,
+        change: &Change<'_>,
+    ) -> Result<ControlFlow<()>, DecodeError>;
+
+    /// Called after all changes of an entry.
+    fn leave_entry(&mut self, _past: &mut Past<A>, _log_index: u64) {}
+
+    /// Returns the estimated memory of the hunt that is being folded.
+    fn state_bytes(&self) -> u64;
+}

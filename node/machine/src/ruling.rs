@@ -1,0 +1,229 @@
+//! Rulings: the events by which organisers correct a hunt, or steer what its players see.
+//!
+//! Rulings are rare, so they share one representation, which is decoded only when it is needed.
+//!
+//! ```text
+//! ruling  = clue:str content:bytes
+//! content = reason:str of_amendment:flag fields-of-the-kind
+//! ```
+
+use crate::EventType;
+use crate::codec::{DecodeError, Put, Reader};
+
+/// A decision of the organisers. It needs feature level 6.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ruling {
+    /// The clue concerned; empty where the kind needs none.
+    pub clue: String,
+    /// The reason, for people to read.
+    pub reason: String,
+    /// Whether a what-if has computed the ruling. A later what-if leaves it out, and judges the
+    /// whole history by the amended clue instead.
+    pub of_amendment: bool,
+    /// The decision itself.
+    pub kind: RulingKind,
+}
+
+/// A kind of ruling, with its content.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RulingKind {
+    /// Changes the right answers for later attempts. Both lists hold hashes.
+    AnswersChanged {
+        /// The answers that become right.
+        add: Vec<[u8; 32]>,
+        /// The answers that become wrong.
+        remove: Vec<[u8; 32]>,
+    },
+    /// Changes the clue for later attempts. `None` keeps a value.
+    ClueChanged {
+        /// The points for a solve.
+        points: Option<u32>,
+        /// The most attempts of a player; 0 means no limit.
+        max_attempts: Option<u32>,
+    },
+    /// Counts the clue as solved by the player. If it is solved already, the solve moves to the
+    /// given attempt.
+    ClueCredited {
+        /// The offset of the attempt that counts, which breaks ties; `None` for the ruling's own.
+        attempt_offset: Option<u64>,
+        /// 0 for an accepted attempt. A rejected attempt has no offset: it is this many-th of the
+        /// hunt's rejected events just before `attempt_offset`.
+        rejected_position: u32,
+        /// The log's time of the attempt, milliseconds since 1970; `None` for the ruling's own.
+        solved_ms: Option<u64>,
+        /// Whether the player gets no points.
+        without_points: bool,
+    },
+    /// Takes a solve, and its points, from the player.
+    ClueRevoked,
+    /// Changes the player's points, which never fall below 0.
+    PointsAdjusted {
+        /// The points to add.
+        delta: i64,
+    },
+    /// Gives the player more attempts at the clue, and ends a lockout.
+    AttemptsGranted {
+        /// The number of further attempts.
+        extra: u32,
+    },
+    /// Hides the player from the scoreboard and from all statistics, or ends that.
+    PlayerVisibilityChanged {
+        /// Whether the player is hidden from now on.
+        hidden: bool,
+    },
+    /// Keeps the public's view of the hunt as it is now.
+    ScoreboardFrozen,
+    /// Shows the public the present again.
+    ScoreboardThawed,
+    /// Unlocks the clue for every player. The clock's event names no clue: it releases all clues
+    /// that are due, and its effects name them.
+    ClueReleased,
+}
+
+impl RulingKind {
+    /// Returns the kind without its content.
+    #[must_use]
+    pub fn event_type(&self) -> EventType {
+        match self {
+            Self::AnswersChanged { .. } => EventType::AnswersChanged,
+            Self::ClueChanged { .. } => EventType::ClueChanged,
+            Self::ClueCredited { .. } => EventType::ClueCredited,
+            Self::ClueRevoked => EventType::ClueRevoked,
+            Self::PointsAdjusted { .. } => EventType::PointsAdjusted,
+            Self::AttemptsGranted { .. } => EventType::AttemptsGranted,
+            Self::PlayerVisibilityChanged { .. } => EventType::PlayerVisibilityChanged,
+            Self::ScoreboardFrozen => EventType::ScoreboardFrozen,
+            Self::ScoreboardThawed => EventType::ScoreboardThawed,
+            Self::ClueReleased => EventType::ClueReleased,
+        }
+    }
+}
+
+impl Ruling {
+    /// Creates a ruling by hand, without a reason.
+    #[must_use]
+    pub fn new(clue: &str, kind: RulingKind) -> Self {
+        Self {
+            clue: clue.to_owned(),
+            reason: String::new(),
+            of_amendment: false,
+            kind,
+        }
+    }
+
+    /// Encodes everything but the clue and the kind's number.
+    pub(crate) fn content(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        out.put_str(&self.reason);
+        out.put_flag(self.of_amendment);
+        match &self.kind {
+            RulingKind::AnswersChanged { add, remove } => {
+                out.put_list(add, |out, hash| out.put_raw(hash));
+                out.put_list(remove, |out, hash| out.put_raw(hash));
+            }
+            RulingKind::ClueChanged {
+                points,
+                max_attempts,
+            } => {
+                out.put_option(points.map(u64::from), Put::put_varint);
+                out.put_option(max_attempts.map(u64::from), Put::put_varint);
+            }
+            RulingKind::ClueCredited {
+                attempt_offset,
+                rejected_position,
+                solved_ms,
+                without_points,
+            } => {
+                out.put_option(*attempt_offset, Put::put_varint);
+                out.put_varint((*rejected_position).into());
+                out.put_option(*solved_ms, Put::put_varint);
+                out.put_flag(*without_points);
+            }
+            RulingKind::PointsAdjusted { delta } => out.put_zigzag(*delta),
+            RulingKind::AttemptsGranted { extra } => out.put_varint((*extra).into()),
+            RulingKind::PlayerVisibilityChanged { hidden } => out.put_flag(*hidden),
+            RulingKind::ClueRevoked
+            | RulingKind::ScoreboardFrozen
+            | RulingKind::ScoreboardThawed
+            | RulingKind::ClueReleased => {}
+        }
+        out
+    }
+}
+
+/// A ruling, not yet decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EncodedRuling<'a> {
+    pub(crate) event_type: EventType,
+    pub(crate) clue: &'a str,
+    pub(crate) content: &'a [u8],
+}
+
+impl<'a> EncodedRuling<'a> {
+    /// Returns a ruling of the clock, which has no content.
+    pub(crate) fn of_clock(event_type: EventType) -> Self {
+        Self {
+            event_type,
+            clue: "",
+            content: &[0, 0],
+        }
+    }
+
+    /// Returns the clue concerned; empty where the kind needs none.
+    #[must_use]
+    pub fn clue(&self) -> &'a str {
+        self.clue
+    }
+
+    /// Decodes the ruling.
+    ///
+    /// # Errors
+    /// When the bytes are damaged.
+    pub fn decode(&self) -> Result<Ruling, DecodeError> {
+        let what = "ruling";
+        let mut reader = Reader::new(self.content);
+        let (reason, of_amendment) = (reader.string(what)?, reader.flag(what)?);
+        let kind = match self.event_type {
+            EventType::AnswersChanged => RulingKind::AnswersChanged {
+                add: reader.list(what, |reader| reader.array(what))?,
+                remove: reader.list(what, |reader| reader.array(what))?,
+            },
+            EventType::ClueChanged => RulingKind::ClueChanged {
+                points: reader.option(what, |reader| reader.varint_u32(what))?,
+                max_attempts: reader.option(what, |reader| reader.varint_u32(what))?,
+            },
+            EventType::ClueCredited => RulingKind::ClueCredited {
+                attempt_offset: reader.option(what, |reader| reader.varint(what))?,
+                rejected_position: reader.varint_u32(what)?,
+                solved_ms: reader.option(what, |reader| reader.varint(what))?,
+                without_points: reader.flag(what)?,
+            },
+            EventType::ClueRevoked => RulingKind::ClueRevoked,
+            EventType::PointsAdjusted => RulingKind::PointsAdjusted {
+                delta: reader.zigzag(what)?,
+            },
+            EventType::AttemptsGranted => RulingKind::AttemptsGranted {
+                extra: reader.varint_u32(what)?,
+            },
+            EventType::PlayerVisibilityChanged => RulingKind::PlayerVisibilityChanged {
+                hidden: reader.flag(what)?,
+            },
+            EventType::ScoreboardFrozen => RulingKind::ScoreboardFrozen,
+            EventType::ScoreboardThawed => RulingKind::ScoreboardThawed,
+            EventType::ClueReleased => RulingKind::ClueReleased,
+            other => {
+                return Err(DecodeError::UnknownTag {
+                    what,
+                    tag: other.number(),
+                });
+            }
+        };
+        reader.finish(what)?;
+        Ok(Ruling {
+            clue: self.clue.to_owned(),
+            reason,
+            of_amendment,
+            kind,
+        })
+    }
+}

@@ -1,0 +1,274 @@
+//! The oracles of what-if: no change makes no difference; a change gives the scoreboard of a hunt
+//! that had it from the start; and so does the amendment.
+
+use std::collections::BTreeSet;
+
+use huntlog_machine::past::{Caveat, CluePart, Verdict, WhatIf};
+use huntlog_machine::{
+    EventOutcome, EventType, Hunt, HuntDefinition, LATEST_LEVEL, RulingKind, answer_hash,
+    encode_raise_level,
+};
+use proptest::prelude::*;
+
+use super::Shelf;
+use super::plays::{
+    CLUES, Game, HUNT, any_entries, any_play, definition, entries_of, plain_definition, ruling,
+    seconds,
+};
+use crate::support::{Replica, attempt, claim};
+
+pub(crate) fn what_if(
+    replica: &Replica,
+    hunt: &str,
+    definition: &HuntDefinition,
+    named: &[&str],
+) -> WhatIf {
+    let mut past = Shelf::of(replica).past(hunt);
+    let (real, named) = (
+        past.hunt().clone(),
+        BTreeSet::from_iter(named.iter().map(|&id| (id.to_owned(), CluePart::Answers))),
+    );
+    past.what_if(past.present(), &real, definition, &named, 0..1_000)
+        .unwrap()
+}
+
+/// Returns the scoreboard without offsets, which differ between two logs.
+fn board(hunt: &Hunt) -> Vec<(String, u64, u32, Option<u64>)> {
+    let rows = hunt.scoreboard(0, usize::MAX).rows.into_iter();
+    rows.map(|row| {
+        (
+            row.player.to_owned(),
+            row.points,
+            row.solved,
+            row.last_solve.map(|it| it.time_ms),
+        )
+    })
+    .collect()
+}
+
+fn amend(game: &mut Game, definition: &HuntDefinition, named: &[&str]) -> WhatIf {
+    let what_if = what_if(&game.replica, HUNT, definition, named);
+    assert_eq!(
+        what_if.amendment.state_revision,
+        game.hunt().state_revision()
+    );
+    let outcome = game.append(0, what_if.amendment.events.clone());
+    assert!(
+        outcome
+            .iter()
+            .all(|outcome| matches!(outcome, EventOutcome::Accepted { .. }))
+    );
+    what_if
+}
+
+fn is_nothing(what_if: &WhatIf) -> bool {
+    (
+        what_if.outcome_count,
+        what_if.ranks.len(),
+        what_if.amendment.event_count,
+    ) == (0, 0, 0)
+}
+
+/// Changes one thing. The first four kinds are those that rulings can change.
+fn change(definition: &mut HuntDefinition, (kind, clue, number): (u8, usize, u32)) {
+    let clue = &mut definition.clues[clue];
+    match kind {
+        0 => clue.answer_hashes.push(answer_hash(b"salt", "x")),
+        1 => clue.answer_hashes = vec![answer_hash(b"salt", "y")],
+        2 => clue.points = 7 * number,
+        3 => clue.max_attempts = number,
+        4 => definition.treasures[0].limit = 1 + number,
+        5 => definition.ends_at = seconds(41 + 10 * i64::from(number)),
+        _ => clue.lockout = None,
+    }
+}
+
+fn any_change(kinds: u8) -> impl Strategy<Value = (u8, usize, u32)> {
+    (0..kinds, 0..CLUES.len(), 0..4_u32)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    /// The numbers of verdicts are compared with the record, so that both folds cannot err alike.
+    #[test]
+    fn no_change_makes_no_difference(entries in any_entries()) {
+        let game = Game::new(LATEST_LEVEL, definition()).play(&entries);
+        let what_if = what_if(&game.replica, HUNT, &game.hunt().definition(), &[]);
+        prop_assert!(is_nothing(&what_if) && what_if.amendment.caveats.is_empty(), "{what_if:?}");
+
+        let count = |verdict| what_if.matrix.get(&(EventType::ClueAttempted, verdict, verdict)).copied().unwrap_or(0);
+        let accepted: u32 = game.hunt().players().map(|it| it.attempts().map(|(_, count)| count).sum::<u32>()).sum();
+        let sent = entries.iter().flat_map(|(_, events)| events).filter(|it| it.kind.event_type() == EventType::ClueAttempted);
+        prop_assert_eq!(count(Verdict::Solved) + count(Verdict::Wrong), u64::from(accepted));
+        prop_assert_eq!(what_if.matrix.values().sum::<u64>(), sent.count() as u64 + 1);
+    }
+
+    #[test]
+    fn a_change_gives_the_scoreboard_of_a_hunt_that_had_it_from_the_start(
+        entries in entries_of(any_play()),
+        changes in prop::collection::vec(any_change(7), 1..4),
+        level in prop_oneof![3 => Just(LATEST_LEVEL), 1 => 1..LATEST_LEVEL],
+    ) {
+        let first = if level == LATEST_LEVEL { definition() } else { plain_definition() };
+        let mut changed = first.clone();
+        changes.into_iter().for_each(|it| change(&mut changed, it));
+        let wanted = board(Game::new(level, changed.clone()).play(&entries).hunt());
+
+        let mut game = Game::new(level, first).play(&entries);
+        game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
+        let before = board(game.hunt());
+        let what_if = amend(&mut game, &changed, &[]);
+        for ((player, points, ..), rank) in wanted.iter().zip(1..) {
+            let told = what_if.ranks.iter().find(|it| *it.player == **player).and_then(|it| it.after);
+            let kept = || before.iter().zip(1..).find(|(row, _)| row.0 == *player).map(|(row, rank)| (rank, row.1));
+            prop_assert_eq!(told.map(|it| (it.rank, it.points)).or_else(kept), Some((rank, *points)));
+        }
+        // Only a player who was never admitted is beyond the reach of events.
+        let is_reachable = before.len() == wanted.len();
+        prop_assert_eq!(what_if.amendment.caveats.iter().any(|it| matches!(it, Caveat::RowsDiffer(_))), !is_reachable);
+        if is_reachable {
+            prop_assert_eq!(board(game.hunt()), wanted);
+        }
+    }
+
+    #[test]
+    fn amendments_build_on_each_other_and_can_be_taken_back(
+        entries in entries_of(any_play()),
+        changes in prop::collection::vec(any_change(4), 1..4),
+    ) {
+        let mut game = Game::new(LATEST_LEVEL, definition()).play(&entries);
+        let (original, mut changed) = (board(game.hunt()), definition());
+        for one in changes {
+            change(&mut changed, one);
+            amend(&mut game, &changed, &[]);
+            prop_assert_eq!(board(game.hunt()), board(Game::new(LATEST_LEVEL, changed.clone()).play(&entries).hunt()));
+            prop_assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[CLUES[one.1]])));
+        }
+        amend(&mut game, &definition(), &[]);
+        prop_assert_eq!(board(game.hunt()), original);
+    }
+}
+
+#[test]
+fn an_answer_that_was_added_by_hand_is_extended_to_the_past_by_naming_its_clue() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    game.append(
+        5_000,
+        vec![attempt(HUNT, "p", "a", "x"), attempt(HUNT, "p", "b", "b")],
+    );
+    let add = vec![answer_hash(b"salt", "x")];
+    game.append(
+        0,
+        vec![
+            ruling(
+                "",
+                "a",
+                RulingKind::AnswersChanged {
+                    add,
+                    remove: Vec::new(),
+                },
+            ),
+            attempt(HUNT, "q", "a", "x"),
+        ],
+    );
+    let present = game.hunt().definition();
+    assert!(is_nothing(&what_if(&game.replica, HUNT, &present, &[])));
+
+    let amended = amend(&mut game, &present, &["a"]);
+    let outcomes = amended
+        .outcomes
+        .iter()
+        .map(|it| (it.subject.as_str(), it.offset.is_some(), it.after));
+    assert!(outcomes.eq([("a", true, Verdict::Solved), ("b", false, Verdict::Solved)]));
+    assert_eq!(board(game.hunt())[0], ("p".to_owned(), 20, 2, Some(6_001)));
+    assert!(is_nothing(&what_if(&game.replica, HUNT, &present, &["a"])));
+}
+
+#[test]
+fn an_earlier_start_counts_attempts_that_were_too_early_and_says_what_stays() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    game.append(
+        2_000,
+        vec![attempt(HUNT, "q", "a", "a"), attempt(HUNT, "p", "a", "a")],
+    );
+    game.append(9_000, Vec::new());
+    let what_if = amend(
+        &mut game,
+        &HuntDefinition {
+            starts_at: seconds(2),
+            ..definition()
+        },
+        &[],
+    );
+    assert_eq!(what_if.amendment.caveats, [Caveat::DefinitionStays]);
+    // Both attempts lie before the same offset, and their order still breaks the tie.
+    assert!(board(game.hunt()).iter().map(|row| (&*row.0, row.1)).eq([
+        ("q", 10),
+        ("p", 10),
+        ("s", 0)
+    ]));
+}
+
+fn points_of(game: &Game, player: &str) -> u64 {
+    board(game.hunt())
+        .iter()
+        .find(|row| row.0 == player)
+        .unwrap()
+        .1
+}
+
+#[test]
+fn amending_the_points_leaves_a_replaced_answer_alone_and_a_revoke_takes_the_new_points() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    game.append(5_000, vec![attempt(HUNT, "p", "a", "a")]);
+    let [add, remove] = ["x", "a"].map(|answer| vec![answer_hash(b"salt", answer)]);
+    game.append(
+        0,
+        vec![ruling("", "a", RulingKind::AnswersChanged { add, remove })],
+    );
+    let mut changed = game.hunt().definition();
+    changed.clues[0].points = 50;
+    amend(&mut game, &changed, &[]);
+    assert_eq!(points_of(&game, "p"), 50);
+    game.append(0, vec![ruling("p", "a", RulingKind::ClueRevoked)]);
+    assert_eq!(points_of(&game, "p"), 0);
+}
+
+#[test]
+fn a_solve_that_an_amendment_made_possible_outlives_the_next_amendment() {
+    let mut first = definition();
+    first.clues[1].max_attempts = 2;
+    let mut game = Game::new(LATEST_LEVEL, first.clone());
+    let attempts = [("a", "x"), ("b", "no"), ("b", "no")];
+    game.append(
+        5_000,
+        attempts
+            .map(|(clue, answer)| attempt(HUNT, "p", clue, answer))
+            .into(),
+    );
+    first.clues[0].answer_hashes.push(answer_hash(b"salt", "x"));
+    amend(&mut game, &first, &[]);
+    game.append(1, vec![attempt(HUNT, "p", "b", "b")]);
+    assert_eq!(points_of(&game, "p"), 20);
+
+    first.clues[1].points = 30;
+    assert_eq!(amend(&mut game, &first, &[]).amendment.caveats, []);
+    assert_eq!(points_of(&game, "p"), 40);
+}
+
+#[test]
+fn points_that_an_amendment_would_take_back_are_warned_of() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    game.append(
+        5_000,
+        vec![attempt(HUNT, "p", "a", "a"), claim(HUNT, "p", "gold")],
+    );
+    let (mut richer, mut other) = (definition(), definition());
+    richer.treasures[0].points += 40;
+    amend(&mut game, &richer, &[]);
+    assert!(is_nothing(&what_if(&game.replica, HUNT, &richer, &[])));
+    other.clues[0].points += 1;
+    let caveats = what_if(&game.replica, HUNT, &other, &[]).amendment.caveats;
+    assert_eq!(caveats, [Caveat::PointsComputedAnew(1)]);
+}

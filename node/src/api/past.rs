@@ -1,0 +1,354 @@
+//! Questions about one hunt at a moment, and what-ifs.
+//!
+//! The folds run on threads of low priority, so appends do not wait for them. A node that lacks the
+//! history passes the question on to one that keeps more, in one hop.
+
+use std::sync::Arc;
+
+use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
+use huntlog_machine::past::{Bounds, Fold, Moment, Past, PastError, Point};
+use huntlog_machine::{Hunt, RELEASE_0_6};
+use huntlog_proto::v1::{self, hunt_service_client::HuntServiceClient};
+use huntlog_raft::{PartitionId, Purpose, blocking};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::DropGuard;
+use tonic::Streaming;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::forward_read::failure;
+use super::reading::read_view;
+use crate::answers::{ApiError, Operation, Resource};
+use crate::gate::{Call, NodeContext, RemoteNode};
+use crate::limits;
+use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
+use crate::wire::{
+    At, InvalidRequest, ReadLevel, Sight, as_of_point, at_from_proto, changed_definition,
+    consistency_from_proto, find_hunt, timestamp_of_ms, what_if_to_proto,
+};
+
+/// The reason why this node has no answer.
+pub(super) enum Unanswered {
+    Failed(ApiError),
+    /// Another node keeps more of the history.
+    Elsewhere(RemoteNode),
+}
+
+impl<E: Into<ApiError>> From<E> for Unanswered {
+    fn from(error: E) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+pub(super) type Answered<T> = Result<T, Unanswered>;
+
+/// A hunt as a caller may see it.
+pub(super) struct Seen {
+    pub(super) hunt: Hunt,
+    pub(super) as_of: v1::AsOf,
+    /// The time at which lockouts and timed clues are judged, milliseconds since 1970.
+    pub(super) time_ms: u64,
+}
+
+/// Returns a hunt at the moment `at`, or its present.
+pub(super) async fn see(
+    context: &NodeContext,
+    partition: PartitionId,
+    id: &str,
+    at: Option<v1::Moment>,
+    consistency: Option<v1::Consistency>,
+    call: &Call,
+) -> Answered<Seen> {
+    if let Some(at) = at_from_proto(at, "at")? {
+        let (question, past) =
+            Question::open(context, partition, id, &[at], consistency, call).await?;
+        let as_of = question.as_of;
+        let see = move |past: &mut Past<LogArchive>| {
+            let point = past.locate(at.moment)?;
+            let fold = past.fold_to(point)?;
+            let as_of = as_of_fold(as_of, past, &fold, point, Some(at.moment));
+            Ok(Seen {
+                hunt: fold.hunt().clone(),
+                as_of,
+                time_ms: match at.moment {
+                    Moment::TimeMs(time_ms) => time_ms,
+                    _ => point.time_ms,
+                },
+            })
+        };
+        return question
+            .answer(Work::Fold, past, call, see)
+            .await
+            .map(|(_, seen)| seen);
+    }
+
+    let (view, mut as_of) = read_view(context, partition, consistency, call).await?;
+    let mut hunt = find_hunt(&view, id).ok_or_else(|| ApiError::HuntUnknown(id.to_owned()))?;
+    as_of.frozen = hunt.frozen().is_some();
+    if let Some(frozen) = Sight::of(&call.caller.identity).frozen(hunt) {
+        (hunt, as_of.offset) = (&frozen.hunt, frozen.end_offset);
+        as_of.time = Some(timestamp_of_ms(frozen.time_ms));
+    }
+    as_of.revision = hunt.revision();
+    // The log's time stands still between entries, but lockouts end and clues unlock meanwhile.
+    let now_ms = context.to_read(partition)?.replica().log_time_ms();
+    Ok(Seen {
+        hunt: hunt.clone(),
+        as_of,
+        time_ms: now_ms.max(view.time_ms()),
+    })
+}
+
+/// Describes the point that `fold` has reached. `present` describes the view behind `past`.
+pub(super) fn as_of_fold(
+    present: v1::AsOf,
+    past: &Past<LogArchive>,
+    fold: &Fold,
+    point: Point,
+    asked: Option<Moment>,
+) -> v1::AsOf {
+    v1::AsOf {
+        provisional: matches!(asked, Some(Moment::TimeMs(time_ms)) if time_ms >= past.present().time_ms),
+        frozen: fold.hunt().frozen().is_some(),
+        ..as_of_point(present, point, fold, past.changes_read())
+    }
+}
+
+/// Answers a `WhatIf`.
+pub(super) async fn what_if(
+    context: &NodeContext,
+    partition: PartitionId,
+    request: v1::WhatIfRequest,
+    call: &Call,
+) -> Answered<v1::WhatIfResponse> {
+    call.caller.check_answers()?;
+    let at = at_from_proto(request.at, "at")?;
+    let outcomes_max = match request.outcomes_max as usize {
+        0 => limits::PAGE_ITEMS_DEFAULT,
+        max @ ..=limits::PAGE_ITEMS_MAX => max,
+        max => {
+            let message = format!(
+                "{max} are too many, at most {} are possible",
+                limits::PAGE_ITEMS_MAX
+            );
+            return Err(InvalidRequest::of_field("outcomes_max", message).into());
+        }
+    };
+    let listed = request.outcomes_skip..request.outcomes_skip.saturating_add(outcomes_max as u64);
+    let (question, past) = Question::open(
+        context,
+        partition,
+        &request.hunt,
+        at.as_slice(),
+        request.consistency,
+        call,
+    )
+    .await?;
+
+    let present = question.as_of;
+    let judge = move |past: &mut Past<LogArchive>| {
+        let moment = at.map(|at| at.moment);
+        let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
+        let fold = past.fold_to(point)?;
+        let (definition, named) = changed_definition(fold.hunt(), request.change)?;
+        let what_if = past.what_if(point, fold.hunt(), &definition, &named, listed)?;
+        Ok(what_if_to_proto(
+            what_if,
+            as_of_fold(present, past, &fold, point, moment),
+        ))
+    };
+    question
+        .answer(Work::WhatIf, past, call, judge)
+        .await
+        .map(|(_, answer)| answer)
+}
+
+/// A question about the past that this node has admitted.
+pub(super) struct Question {
+    partition: Arc<Partition>,
+    /// The description of the view that the past was taken from.
+    pub(super) as_of: v1::AsOf,
+    /// Whether the caller has asked for this node's own copy.
+    is_stale: bool,
+    /// Stops the fold when the request is dropped.
+    _abandon: DropGuard,
+}
+
+impl Question {
+    /// Checks the caller's rights and the `moments`, and takes the hunt's past.
+    pub(super) async fn open(
+        context: &NodeContext,
+        id: PartitionId,
+        hunt: &str,
+        moments: &[At],
+        consistency: Option<v1::Consistency>,
+        call: &Call,
+    ) -> Result<(Self, Past<LogArchive>), ApiError> {
+        call.caller.check_past()?;
+        let partition = context.to_read(id)?;
+        if moments
+            .iter()
+            .any(|at| at.partition.is_some_and(|named| named != id))
+        {
+            return Err(ApiError::MomentNotHere {
+                hunt: hunt.to_owned(),
+                partition: id,
+                partitions: partition.count(),
+            });
+        }
+        let (view, as_of) = read_view(context, id, consistency, call).await?;
+        // The question may be passed on, and an earlier release would answer with the present.
+        partition.check_level(RELEASE_0_6)?;
+        let hunt = find_hunt(&view, hunt).ok_or_else(|| ApiError::HuntUnknown(hunt.to_owned()))?;
+
+        // The log's time stands still between entries, so the clock tells what is in the future.
+        let now_ms = partition.replica().log_time_ms().max(view.time_ms());
+        if moments
+            .iter()
+            .any(|at| matches!(at.moment, Moment::TimeMs(time_ms) if time_ms > now_ms))
+        {
+            return Err(PastError::Future {
+                present: Point::present(&view, hunt),
+            }
+            .into());
+        }
+        let archive = partition.archive(hunt.id(), !moments.iter().any(|at| at.without_cache));
+        let question = Self {
+            partition,
+            as_of,
+            is_stale: consistency_from_proto(consistency) != ReadLevel::Linearizable,
+            _abandon: archive.abandoned.clone().drop_guard(),
+        };
+        Ok((question, Past::new(&view, hunt, archive, Bounds::default())))
+    }
+
+    /// Runs `fold` within the call's deadline. Finds another node if this one lacks the history.
+    pub(super) async fn answer<T: Send + 'static>(
+        &self,
+        work: Work,
+        past: Past<LogArchive>,
+        call: &Call,
+        fold: impl FnOnce(&mut Past<LogArchive>) -> Result<T, ApiError> + Send + 'static,
+    ) -> Answered<(Past<LogArchive>, T)> {
+        let folded = timeout_at(call.deadline, self.run(work, past, fold)).await;
+        match folded.unwrap_or(Err(ApiError::Deadline)) {
+            Err(error @ ApiError::Past(PastError::NotKept { .. })) if !call.forwarded => {
+                Err(self.find_holder(error).await?)
+            }
+            folded => Ok(folded?),
+        }
+    }
+
+    /// Waits for a turn, and runs `fold` in the background.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        work: Work,
+        mut past: Past<LogArchive>,
+        fold: impl FnOnce(&mut Past<LogArchive>) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<(Past<LogArchive>, T), ApiError> {
+        let metrics = self.partition.metrics().replica.clone();
+        let Some(turn) = self.partition.folds().take_turn(work).await else {
+            metrics.folds_refused.inc();
+            return Err(ApiError::TooMuch {
+                resource: Resource::Folds,
+            });
+        };
+        let run = move || {
+            let (_turn, began, before) = (turn, Instant::now(), past.changes_read());
+            let folded = fold(&mut past);
+            metrics.fold_seconds.observe(began.elapsed());
+            metrics.changes_folded.inc_by(past.changes_read() - before);
+            if let Err(ApiError::Past(PastError::TooLarge { .. })) = folded {
+                metrics.folds_refused.inc();
+            }
+            folded.map(|value| (past, value))
+        };
+        blocking::in_background("fold", run)
+            .await
+            .map_err(|_| ApiError::Dropped)?
+    }
+
+    /// Chooses a member with the whole history, or else one with more than this node has.
+    pub(super) async fn find_holder(&self, error: ApiError) -> Result<Unanswered, ApiError> {
+        let own = self.partition.earliest_offset().await?;
+        let found = match self.partition.history_elsewhere(0) {
+            HistoryElsewhere::Nowhere {
+                earliest: Some(earliest),
+            } if earliest < own => self.partition.history_elsewhere(earliest),
+            HistoryElsewhere::Unknown => self.partition.history_elsewhere(own.saturating_sub(1)),
+            found => found,
+        };
+        match found {
+            HistoryElsewhere::At { id, node } if !self.is_stale => {
+                Ok(Unanswered::Elsewhere(RemoteNode { id, node }))
+            }
+            HistoryElsewhere::At { .. } | HistoryElsewhere::Unknown => Err(ApiError::PastElsewhere),
+            HistoryElsewhere::Nowhere { .. } => Err(error),
+        }
+    }
+}
+
+/// The node that a question is passed to. It answers with all rights, so the caller's are
+/// applied here.
+pub(super) struct Holder {
+    pub(super) client: HuntServiceClient<Channel>,
+    node: RemoteNode,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Holder {
+    /// Relays the holder's stream, which counts as a forwarded read until it ends.
+    pub(super) fn relay<A: 'static>(
+        self,
+        stream: Streaming<A>,
+    ) -> BoxStream<'static, Result<A, Status>> {
+        let relay = move |status| {
+            let holder = &self;
+            failure(&holder.node, status)
+        };
+        stream.map_err(relay).boxed()
+    }
+}
+
+/// Returns this node's answer, or that of the node which keeps the history.
+pub(super) async fn answer_or_forward<Q, A, F>(
+    context: &NodeContext,
+    answered: Answered<A>,
+    call: &Call,
+    request: Request<Q>,
+    ask: impl FnOnce(Holder, Request<Q>) -> F,
+) -> Result<Response<A>, Status>
+where
+    F: Future<Output = Result<Response<A>, Status>>,
+{
+    let failed = |error: ApiError| error.into_status(Operation::Read);
+    let holder = match answered {
+        Ok(answer) => return Ok(Response::new(answer)),
+        Err(Unanswered::Failed(error)) => return Err(failed(error)),
+        Err(Unanswered::Elsewhere(holder)) => holder,
+    };
+    let _place = context.reserve_forwarded_read().map_err(failed)?;
+    let channel = holder
+        .channel(context.peers(), Purpose::Read)
+        .map_err(failed)?;
+    let client =
+        HuntServiceClient::new(channel).max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX);
+    let mut request = holder.request(context.peers(), &call.caller, request.into_inner());
+    if call.deadline_named {
+        request.set_timeout(call.time_left());
+    }
+    let asked = ask(
+        Holder {
+            client,
+            node: holder.clone(),
+            _place,
+        },
+        request,
+    );
+    match timeout_at(call.deadline, asked).await {
+        Ok(Ok(response)) => Ok(Response::new(response.into_inner())),
+        Ok(Err(status)) => Err(failure(&holder, status)),
+        Err(_) => Err(failed(ApiError::Deadline)),
+    }
+}

@@ -1,0 +1,175 @@
+//! The stored log, as the fold of a hunt's past reads it. Every read blocks.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use huntlog_machine::Hunt;
+use huntlog_machine::past::{Archive, Checkpoint};
+use huntlog_raft::entry_data;
+use huntlog_storage::SnapshotStore;
+use tokio_util::sync::CancellationToken;
+
+use super::folds::HuntKey;
+use super::reader::{ReadEventsError, cut_record, earliest_index};
+use crate::limits;
+use crate::partition::replica::Replica;
+
+/// The log, the snapshots and the checkpoints of one hunt, for one request.
+pub(crate) struct LogArchive {
+    replica: Arc<Replica>,
+    snapshots: SnapshotStore,
+    hunt: HuntKey,
+    uses_cache: bool,
+    /// Records and entries that were read ahead, by log index.
+    records: VecDeque<(u64, Bytes)>,
+    entries: VecDeque<(u64, Bytes)>,
+    /// Cancelled when the caller has gone away.
+    pub(crate) abandoned: CancellationToken,
+}
+
+impl LogArchive {
+    pub(in crate::partition) fn new(
+        replica: Arc<Replica>,
+        snapshots: SnapshotStore,
+        hunt: &str,
+        uses_cache: bool,
+    ) -> Self {
+        Self {
+            hunt: (replica.log().id(), hunt.into()),
+            replica,
+            snapshots,
+            uses_cache,
+            records: VecDeque::new(),
+            entries: VecDeque::new(),
+            abandoned: CancellationToken::new(),
+        }
+    }
+}
+
+/// A reader that fails once the caller has gone away.
+struct WhileWanted<'a, R> {
+    reader: R,
+    abandoned: &'a CancellationToken,
+}
+
+impl<R: io::Read> io::Read for WhileWanted<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.abandoned.is_cancelled() {
+            true => Err(io::Error::other("the caller has gone away")),
+            false => self.reader.read(buffer),
+        }
+    }
+}
+
+/// Returns the item at `index` of a consecutive run. If it is not there, `read` replaces the run.
+fn read_ahead(
+    run: &mut VecDeque<(u64, Bytes)>,
+    index: u64,
+    read: impl FnOnce() -> Result<VecDeque<(u64, Bytes)>, ReadEventsError>,
+) -> Result<Bytes, ReadEventsError> {
+    while run.pop_front_if(|(first, _)| *first < index).is_some() {}
+    if run.front().is_none_or(|(first, _)| *first != index) {
+        *run = read()?;
+    }
+    let found = run.front().filter(|(first, _)| *first == index);
+    found
+        .map(|(_, bytes)| bytes.clone())
+        .ok_or(ReadEventsError::NoRecord { index })
+}
+
+impl Archive for LogArchive {
+    type Error = ReadEventsError;
+
+    fn first_index(&self) -> u64 {
+        earliest_index(&self.replica, self.replica.tail().mark())
+    }
+
+    fn record(&mut self, index: u64, wanted_end: u64) -> Result<Bytes, ReadEventsError> {
+        let log = self.replica.log();
+        let read = || {
+            Ok(log
+                .records(index..wanted_end, limits::FOLD_READ_BYTES_MAX)?
+                .into())
+        };
+        cut_record(
+            &self.replica,
+            index,
+            read_ahead(&mut self.records, index, read)?,
+        )
+    }
+
+    fn entry(&mut self, index: u64, wanted_end: u64) -> Result<Bytes, ReadEventsError> {
+        read_ahead(&mut self.entries, index, || {
+            let entries = self
+                .replica
+                .log()
+                .read_history(index..wanted_end, limits::FOLD_READ_BYTES_MAX)?;
+            let data = |entry: huntlog_storage::LogEntry| {
+                Ok((
+                    entry.id.index,
+                    entry_data(&entry.payload)?.cloned().unwrap_or_default(),
+                ))
+            };
+            entries.into_iter().map(data).collect()
+        })
+    }
+
+    fn cached(&mut self, end_index: u64) -> Option<Checkpoint> {
+        let checkpoints = &self.replica.budgets.folds.checkpoints;
+        self.uses_cache
+            .then(|| checkpoints.lock().find(&self.hunt, end_index))?
+    }
+
+    fn cache(&mut self, checkpoint: Checkpoint) {
+        if self.uses_cache {
+            let dropped = self
+                .replica
+                .budgets
+                .folds
+                .checkpoints
+                .lock()
+                .insert(&self.hunt, checkpoint);
+            drop(dropped);
+        }
+    }
+
+    fn snapshots(&self) -> Vec<u64> {
+        let snapshots = self.snapshots.list(self.hunt.0);
+        snapshots.iter().map(|info| info.log_id.index + 1).collect()
+    }
+
+    fn restore(&mut self, next_index: u64) -> Option<Hunt> {
+        let (partition, id) = &self.hunt;
+        let limits = self.replica.machine().view().limits().clone();
+        let snapshots = self.snapshots.list(*partition);
+        snapshots
+            .iter()
+            .filter(|info| info.log_id.index + 1 == next_index)
+            .find_map(|info| {
+                let reader = self.snapshots.open(info).map_err(|error| error.to_string());
+                // The reader checks each block before it hands out any of it.
+                let hunt = reader.and_then(|reader| {
+                    let reader = WhileWanted {
+                        reader,
+                        abandoned: &self.abandoned,
+                    };
+                    Hunt::restore(reader, &limits, id).map_err(|error| error.to_string())
+                });
+                hunt.unwrap_or_else(|error| {
+                    tracing::info!(
+                        partition = partition.0,
+                        next_index,
+                        error,
+                        "a hunt cannot be read from a snapshot; an earlier one is tried"
+                    );
+                    None
+                })
+            })
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.abandoned.is_cancelled()
+    }
+}

@@ -988,3 +988,52 @@ fn an_unwritable_audit_log_is_named() {
     );
     assert!(message.contains("audit.log: full"), "{message}");
 }
+
+#[test]
+fn a_full_group_is_not_retried_and_a_detached_worker_is() {
+    let full = || ApiError::Group {
+        group: "g".into(),
+        refusal: GroupRefusal::GroupsFull,
+    };
+    write(
+        full,
+        (
+            Code::FailedPrecondition,
+            "GROUPS_FULL",
+            "NOT_APPLIED",
+            false,
+        ),
+        &[("group", "g")],
+    );
+    write(
+        || ApiError::WorkerDetached,
+        (Code::Unavailable, "WORKER_DETACHED", "UNKNOWN", true),
+        &[],
+    );
+}
+
+#[test]
+fn too_large_a_hunt_is_refused_with_both_figures_and_no_retry() {
+    let bounds = huntlog_machine::past::Bounds {
+        changes_max: 5,
+        state_bytes_max: 7,
+    };
+    let error = PastError::TooLarge {
+        changes: 6,
+        state_bytes: 2,
+        bounds,
+    };
+    let figures = [
+        ("changes", "6"),
+        ("changes_max", "5"),
+        ("state_bytes", "2"),
+        ("state_bytes_max", "7"),
+    ];
+    read(
+        error.into(),
+        Code::ResourceExhausted,
+        "HUNT_TOO_LARGE",
+        false,
+        &figures,
+    );
+}

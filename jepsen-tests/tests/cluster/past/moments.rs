@@ -71,6 +71,7 @@ async fn moments_and_amendments_are_right_through_the_deaths_of_leaders() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all past"]
 async fn a_thousand_moments_of_the_real_hunt_equal_a_fold_in_python() {
     let (Some(recording), Some(python)) = (recorded_hunt(), interpreter()) else {
         eprintln!("skipped: this needs the recorded hunt and jepsen-tests/python/environment");

@@ -276,7 +276,7 @@ impl GroupApi {
             as_of: Some(as_of),
             lag: Some(v1::GroupLag {
                 events: standing.lag_events,
-                age: wire::duration_of_ms(standing.lag_ms),
+                age: Some(wire::duration_to_proto(standing.lag_ms)),
                 estimated: standing.estimated,
             }),
             settled_offset: group.lowest_offset(),

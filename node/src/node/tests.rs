@@ -24,6 +24,7 @@ mod levels;
 mod members;
 mod partitions;
 mod retention;
+mod riding;
 mod routing;
 mod sight;
 mod silence;

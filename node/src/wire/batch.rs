@@ -12,9 +12,9 @@ use prost::Message as _;
 
 use super::definition::{definition_from_proto, is_extended};
 use super::faults::{Faults, InvalidRequest};
-use super::group::acks_from_proto;
 use super::ruling::{is_ruling, ruling_from_proto};
 use super::time::{duration_from_proto, timestamp_from_proto};
+use super::work::acks_from_proto;
 use crate::limits;
 
 /// A batch ready to be proposed, with the session, epoch and sequence that identify it in

@@ -56,7 +56,9 @@ prop_compose! {
             answer_hashes: hash_bytes.into_iter().map(|n| vec![7; n].into()).collect(),
             answer_salt: salt.into(),
             max_attempts,
-            hints: hints.into_iter().map(|(id, cost)| v1::Hint { id, cost }).collect(), ..Default::default() }
+            hints: hints.into_iter().map(|(id, cost)| v1::Hint { id, cost }).collect(),
+            ..Default::default()
+        }
     }
 }
 

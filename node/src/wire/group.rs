@@ -1,24 +1,23 @@
-//! The messages of groups: policies, controls, receipts, and the answers about them.
+//! The messages that manage groups: policies, controls, and the answers about them.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use huntlog_machine::groups::{
-    Ack, Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, Parked,
-    Policy, Selection, Stale,
+    Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, Parked, Policy,
+    Selection,
 };
 use huntlog_machine::history::Filter;
 use huntlog_machine::{Timestamp, composed};
 use huntlog_proto::v1;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::faults::{Faults, InvalidRequest};
 use super::filter::{check_filter, filter_to_proto};
-use super::time::{timestamp_from_proto, timestamp_of_ms};
+use super::time::{duration_to_proto, timestamp_from_proto, timestamp_of_ms};
 use crate::limits;
 
-const DAY_MS: u32 = 86_400_000;
+pub(super) const DAY_MS: u32 = 86_400_000;
 
 /// A place in a partition's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,43 +54,8 @@ pub(crate) struct GroupOrder {
     pub(crate) request: GroupRequest,
 }
 
-/// The name of one delivery.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Receipt {
-    pub(crate) key: Key,
-    pub(crate) first_offset: u64,
-    pub(crate) last_offset: u64,
-    pub(crate) fence: u64,
-    pub(crate) attempt: u32,
-    pub(crate) replay: bool,
-}
-
-/// A worker's verdict on a delivery.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Done,
-    Failed {
-        park: bool,
-        delay_ms: Option<u64>,
-        reason: String,
-    },
-    Unavailable {
-        delay_ms: u64,
-    },
-}
-
-/// A checked `Attach`.
-#[derive(Debug, Clone)]
-pub(crate) struct Attach {
-    pub(crate) worker: String,
-    pub(crate) nonce: u64,
-    pub(crate) epoch: u64,
-    pub(crate) credit: u32,
-    pub(crate) in_hand: Vec<Receipt>,
-}
-
 impl Faults {
-    fn name(&mut self, name: &str, bytes_max: usize, path: impl fmt::Display) {
+    pub(super) fn name(&mut self, name: &str, bytes_max: usize, path: impl fmt::Display) {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         if name.is_empty() || name.len() > bytes_max || !name.bytes().all(is_plain) {
             let message = format!(
@@ -102,7 +66,7 @@ impl Faults {
     }
 
     /// Returns `value`, or `default` if there is none. Adds a fault if it is out of `range`.
-    fn within(
+    pub(super) fn within(
         &mut self,
         value: Option<u32>,
         default: u32,
@@ -121,7 +85,7 @@ impl Faults {
     }
 
     /// Converts a duration to milliseconds. Adds a fault if it is out of `range_ms`.
-    fn duration_ms(
+    pub(super) fn duration_ms(
         &mut self,
         duration: Option<prost_types::Duration>,
         range_ms: RangeInclusive<u32>,
@@ -137,31 +101,14 @@ impl Faults {
         millis
     }
 
-    fn key(&mut self, hunt: &str, player: &str, path: impl fmt::Display) -> Key {
+    pub(super) fn key(&mut self, hunt: &str, player: &str, path: impl fmt::Display) -> Key {
         self.id(hunt, format_args!("{path}.hunt"));
         self.optional_id(player, format_args!("{path}.player"));
         Key::new(hunt, player)
     }
 
-    fn receipt(&mut self, receipt: &v1::Receipt, path: fmt::Arguments<'_>) -> Receipt {
-        if receipt.attempt == 0 || receipt.first_offset > receipt.last_offset {
-            self.add(
-                path,
-                "no delivery has this receipt: send the delivery's own, unchanged",
-            );
-        }
-        Receipt {
-            key: self.key(&receipt.hunt, &receipt.player, path),
-            first_offset: receipt.first_offset,
-            last_offset: receipt.last_offset,
-            fence: receipt.fence,
-            attempt: receipt.attempt,
-            replay: receipt.replay,
-        }
-    }
-
     /// Adds a fault if a list is longer than `max`. Returns the part of it that is to be checked.
-    fn at_most<'a, T>(&mut self, list: &'a [T], max: usize, path: &str) -> &'a [T] {
+    pub(super) fn at_most<'a, T>(&mut self, list: &'a [T], max: usize, path: &str) -> &'a [T] {
         if list.len() > max {
             self.add(
                 path,
@@ -468,164 +415,6 @@ pub(crate) fn control_order(
     order(asked.group, asked.partitions, request, count, faults)
 }
 
-/// Checks the first message of a worker's stream.
-pub(crate) fn attach_from_proto(request: &v1::WorkRequest) -> Result<Attach, InvalidRequest> {
-    let Some(attach) = &request.attach else {
-        return Err(InvalidRequest::of_field(
-            "attach",
-            "the first message needs it",
-        ));
-    };
-    let mut faults = Faults::default();
-    faults.name(&attach.group, limits::GROUP_NAME_BYTES_MAX, "attach.group");
-    faults.name(
-        &attach.worker,
-        limits::WORKER_NAME_BYTES_MAX,
-        "attach.worker",
-    );
-    if !(8..=64).contains(&attach.nonce.len()) {
-        faults.add("attach.nonce", "a nonce has 8 to 64 bytes");
-    }
-    if request.alive == 0 {
-        faults.add("alive", "the first message needs a number above 0");
-    }
-    let credit = faults.within(
-        Some(attach.credit),
-        0,
-        1..=limits::WORKER_CREDIT_MAX,
-        "attach.credit",
-    );
-    let in_hand = faults.at_most(
-        &attach.in_hand,
-        limits::WORKER_CREDIT_MAX as usize,
-        "attach.in_hand",
-    );
-    let in_hand = (0..)
-        .zip(in_hand)
-        .map(|(at, it)| faults.receipt(it, format_args!("attach.in_hand[{at}]")));
-    let attach = Attach {
-        worker: attach.worker.clone(),
-        nonce: xxh3_64(&attach.nonce),
-        epoch: attach.epoch,
-        credit,
-        in_hand: in_hand.collect(),
-    };
-    faults.finish(attach)
-}
-
-/// Checks the settlements of a worker's message.
-pub(crate) fn settlements_from_proto(
-    settlements: &[v1::Settlement],
-) -> Result<Vec<(Receipt, Outcome)>, InvalidRequest> {
-    use v1::SettlementOutcome as Said;
-    let mut faults = Faults::default();
-    let settlements = faults.at_most(settlements, limits::SETTLEMENTS_MAX, "settlements");
-    let mut checked = Vec::with_capacity(settlements.len());
-    let missing = v1::Receipt::default();
-    for (at, settlement) in settlements.iter().enumerate() {
-        let receipt = settlement.receipt.as_ref().unwrap_or(&missing);
-        let receipt = faults.receipt(receipt, format_args!("settlements[{at}].receipt"));
-        let delay_ms = faults.duration_ms(
-            settlement.delay,
-            0..=DAY_MS,
-            format_args!("settlements[{at}].delay"),
-        );
-        let delay_ms = delay_ms.map(u64::from);
-        let outcome = match settlement.outcome() {
-            Said::Done => Outcome::Done,
-            Said::Unavailable => Outcome::Unavailable {
-                delay_ms: delay_ms.unwrap_or(1_000),
-            },
-            said @ (Said::Retry | Said::Park) => {
-                let end = settlement
-                    .reason
-                    .floor_char_boundary(limits::GROUP_REASON_BYTES_MAX);
-                let reason = settlement.reason[..end].to_owned();
-                Outcome::Failed {
-                    park: said == Said::Park,
-                    delay_ms,
-                    reason,
-                }
-            }
-            Said::Unspecified => {
-                faults.add(
-                    format_args!("settlements[{at}].outcome"),
-                    "an outcome is needed",
-                );
-                continue;
-            }
-        };
-        checked.push((receipt, outcome));
-    }
-    faults.finish(checked)
-}
-
-/// Checks the acknowledgements of a batch. The session's name ties them to a worker, so that
-/// the scope of an identity's sessions also limits what it can settle.
-pub(super) fn acks_from_proto(batch: &v1::Batch, faults: &mut Faults) -> Vec<Ack> {
-    let receipts = faults.at_most(&batch.acks, limits::BATCH_ACKS_MAX, "batch.acks");
-    let group = batch
-        .session
-        .strip_prefix("group/")
-        .and_then(|rest| rest.split_once('/'));
-    if group.is_none() && !receipts.is_empty() {
-        faults.add(
-            "batch.session",
-            "a batch with acknowledgements needs a session `group/GROUP/WORKER`",
-        );
-    }
-    let (group, worker) = group.unwrap_or_default();
-    let ack = |(at, receipt): (usize, &v1::Receipt)| {
-        let receipt = faults.receipt(receipt, format_args!("batch.acks[{at}]"));
-        Ack {
-            group: group.to_owned(),
-            worker: worker.split('/').take(1).collect(),
-            key: receipt.key,
-            first_offset: receipt.first_offset,
-            last_offset: receipt.last_offset,
-            fence: receipt.fence,
-            replay: receipt.replay,
-        }
-    };
-    let acks: Vec<Ack> = receipts.iter().enumerate().map(ack).collect();
-    let keys: std::collections::BTreeSet<_> = acks.iter().map(|ack| &ack.key).collect();
-    if keys.len() < acks.len() {
-        faults.add(
-            "batch.acks",
-            "a key has one delivery at a time, and one is named twice",
-        );
-    }
-    acks
-}
-
-/// Returns the name by which the contract knows a reason for a void receipt.
-pub(crate) fn stale_name(why: Stale) -> &'static str {
-    match why {
-        Stale::GroupUnknown => "group_unknown",
-        Stale::Fenced => "fenced",
-        Stale::Done => "done",
-        Stale::NotDelivered => "not_delivered",
-    }
-}
-
-pub(crate) fn receipt_to_proto(receipt: &Receipt) -> v1::Receipt {
-    let (hunt, player) = receipt.key.ids();
-    v1::Receipt {
-        hunt: hunt.to_owned(),
-        player: player.to_owned(),
-        first_offset: receipt.first_offset,
-        last_offset: receipt.last_offset,
-        fence: receipt.fence,
-        attempt: receipt.attempt,
-        replay: receipt.replay,
-    }
-}
-
-/// Converts a number of milliseconds.
-pub(crate) fn duration_of_ms(millis: u64) -> Option<prost_types::Duration> {
-    Duration::from_millis(millis).try_into().ok()
-}
-
 pub(crate) fn policy_to_proto(policy: &Policy) -> v1::GroupPolicy {
     let ordering = match policy.order {
         KeyOrder::Hunt => v1::KeyOrdering::Hunt,
@@ -638,10 +427,10 @@ pub(crate) fn policy_to_proto(policy: &Policy) -> v1::GroupPolicy {
     v1::GroupPolicy {
         filter: Some(filter_to_proto(&policy.filter)),
         ordering: ordering.into(),
-        lease: duration_of_ms(policy.lease_ms.into()),
+        lease: Some(duration_to_proto(policy.lease_ms.into())),
         max_deliveries: Some(policy.max_deliveries),
-        backoff_initial: duration_of_ms(policy.backoff.initial_ms.into()),
-        backoff_max: duration_of_ms(policy.backoff.max_ms.into()),
+        backoff_initial: Some(duration_to_proto(policy.backoff.initial_ms.into())),
+        backoff_max: Some(duration_to_proto(policy.backoff.max_ms.into())),
         backoff_factor_percent: policy.backoff.factor_percent,
         backoff_jitter_percent: Some(policy.backoff.jitter_percent),
         on_exhausted: on_exhausted.into(),

@@ -21,8 +21,8 @@ use v1::event::Kind;
 use super::batch::{NamedCommand, batch_from_proto, check_sizes, named};
 use super::definition::answered_bytes;
 use super::faults::{Faults, InvalidRequest};
-use super::group::acks_from_proto;
 use super::ruling::{clue_of_ruling, hash_answers, is_ruling};
+use super::work::acks_from_proto;
 use crate::limits;
 
 /// Whether a batch has nothing for [`settled_batch_command`] to check or change.

@@ -27,6 +27,7 @@ mod session;
 mod sizes;
 mod time;
 mod views;
+mod work;
 
 pub use batch::{NamedCommand, batch_command, batch_from_proto, level_needed};
 pub use committed::encode_committed;
@@ -34,10 +35,9 @@ pub use definition::definition_to_proto;
 pub use faults::{FieldFault, InvalidRequest};
 pub use filter::{ReadLevel, consistency_from_proto, filter_from_proto, filter_to_proto};
 pub(crate) use group::{
-    Attach, GroupOrder, GroupRequest, Outcome, Position, Receipt, attach_from_proto, control_order,
-    create_order, delete_order, duration_of_ms, gap_to_proto, group_name, key_status_to_proto,
-    parked_to_proto, policy_to_proto, receipt_to_proto, settlements_from_proto, stale_name,
-    update_order, workers_to_proto,
+    GroupOrder, GroupRequest, Position, control_order, create_order, delete_order, gap_to_proto,
+    group_name, key_status_to_proto, parked_to_proto, policy_to_proto, update_order,
+    workers_to_proto,
 };
 pub use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_command};
 pub use member::{members_from_proto, node_from_proto};
@@ -49,8 +49,13 @@ pub(crate) use past::{
 };
 pub(crate) use rights::{Sight, check_scopes};
 pub use session::{open_session_command, open_session_response, session_id};
+pub(crate) use time::duration_to_proto;
 pub use time::{time_to_accept, timestamp_of_ms};
 pub use views::{
     clue_stats_to_proto, hunt_id, hunt_to_proto, player_id, player_to_proto, row_to_proto,
     session_to_proto, summary_to_proto,
+};
+pub(crate) use work::{
+    Attach, Outcome, Receipt, attach_from_proto, receipt_to_proto, settlements_from_proto,
+    stale_name,
 };

@@ -8,9 +8,11 @@
 //! |---|---|
 //! | `lane` | one key's events in memory, and its delivery |
 //! | `look_ahead` | what to read next, and what to drop when memory is full |
-//! | `seats` | attaching, leases, deliveries and settlements |
+//! | `seats` | attaching, leaving, and leases |
+//! | `deliveries` | handing out, settling and taking back |
 //! | `ride` | the reports that go into the log |
 
+mod deliveries;
 mod lane;
 mod look_ahead;
 mod ride;

@@ -1,0 +1,218 @@
+//! The messages of a group's workers: attaching, receipts, settlements and acknowledgements.
+
+use std::fmt;
+
+use huntlog_machine::groups::{Ack, Key, Stale};
+use huntlog_proto::v1;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::faults::{Faults, InvalidRequest};
+use super::group::DAY_MS;
+use crate::limits;
+
+/// The name of one delivery.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Receipt {
+    pub(crate) key: Key,
+    pub(crate) first_offset: u64,
+    pub(crate) last_offset: u64,
+    pub(crate) fence: u64,
+    pub(crate) attempt: u32,
+    pub(crate) replay: bool,
+}
+
+/// A worker's verdict on a delivery.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Done,
+    Failed {
+        park: bool,
+        delay_ms: Option<u64>,
+        reason: String,
+    },
+    Unavailable {
+        delay_ms: u64,
+    },
+}
+
+/// A checked `Attach`.
+#[derive(Debug, Clone)]
+pub(crate) struct Attach {
+    pub(crate) worker: String,
+    pub(crate) nonce: u64,
+    pub(crate) epoch: u64,
+    pub(crate) credit: u32,
+    pub(crate) in_hand: Vec<Receipt>,
+}
+
+impl Faults {
+    fn receipt(&mut self, receipt: &v1::Receipt, path: fmt::Arguments<'_>) -> Receipt {
+        if receipt.attempt == 0 || receipt.first_offset > receipt.last_offset {
+            self.add(
+                path,
+                "no delivery has this receipt: send the delivery's own, unchanged",
+            );
+        }
+        Receipt {
+            key: self.key(&receipt.hunt, &receipt.player, path),
+            first_offset: receipt.first_offset,
+            last_offset: receipt.last_offset,
+            fence: receipt.fence,
+            attempt: receipt.attempt,
+            replay: receipt.replay,
+        }
+    }
+}
+
+/// Checks the first message of a worker's stream.
+pub(crate) fn attach_from_proto(request: &v1::WorkRequest) -> Result<Attach, InvalidRequest> {
+    let Some(attach) = &request.attach else {
+        return Err(InvalidRequest::of_field(
+            "attach",
+            "the first message needs it",
+        ));
+    };
+    let mut faults = Faults::default();
+    faults.name(&attach.group, limits::GROUP_NAME_BYTES_MAX, "attach.group");
+    faults.name(
+        &attach.worker,
+        limits::WORKER_NAME_BYTES_MAX,
+        "attach.worker",
+    );
+    if !(8..=64).contains(&attach.nonce.len()) {
+        faults.add("attach.nonce", "a nonce has 8 to 64 bytes");
+    }
+    if request.alive == 0 {
+        faults.add("alive", "the first message needs a number above 0");
+    }
+    let credit = faults.within(
+        Some(attach.credit),
+        0,
+        1..=limits::WORKER_CREDIT_MAX,
+        "attach.credit",
+    );
+    let in_hand = faults.at_most(
+        &attach.in_hand,
+        limits::WORKER_CREDIT_MAX as usize,
+        "attach.in_hand",
+    );
+    let in_hand = (0..)
+        .zip(in_hand)
+        .map(|(at, it)| faults.receipt(it, format_args!("attach.in_hand[{at}]")));
+    let attach = Attach {
+        worker: attach.worker.clone(),
+        nonce: xxh3_64(&attach.nonce),
+        epoch: attach.epoch,
+        credit,
+        in_hand: in_hand.collect(),
+    };
+    faults.finish(attach)
+}
+
+/// Checks the settlements of a worker's message.
+pub(crate) fn settlements_from_proto(
+    settlements: &[v1::Settlement],
+) -> Result<Vec<(Receipt, Outcome)>, InvalidRequest> {
+    use v1::SettlementOutcome as Said;
+    let mut faults = Faults::default();
+    let settlements = faults.at_most(settlements, limits::SETTLEMENTS_MAX, "settlements");
+    let mut checked = Vec::with_capacity(settlements.len());
+    let missing = v1::Receipt::default();
+    for (at, settlement) in settlements.iter().enumerate() {
+        let receipt = settlement.receipt.as_ref().unwrap_or(&missing);
+        let receipt = faults.receipt(receipt, format_args!("settlements[{at}].receipt"));
+        let delay_ms = faults.duration_ms(
+            settlement.delay,
+            0..=DAY_MS,
+            format_args!("settlements[{at}].delay"),
+        );
+        let delay_ms = delay_ms.map(u64::from);
+        let outcome = match settlement.outcome() {
+            Said::Done => Outcome::Done,
+            Said::Unavailable => Outcome::Unavailable {
+                delay_ms: delay_ms.unwrap_or(1_000),
+            },
+            said @ (Said::Retry | Said::Park) => {
+                let end = settlement
+                    .reason
+                    .floor_char_boundary(limits::GROUP_REASON_BYTES_MAX);
+                let reason = settlement.reason[..end].to_owned();
+                Outcome::Failed {
+                    park: said == Said::Park,
+                    delay_ms,
+                    reason,
+                }
+            }
+            Said::Unspecified => {
+                faults.add(
+                    format_args!("settlements[{at}].outcome"),
+                    "an outcome is needed",
+                );
+                continue;
+            }
+        };
+        checked.push((receipt, outcome));
+    }
+    faults.finish(checked)
+}
+
+/// Checks the acknowledgements of a batch. The session's name ties them to a worker, so that
+/// the scope of an identity's sessions also limits what it can settle.
+pub(super) fn acks_from_proto(batch: &v1::Batch, faults: &mut Faults) -> Vec<Ack> {
+    let receipts = faults.at_most(&batch.acks, limits::BATCH_ACKS_MAX, "batch.acks");
+    let group = batch
+        .session
+        .strip_prefix("group/")
+        .and_then(|rest| rest.split_once('/'));
+    if group.is_none() && !receipts.is_empty() {
+        faults.add(
+            "batch.session",
+            "a batch with acknowledgements needs a session `group/GROUP/WORKER`",
+        );
+    }
+    let (group, worker) = group.unwrap_or_default();
+    let ack = |(at, receipt): (usize, &v1::Receipt)| {
+        let receipt = faults.receipt(receipt, format_args!("batch.acks[{at}]"));
+        Ack {
+            group: group.to_owned(),
+            worker: worker.split('/').take(1).collect(),
+            key: receipt.key,
+            first_offset: receipt.first_offset,
+            last_offset: receipt.last_offset,
+            fence: receipt.fence,
+            replay: receipt.replay,
+        }
+    };
+    let acks: Vec<Ack> = receipts.iter().enumerate().map(ack).collect();
+    let keys: std::collections::BTreeSet<_> = acks.iter().map(|ack| &ack.key).collect();
+    if keys.len() < acks.len() {
+        faults.add(
+            "batch.acks",
+            "a key has one delivery at a time, and one is named twice",
+        );
+    }
+    acks
+}
+
+/// Returns the name by which the contract knows a reason for a void receipt.
+pub(crate) fn stale_name(why: Stale) -> &'static str {
+    match why {
+        Stale::GroupUnknown => "group_unknown",
+        Stale::Fenced => "fenced",
+        Stale::Done => "done",
+        Stale::NotDelivered => "not_delivered",
+    }
+}
+
+pub(crate) fn receipt_to_proto(receipt: &Receipt) -> v1::Receipt {
+    let (hunt, player) = receipt.key.ids();
+    v1::Receipt {
+        hunt: hunt.to_owned(),
+        player: player.to_owned(),
+        first_offset: receipt.first_offset,
+        last_offset: receipt.last_offset,
+        fence: receipt.fence,
+        attempt: receipt.attempt,
+        replay: receipt.replay,
+    }
+}

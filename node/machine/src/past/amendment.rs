@@ -151,7 +151,8 @@ impl Trial<'_> {
                 continue;
             };
             // A solve from before feature level 6 may have no position. It needs one only if it
-            // breaks the tie.
+            // breaks the tie, or if a revocation has lent it another's.
+            let player = Arc::clone(&self.folded.hunt().players[&player.id]);
             let is_last = Some(solve.at) == wanted.last_solve();
             let is_in_place = match player.position(index) {
                 Some(known) => known.order() == solve.order(),

@@ -214,7 +214,7 @@ impl<A: Archive> Past<A> {
             };
             return Ok(fold(Origin::Checkpoint, next_index, folded));
         }
-        if self.created_index() >= first {
+        if self.is_whole() {
             return Ok(fold(
                 Origin::Creation,
                 self.created_index(),

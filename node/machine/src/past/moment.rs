@@ -120,7 +120,7 @@ impl<A: Archive> Past<A> {
     /// When the archive cannot be read.
     pub fn earliest(&mut self) -> Found<Point, A> {
         let first = self.archive.first_index();
-        let found = if self.created_index() >= first {
+        let found = if self.is_whole() {
             self.locate_revision(1)?
         } else {
             let is_usable = |next: &u64| (first..self.present.next_index).contains(next);

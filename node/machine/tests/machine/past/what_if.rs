@@ -272,3 +272,22 @@ fn points_that_an_amendment_would_take_back_are_warned_of() {
     let caveats = what_if(&game.replica, HUNT, &other, &[]).amendment.caveats;
     assert_eq!(caveats, [Caveat::PointsComputedAnew(1)]);
 }
+
+#[test]
+fn a_solve_from_before_level_6_keeps_no_position_of_a_revoked_one() {
+    let attempts = [("a", "a"), ("c", "c"), ("b", "b"), ("e", "x"), ("d", "d")];
+    let entries = attempts
+        .map(|(clue, answer)| (4_000, vec![attempt(HUNT, "q", clue, answer)]))
+        .to_vec();
+    let mut changed = plain_definition();
+    change(&mut changed, (0, 4, 0));
+    change(&mut changed, (1, 0, 0));
+
+    let mut game = Game::new(1, plain_definition()).play(&entries);
+    game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
+    assert_eq!(amend(&mut game, &changed, &[]).amendment.caveats, []);
+    assert_eq!(
+        board(game.hunt()),
+        board(Game::new(1, changed).play(&entries).hunt())
+    );
+}

@@ -658,6 +658,8 @@ const _: () = assert!(huntlog_storage::limits::SCRUB_STEP_BYTES < SCRUB_BYTES_PE
 pub const FOLDS_MAX: usize = 2;
 /// Maximum number of questions about the past that wait for a turn to fold.
 pub const FOLDS_WAITING_MAX: usize = 64;
+/// The time after which a fold offers its core to other threads, between two entries.
+pub const FOLD_SLICE: Duration = Duration::from_micros(250);
 /// Maximum size of the records, or of the entries, that a fold reads ahead.
 pub const FOLD_READ_BYTES_MAX: usize = 256 * KIB;
 /// Maximum memory of the checkpoints of all hunts, counted as if they shared nothing.

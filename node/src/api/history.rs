@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::past::{Answered, Question, as_of_fold};
+use super::past::{Answered, Question, Unanswered, as_of_fold};
 use crate::answers::{ApiError, Operation, Resource};
 use crate::gate::{Call, NodeContext};
 use crate::limits;
@@ -53,9 +53,9 @@ pub(super) async fn start_history(
     if asked.from.is_none()
         && !past.is_whole()
         && !call.forwarded
-        && let Ok(elsewhere) = question.find_holder(ApiError::PastElsewhere).await
+        && let Ok(Some(holder)) = question.find_holder().await
     {
-        return Err(elsewhere);
+        return Err(Unanswered::Elsewhere(holder));
     }
     let place = context.to_read(partition)?.folds().reserve_history();
     let place = place.ok_or(ApiError::TooMuch {

@@ -32,9 +32,12 @@ impl HuntApi {
         Self { context }
     }
 
-    /// Returns the partition of `hunt`. The partition `named` in the request only has to exist, so
-    /// that a client unaware of partitions can query every hunt.
-    fn route_query(&self, hunt: &str, named: u32) -> Result<PartitionId, ApiError> {
+    /// Checks the id and the caller's scope, and returns the partition of `hunt`. The partition
+    /// `named` in the request only has to exist, so that a client unaware of partitions can query
+    /// every hunt.
+    fn admit(&self, hunt: &str, named: u32, call: &Call) -> Result<PartitionId, ApiError> {
+        hunt_id(hunt)?;
+        call.caller.check_hunt(hunt, "hunt")?;
         self.context.check_partition(PartitionId(named))?;
         Ok(partition_of(hunt, self.context.partitions().count()))
     }
@@ -56,9 +59,7 @@ impl HuntApi {
         request: &v1::GetHuntRequest,
         call: &Call,
     ) -> Answered<v1::GetHuntResponse> {
-        hunt_id(&request.hunt)?;
-        call.caller.check_hunt(&request.hunt, "hunt")?;
-        let partition = self.route_query(&request.hunt, request.partition)?;
+        let partition = self.admit(&request.hunt, request.partition, call)?;
         let Seen { hunt, as_of, .. } = past::see(
             &self.context,
             partition,
@@ -125,8 +126,7 @@ impl HuntApi {
         call: &Call,
     ) -> Answered<v1::GetPlayerResponse> {
         player_id(&request.hunt, &request.player)?;
-        call.caller.check_hunt(&request.hunt, "hunt")?;
-        let partition = self.route_query(&request.hunt, request.partition)?;
+        let partition = self.admit(&request.hunt, request.partition, call)?;
         let Seen {
             hunt,
             as_of,
@@ -156,10 +156,8 @@ impl HuntApi {
         request: &v1::GetScoreboardRequest,
         call: &Call,
     ) -> Answered<v1::GetScoreboardResponse> {
-        hunt_id(&request.hunt)?;
-        call.caller.check_hunt(&request.hunt, "hunt")?;
+        let partition = self.admit(&request.hunt, request.partition, call)?;
         let size = page_size_within(request.page_size, limits::SCOREBOARD_ROWS_MAX)?;
-        let partition = self.route_query(&request.hunt, request.partition)?;
         let Seen { hunt, as_of, .. } = past::see(
             &self.context,
             partition,
@@ -176,13 +174,6 @@ impl HuntApi {
             clues: hunt.clue_stats().map(clue_stats_to_proto).collect(),
             as_of: Some(as_of),
         })
-    }
-
-    /// Checks the hunt of a request that names no partition, and returns the hunt's.
-    fn admit(&self, hunt: &str, call: &Call) -> Result<PartitionId, ApiError> {
-        hunt_id(hunt)?;
-        call.caller.check_hunt(hunt, "hunt")?;
-        self.route_query(hunt, 0)
     }
 }
 
@@ -225,7 +216,7 @@ impl HuntService for HuntApi {
     ) -> Result<Response<HistoryStream>, Status> {
         let call = Call::of(&request);
         let started = async {
-            let partition = self.admit(&request.get_ref().hunt, &call)?;
+            let partition = self.admit(&request.get_ref().hunt, 0, &call)?;
             start_history(&self.context, partition, request.get_ref(), &call).await
         }
         .await;
@@ -248,7 +239,7 @@ impl HuntService for HuntApi {
     ) -> Result<Response<v1::WhatIfResponse>, Status> {
         let call = Call::of(&request);
         let answered = async {
-            let partition = self.admit(&request.get_ref().hunt, &call)?;
+            let partition = self.admit(&request.get_ref().hunt, 0, &call)?;
             past::what_if(&self.context, partition, request.get_ref().clone(), &call).await
         }
         .await;

@@ -233,9 +233,10 @@ impl Question {
     ) -> Answered<(Past<LogArchive>, T)> {
         let folded = timeout_at(call.deadline, self.run(work, past, fold)).await;
         match folded.unwrap_or(Err(ApiError::Deadline)) {
-            Err(error @ ApiError::Past(PastError::NotKept { .. })) if !call.forwarded => {
-                Err(self.find_holder(error).await?)
-            }
+            Err(error @ ApiError::Past(PastError::NotKept { .. })) if !call.forwarded => Err(self
+                .find_holder()
+                .await?
+                .map_or(error.into(), Unanswered::Elsewhere)),
             folded => Ok(folded?),
         }
     }
@@ -270,7 +271,8 @@ impl Question {
     }
 
     /// Chooses a member with the whole history, or else one with more than this node has.
-    pub(super) async fn find_holder(&self, error: ApiError) -> Result<Unanswered, ApiError> {
+    /// `None` if no member has more.
+    pub(super) async fn find_holder(&self) -> Result<Option<RemoteNode>, ApiError> {
         let own = self.partition.earliest_offset().await?;
         let found = match self.partition.history_elsewhere(0) {
             HistoryElsewhere::Nowhere {
@@ -281,10 +283,10 @@ impl Question {
         };
         match found {
             HistoryElsewhere::At { id, node } if !self.is_stale => {
-                Ok(Unanswered::Elsewhere(RemoteNode { id, node }))
+                Ok(Some(RemoteNode { id, node }))
             }
             HistoryElsewhere::At { .. } | HistoryElsewhere::Unknown => Err(ApiError::PastElsewhere),
-            HistoryElsewhere::Nowhere { .. } => Err(error),
+            HistoryElsewhere::Nowhere { .. } => Ok(None),
         }
     }
 }

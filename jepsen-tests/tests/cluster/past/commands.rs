@@ -1,5 +1,7 @@
 //! The commands of an organiser, through huntctl.
 
+use std::time::{Duration, SystemTime};
+
 use huntlog_client::proto::{self, what_if_request::Change};
 use huntlog_client::{AppendError, event};
 use serde_json::{Value, json};
@@ -162,4 +164,45 @@ async fn each_correction_has_a_command() {
         played.ask(command).await.done();
         assert_eq!(played.scoreboard("").await, scoreboard, "after {command}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lockout_ends_although_nothing_is_appended() {
+    let played = Played::start(1, "").await;
+    let mut strict = definition();
+    strict.clues[0].lockout = Some(proto::Lockout {
+        after: 1,
+        initial: Some(prost_types::Duration {
+            seconds: 1,
+            nanos: 0,
+        }),
+        ..Default::default()
+    });
+    let events = vec![
+        event::hunt_created("strict", strict),
+        event::hunt_opened("strict"),
+        event::player_registered("strict", "ann", ""),
+        event::hunt_started("strict"),
+        event::clue_attempted("strict", "ann", "a", "no"),
+    ];
+    append(&played.client, events).await;
+    let lockouts = async |moment: Option<proto::moment::Moment>| {
+        let request = proto::GetPlayerRequest {
+            hunt: "strict".to_owned(),
+            player: "ann".to_owned(),
+            at: moment.map(|moment| proto::Moment {
+                moment: Some(moment),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let answer = played.client.player(request).await.expect("known");
+        answer.player.expect("a player").lockouts
+    };
+
+    let then = lockouts(Some(proto::moment::Moment::Revision(5))).await;
+    let until = SystemTime::try_from(then[0].until.expect("an end")).expect("a time");
+    let left = until.duration_since(SystemTime::now()).unwrap_or_default();
+    tokio::time::sleep(left + Duration::from_millis(10)).await;
+    assert_eq!(lockouts(None).await, []);
 }

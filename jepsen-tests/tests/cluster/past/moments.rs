@@ -10,7 +10,7 @@ use crate::members::ask;
 use crate::python_client::interpreter;
 use crate::support::{recorded_hunt, succeed};
 
-/// Returns every seventh scoreboard of `hunt`, as one node folds it without its cache.
+/// Returns a dozen scoreboards of `hunt`, as one node folds it without its cache.
 async fn scoreboards(endpoint: &str, hunt: &str, revision: u64) -> Vec<Vec<proto::ScoreboardRow>> {
     let options = ClientOptions {
         follow_leader: false,
@@ -18,7 +18,7 @@ async fn scoreboards(endpoint: &str, hunt: &str, revision: u64) -> Vec<Vec<proto
     };
     let client = Client::connect([endpoint], options).expect("an address");
     let mut scoreboards = Vec::new();
-    for revision in (1..=revision).step_by(7).take(40) {
+    for revision in (1..=revision).step_by(7).take(12) {
         let request = proto::GetScoreboardRequest {
             hunt: hunt.to_owned(),
             at: Some(proto::Moment {

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use huntlog_machine::Hunt;
@@ -25,6 +26,8 @@ pub(crate) struct LogArchive {
     /// Records and entries that were read ahead, by log index.
     records: VecDeque<(u64, Bytes)>,
     entries: VecDeque<(u64, Bytes)>,
+    /// The time at which the fold last offered its core to other threads.
+    yielded: Instant,
     /// Cancelled when the caller has gone away.
     pub(crate) abandoned: CancellationToken,
 }
@@ -43,7 +46,17 @@ impl LogArchive {
             uses_cache,
             records: VecDeque::new(),
             entries: VecDeque::new(),
+            yielded: Instant::now(),
             abandoned: CancellationToken::new(),
+        }
+    }
+
+    /// Offers the core to other threads now and then. A low priority alone is not enough: a thread
+    /// that wakes up still waits for the end of the fold's time slice, at every step of an append.
+    fn give_way(&mut self) {
+        if self.yielded.elapsed() >= limits::FOLD_SLICE {
+            std::thread::yield_now();
+            self.yielded = Instant::now();
         }
     }
 }
@@ -87,6 +100,7 @@ impl Archive for LogArchive {
     }
 
     fn record(&mut self, index: u64, wanted_end: u64) -> Result<Bytes, ReadEventsError> {
+        self.give_way();
         let log = self.replica.log();
         let read = || {
             Ok(log

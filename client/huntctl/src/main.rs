@@ -36,15 +36,18 @@ use security::{Destination, access, audit, cert, contexts, token};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+}
+
 fn main() -> anyhow::Result<ExitCode> {
     let (arguments, endpoints_given) = Arguments::parse_with_endpoints_given();
     log_to_stderr();
     output::warn(&args::stray_variables(std::env::vars_os()));
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .context("starting the runtime")?;
+    let runtime = runtime().context("starting the runtime")?;
     let result = runtime.block_on(run(arguments, endpoints_given));
     // Tasks that still run in the background no longer matter.
     runtime.shutdown_background();

@@ -17,7 +17,7 @@ use super::observe::Usages;
 use super::payload::{Payloads, due_of};
 use super::recorder::{new_histogram, record};
 use super::report::{Report, RunReport};
-use super::target::Target;
+use super::target::{NEIGHBOURS, Target};
 use crate::failure::Failure;
 
 /// The events in a request of the load.
@@ -377,6 +377,7 @@ fn start_workers(
     tally: &Arc<Tally>,
     stopped: &watch::Receiver<()>,
 ) -> Result<JoinSet<Result<(), huntlog_client::CallError>>, Failure> {
+    let _entered = NEIGHBOURS.enter();
     let (mut workers, idle_client) = (JoinSet::new(), target.client()?);
     let groups = std::iter::repeat_n(&names[0], bench.workers.into()).chain(&names[1..]);
     for group in groups {

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -19,7 +20,7 @@ use super::group::add_percentiles;
 use super::payload::Payloads;
 use super::recorder::{new_histogram, record};
 use super::report::{Report, RunReport};
-use super::target::Target;
+use super::target::{NEIGHBOURS, Target};
 use crate::failure::Failure;
 use crate::input;
 use crate::load::recording::Recording;
@@ -49,9 +50,7 @@ pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Re
 
     let mut report = Report::default();
     for _ in 0..bench.common.runs {
-        let clients = (0..bench.callers)
-            .map(|_| target.client())
-            .collect::<Result<Vec<_>, _>>()?;
+        let clients = connect_callers(target, bench)?;
         let ask = |hunts, count, without_cache| {
             ask_moments(&clients, hunts, &offsets, count, without_cache)
         };
@@ -93,9 +92,7 @@ pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Re
         if let Some(cluster) = &mut target.spawned {
             cluster.restart_cold().await?;
             cluster.even_leaders(&target.options).await?;
-            let clients = (0..bench.callers)
-                .map(|_| target.client())
-                .collect::<Result<Vec<_>, _>>()?;
+            let clients = connect_callers(target, bench)?;
             try_join_all(clients.iter().map(|client| {
                 client.hunt(proto::GetHuntRequest {
                     hunt: hunts[0].clone(),
@@ -204,6 +201,11 @@ async fn fill(
     Ok(first..=append(vec![event::announced(&hunts[0], "", "That is all.")]).await?)
 }
 
+fn connect_callers(target: &Target, bench: &PastArguments) -> Result<Vec<Client>, Failure> {
+    let _entered = NEIGHBOURS.enter();
+    (0..bench.callers).map(|_| target.client()).collect()
+}
+
 /// Asks for `count` scoreboards of random hunts at random offsets, one at a time with each client.
 async fn ask_moments(
     clients: &[Client],
@@ -212,29 +214,40 @@ async fn ask_moments(
     count: u32,
     without_cache: bool,
 ) -> Result<Histogram<u64>, Failure> {
-    let asked = AtomicU32::new(0);
-    let call = async |client: &Client| {
-        let mut times = Vec::new();
-        while asked.fetch_add(1, Relaxed) < count {
-            let moment = Some(Moment::Offset(rand::random_range(offsets.clone())));
-            let request = proto::GetScoreboardRequest {
-                hunt: hunts[rand::random_range(0..hunts.len())].clone(),
-                at: Some(proto::Moment {
-                    moment,
-                    partition: None,
-                    without_cache,
-                }),
-                ..Default::default()
-            };
-            let began = Instant::now();
-            client.scoreboard(request).await?;
-            times.push(began.elapsed());
-        }
-        Ok::<_, Failure>(times)
-    };
+    let (asked, mut callers) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
+    for client in clients {
+        let (client, hunts, offsets, asked) = (
+            client.clone(),
+            hunts.to_vec(),
+            offsets.clone(),
+            asked.clone(),
+        );
+        let call = async move {
+            let mut times = Vec::new();
+            while asked.fetch_add(1, Relaxed) < count {
+                let moment = Some(Moment::Offset(rand::random_range(offsets.clone())));
+                let request = proto::GetScoreboardRequest {
+                    hunt: hunts[rand::random_range(0..hunts.len())].clone(),
+                    at: Some(proto::Moment {
+                        moment,
+                        partition: None,
+                        without_cache,
+                    }),
+                    ..Default::default()
+                };
+                let began = Instant::now();
+                client.scoreboard(request).await?;
+                times.push(began.elapsed());
+            }
+            Ok::<_, Failure>(times)
+        };
+        callers.spawn_on(call, NEIGHBOURS.handle());
+    }
     let mut times_us = new_histogram();
-    for took in try_join_all(clients.iter().map(call)).await?.concat() {
-        record(&mut times_us, took);
+    for times in callers.join_all().await {
+        times?
+            .into_iter()
+            .for_each(|took| record(&mut times_us, took));
     }
     Ok(times_us)
 }

@@ -2,8 +2,10 @@
 
 use std::iter;
 use std::ops::Range;
+use std::sync::LazyLock;
 
 use huntlog_client::{Client, ClientOptions, Producer, event, partition_of, proto};
+use tokio::runtime::Runtime;
 
 use super::args::CommonArguments;
 use super::observe::Observer;
@@ -21,6 +23,11 @@ const CREATED_AT_ONCE: usize = 1_000;
 /// The distance from the client port to the admin port in the sample configurations. It is
 /// assumed where no admin addresses are given.
 const ADMIN_PORT_DISTANCE: u16 = 2;
+
+/// The runtime of the workers or callers beside whom appends are measured. They stand for other
+/// programs, so their tasks must not queue in front of the producer's.
+pub(super) static NEIGHBOURS: LazyLock<Runtime> =
+    LazyLock::new(|| crate::runtime().expect("a second runtime starts as the first did"));
 
 /// The cluster that receives the load.
 pub(super) struct Target {

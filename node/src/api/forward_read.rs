@@ -13,8 +13,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::answers::{ApiError, Operation};
 use crate::gate::{
-    Call, Delivery, DeliveryStream, NodeContext, RemoteNode, Stopped, delivery, describe,
-    is_from_huntlog,
+    Call, Delivery, DeliveryStream, FORWARDED_PUBLIC, NodeContext, RemoteNode, Stopped, add_header,
+    delivery, describe, is_from_huntlog,
 };
 use crate::limits;
 use crate::partition::{HistoryElsewhere, Partition, ReadEventsError, Replica};
@@ -102,6 +102,11 @@ where
     let client = EventServiceClient::new(channel)
         .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX);
     let mut request = holder.request(context.peers(), &call.caller, message);
+    // Otherwise the holder would send a page for each frozen event that the filter matches, and
+    // the time of that page would give the event away.
+    if Sight::of(&call.caller.identity).is_public() {
+        add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
+    }
     if call.deadline_named {
         request.set_timeout(call.time_left());
     }
@@ -127,7 +132,7 @@ where
     Ok(stream)
 }
 
-/// Relays the events of `pages` that `sight` lets the caller see. The holder sends everything: its
+/// Relays the events of `pages` that `sight` lets the caller see. The holder can send more: its
 /// access file can differ from this node's, and an earlier release has none.
 async fn pass_on(
     pages: &mut Streaming<Page>,

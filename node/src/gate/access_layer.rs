@@ -7,14 +7,14 @@ use std::task::{Context, Poll};
 
 use futures::future::Either;
 use http::{HeaderMap, Request, Response};
-use huntlog_access::{Identity, LOCAL, Permission};
+use huntlog_access::{Identity, LOCAL, Permission, Role};
 use huntlog_raft::NodeId;
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
 use super::audit::AuditLine;
-use super::call::{FORWARDED_BY, FORWARDED_FOR, FORWARDED_TO};
+use super::call::{FORWARDED_BY, FORWARDED_FOR, FORWARDED_PUBLIC, FORWARDED_TO};
 use super::caller::Caller;
 use super::context::NodeContext;
 use super::info::ConnectionInfo;
@@ -105,7 +105,10 @@ impl AccessLayer {
             return Ok(self.caller(pass, method, identity.into()));
         }
         let header = |name| headers.get(name)?.to_str().ok();
-        let identity = Identity::unrestricted(header(FORWARDED_FOR).unwrap_or(LOCAL));
+        let mut identity = Identity::unrestricted(header(FORWARDED_FOR).unwrap_or(LOCAL));
+        if headers.contains_key(FORWARDED_PUBLIC) {
+            identity.roles = [Role::Public].into();
+        }
         let claimed = header(FORWARDED_BY).and_then(|id| id.parse().ok());
         let caller = Caller {
             via: pass.node().or(claimed.map(NodeId)),

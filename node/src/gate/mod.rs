@@ -34,7 +34,7 @@ use std::time::{Duration, Instant};
 pub(crate) use accept::{Acceptor, Connection};
 pub(crate) use access_layer::AccessLayer;
 pub(crate) use audit::{Audit, AuditJob, AuditLine};
-pub(crate) use call::{Call, LEADER, add_header};
+pub(crate) use call::{Call, FORWARDED_PUBLIC, LEADER, add_header};
 pub(crate) use caller::Caller;
 pub(crate) use capacity::Capacity;
 pub(crate) use capacity::TooFewDescriptors;

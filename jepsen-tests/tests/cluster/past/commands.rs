@@ -1,10 +1,12 @@
 //! The commands of an organiser, through huntctl.
 
+use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
 use huntlog_client::proto::{self, what_if_request::Change};
 use huntlog_client::{AppendError, event};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::{Played, append, definition, rows_of};
 use crate::support::{huntctl, succeed};
@@ -46,7 +48,7 @@ async fn every_form_of_a_moment_names_the_same_past() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_frame_of_a_history_is_the_scoreboard_of_its_moment() {
     let played = Played::start(1, "").await;
-    for (spacing, count) in [("--frames=5", 5), ("--changes", 4)] {
+    for (spacing, count) in [("--frames=5", 5), ("--changes", 4), ("--every=1h", 2)] {
         let mut history = huntctl(&played.cluster.endpoints());
         history.args([
             "-o",
@@ -66,6 +68,10 @@ async fn each_frame_of_a_history_is_the_scoreboard_of_its_moment() {
             assert_eq!(rows_of(frame), played.scoreboard(&at).await);
         }
         assert_eq!(rows_of(&frames[count - 1]), "bob=2 ann=0");
+        let marks = frames
+            .iter()
+            .flat_map(|frame| frame["marks"].as_array().expect("marks"));
+        assert_eq!(Vec::from_iter(marks.map(|mark| &mark["clue"])), ["a", "b"]);
     }
 
     let plot = played.cluster.dir().join("ranks.svg");
@@ -205,4 +211,96 @@ async fn a_lockout_ends_although_nothing_is_appended() {
     let left = until.duration_since(SystemTime::now()).unwrap_or_default();
     tokio::time::sleep(left + Duration::from_millis(10)).await;
     assert_eq!(lockouts(None).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_what_if_takes_treasures_and_times_and_lists_its_outcomes_in_parts() {
+    let played = Played::start(1, "").await;
+    let mut rich = definition();
+    rich.treasures.push(proto::Treasure {
+        id: "gold".to_owned(),
+        limit: 1,
+        points: 5,
+        ..Default::default()
+    });
+    let mut events = vec![
+        event::hunt_created("rich", rich),
+        event::hunt_opened("rich"),
+    ];
+    events.extend(["ann", "bob"].map(|player| event::player_registered("rich", player, "")));
+    events.push(event::hunt_started("rich"));
+    events.extend(["ann", "bob"].map(|player| event::treasure_claimed("rich", player, "gold")));
+    append(&played.client, events).await;
+
+    let words = "hunt whatif rich --treasure-limit gold=2 --treasure-points gold=7";
+    let what_if = played.ask(words).await.done();
+    assert_eq!(what_if["outcomes"][0]["before"], "treasure_exhausted");
+    assert_eq!(
+        what_if["ranks"][1]["after"],
+        json!({"rank": 2, "points": 7, "solved": 0})
+    );
+
+    let ended = "hunt whatif h --ends-at 2001-01-01T00:00Z";
+    let all = played.ask(ended).await.done();
+    let part = played
+        .ask(&format!("{ended} --skip 2 --outcomes 1"))
+        .await
+        .done();
+    assert_eq!(all["ranks"][0]["after"]["points"], 0, "{all}");
+    assert!(all["outcomes"][2].is_object(), "{all}");
+    assert_eq!(part["outcomes"], json!([all["outcomes"][2]]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_amendment_is_computed_again_after_a_conflict_and_for_each_batch() {
+    let played = Played::start(1, "").await;
+    let mut events = vec![
+        event::hunt_created("big", definition()),
+        event::hunt_opened("big"),
+    ];
+    let players = Vec::from_iter((0..4_200).map(|number| format!("p{number}")));
+    events.extend(
+        players
+            .iter()
+            .map(|id| event::player_registered("big", id, "")),
+    );
+    events.push(event::hunt_started("big"));
+    events.extend(
+        players
+            .iter()
+            .map(|id| event::clue_attempted("big", id, "a", "aye")),
+    );
+    for events in events.chunks(4_000) {
+        append(&played.client, events.to_vec()).await;
+    }
+
+    let mut amend = huntctl(&played.cluster.endpoints());
+    amend.args("-o json hunt amend big --accept a=aye --yes".split(' '));
+    let amend = amend.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let mut amend = amend.expect("huntctl starts");
+    let mut said = BufReader::new(amend.stderr.take().expect("piped")).lines();
+    let producer = played.client.session("busy").await.expect("opened");
+    let guess = async {
+        loop {
+            let guessed = producer
+                .append(event::clue_attempted("big", "p0", "a", "no"))
+                .await;
+            guessed.expect("room").await.expect("appended");
+        }
+    };
+    let line = tokio::select! {
+        line = said.next_line() => line.expect("text").unwrap_or_default(),
+        never = guess => never,
+    };
+    assert!(line.contains("computed again"), "{line}");
+    let told = amend
+        .wait_with_output()
+        .await
+        .expect("a child of ours")
+        .stdout;
+    assert_eq!(
+        serde_json::from_slice::<Value>(&told).expect("JSON")["appended"],
+        4_201
+    );
+    assert_eq!(played.ask("player get big p999").await.done()["points"], 1);
 }

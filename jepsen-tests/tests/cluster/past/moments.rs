@@ -18,7 +18,7 @@ async fn scoreboards(endpoint: &str, hunt: &str, revision: u64) -> Vec<Vec<proto
     };
     let client = Client::connect([endpoint], options).expect("an address");
     let mut scoreboards = Vec::new();
-    for revision in (1..=revision).step_by(7).take(12) {
+    for revision in (1..=12).map(|part| (revision * part).div_ceil(12)) {
         let request = proto::GetScoreboardRequest {
             hunt: hunt.to_owned(),
             at: Some(proto::Moment {

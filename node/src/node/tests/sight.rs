@@ -229,5 +229,41 @@ async fn forwarded_history_shows_only_what_the_reader_may_see() {
         }
         check(name, &events, &offsets);
     }
+    check_silence(&nodes, away).await;
     nodes.stop_all().await;
+}
+
+/// Subscribes as `public` to wrong answers. No page may tell when one is given.
+async fn check_silence(nodes: &Nodes, away: NodeId) {
+    let request = v1::SubscribeRequest {
+        start: Some(Start::FromOffset(0)),
+        filter: Some(v1::Filter {
+            effects: vec![v1::EffectType::AnswerWrong.into()],
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let began = Instant::now();
+    let pages = client(away, nodes)
+        .subscribe(request_by(Some("public"), request))
+        .await;
+    let mut pages = pages.expect("forwarded").into_inner();
+    for hunt in 0..10 {
+        play_hunt(nodes, &format!("later-{hunt}")).await;
+    }
+    let mut count = 0;
+    while pages
+        .message()
+        .await
+        .expect("read")
+        .expect("it goes on")
+        .next_offset
+        < 13 * 6
+    {
+        count += 1;
+    }
+    let due = began
+        .elapsed()
+        .div_duration_f64(limits::SUBSCRIBE_PROGRESS_INTERVAL);
+    assert!(f64::from(count) <= due + 1.0, "{count} pages");
 }

@@ -409,7 +409,7 @@ groups:
           severity: warning
         annotations:
           summary: "Keys of a group wait for an operator"
-          description: "None of their events is delivered. Other keys go on. Read the reasons with `huntctl group keys`. Mend the handler and `release` the key, or `skip` the event. After PARKED_FULL, deal with the parked events first."
+          description: "None of their events is delivered. Other keys go on. Read the reasons with `huntctl group keys`. Mend the handler and `release` the key, or `skip` the event. After PARKED_FULL, `replay` or `discard` the parked events too; a replay waits until its key is released."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#group_keys_held
       - alert: HuntlogGroupEventsParked

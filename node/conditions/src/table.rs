@@ -371,7 +371,8 @@ conditions! {
         meaning: "Keys of a group wait for an operator",
         impact: "None of their events is delivered. Other keys go on.",
         next_step: "Read the reasons with `huntctl group keys`. Mend the handler and `release` \
-            the key, or `skip` the event. After PARKED_FULL, deal with the parked events first.",
+            the key, or `skip` the event. After PARKED_FULL, `replay` or `discard` the parked \
+            events too; a replay waits until its key is released.",
         command: "huntctl group list",
     }
     GroupEventsParked = "group_events_parked", Warning {

@@ -34,7 +34,7 @@ pub(crate) enum GroupCommand {
     Get { group: String },
     /// List all groups, with their lag.
     List,
-    /// Show a group's lag and pace until interrupted.
+    /// Show a group's lag until interrupted.
     Watch {
         group: String,
         /// The time between two lines.
@@ -146,7 +146,8 @@ pub(crate) enum ParkedCommand {
         #[arg(long, default_value_t = 0)]
         partition: u32,
     },
-    /// Give parked events one more attempt. If it fails, they stay parked.
+    /// Give parked events one more attempt. If it fails, they stay parked. Those of a held key wait
+    /// for its release.
     Replay(SelectionArguments),
     /// Forget parked events.
     Discard {

@@ -138,13 +138,13 @@ pub(crate) async fn run(
                 },
             )
         }
-        GroupCommand::Hold { key, reason } => (
-            proto::ControlGroupRequest {
-                reason,
-                ..control(key.group.clone(), Action::Hold(key.into()))
-            },
-            "keys held",
-        ),
+        GroupCommand::Hold { key, reason } => {
+            if key.player.is_none() {
+                warn_of_player_keys(client, &key.group).await;
+            }
+            let hold = control(key.group.clone(), Action::Hold(key.into()));
+            (proto::ControlGroupRequest { reason, ..hold }, "keys held")
+        }
         GroupCommand::Release(key) => (
             control(key.group.clone(), Action::Release(key.into())),
             "keys released",
@@ -193,6 +193,17 @@ pub(crate) async fn run(
         }
     });
     print_changes(format, what, &changed?.partitions)
+}
+
+/// Warns that holding a hunt stops none of its players, if the group's keys are players.
+async fn warn_of_player_keys(client: &Client, group: &str) {
+    let policy = show::fetch(client, group)
+        .await
+        .ok()
+        .and_then(|it| it.policy);
+    if policy.is_some_and(|it| it.ordering() == proto::KeyOrdering::Player) {
+        output::warn(&["the group's keys are players, so this holds only the hunt's events without a player; name a player, or `pause` the group".to_owned()]);
+    }
 }
 
 /// Prints the effect of a change. If `what` ends in "in", the number counts partitions.

@@ -235,10 +235,29 @@ pub(super) async fn watch(
             )?,
         }
         output::warn(&differences);
-        if until_done && row["lag_events"] == 0 && differences.is_empty() {
+        if until_done
+            && row["lag_events"] == 0
+            && differences.is_empty()
+            && !is_replaying(client, name, &group).await?
+        {
             return Ok(());
         }
     }
+}
+
+/// Whether a parked event waits for its replay. The lag does not count those.
+async fn is_replaying(
+    client: &Client,
+    name: &str,
+    group: &proto::GetGroupResponse,
+) -> Result<bool, Failure> {
+    for state in group.partitions.iter().filter(|it| it.parked_events > 0) {
+        let parked = parked_of(client, name, state.as_of.unwrap_or_default().partition).await?;
+        if parked.iter().any(|event| event["replaying"] == true) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn keys_of(

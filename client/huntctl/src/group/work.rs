@@ -70,7 +70,7 @@ pub(super) async fn run(
     let options = WorkerOptions {
         name: work.name,
         concurrency: work.jobs.into(),
-        // A crash counts as an attempt at everything in hand, so nothing waits there.
+        // A crash counts as an attempt at everything in hand, so no partition sends more than can run.
         credit: Some(work.jobs.into()),
         handler_timeout: handler.timeout + 2 * GRACE,
     };
@@ -79,12 +79,13 @@ pub(super) async fn run(
     let kinds = [
         SignalKind::terminate(),
         SignalKind::interrupt(),
-        SignalKind::hangup(),
         SignalKind::quit(),
     ];
+    let hangup = (!is_under_nohup()).then(SignalKind::hangup);
     let mut signals = kinds
-        .map(listen)
         .into_iter()
+        .chain(hangup)
+        .map(listen)
         .collect::<Result<Vec<_>, _>>()?;
     let (stop, stopped) = oneshot::channel();
     let signals = async {
@@ -124,6 +125,14 @@ pub(super) async fn run(
     // Each handler's task kills its command when it is dropped, and then lets go of the handler.
     let _ = all_dropped.await;
     ended
+}
+
+/// Whether this process ignores SIGHUP. Listening for the signal would end that.
+fn is_under_nohup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (Signal::HUP.as_raw() - 1)) != 0)
 }
 
 /// Finds the program, and the interpreter of a script, before any event is taken.
@@ -247,8 +256,13 @@ impl Handler {
             let write = async { stdin?.write_all(input.as_bytes()).await.ok() };
             tokio::join!(
                 write,
-                read_tail(stdout, &mut printed, OUTPUT_BYTES_MAX + 1),
-                read_tail(stderr, &mut complaint, limits::REASON_BYTES)
+                read_tail(stdout, &mut printed, OUTPUT_BYTES_MAX + 1, std::io::sink()),
+                read_tail(
+                    stderr,
+                    &mut complaint,
+                    limits::REASON_BYTES,
+                    std::io::stderr()
+                )
             )
         };
         let status = {
@@ -315,15 +329,18 @@ impl Handler {
     }
 }
 
-/// Reads a pipe to its end, and keeps the last `bytes_max` bytes.
+/// Copies a pipe to `copy` until it ends, and keeps the last `bytes_max` bytes.
 async fn read_tail(
     pipe: Option<impl AsyncRead + Unpin>,
     kept: &mut Vec<u8>,
     bytes_max: usize,
+    mut copy: impl std::io::Write,
 ) -> Option<()> {
     let (mut pipe, mut buffer) = (pipe?, vec![0; 16 << 10]);
     loop {
         let read = pipe.read(&mut buffer).await.ok().filter(|read| *read > 0)?;
+        // A closed terminal is no reason to fail the command.
+        let _ = copy.write_all(&buffer[..read]);
         kept.extend_from_slice(&buffer[..read]);
         kept.drain(..kept.len().saturating_sub(bytes_max));
     }

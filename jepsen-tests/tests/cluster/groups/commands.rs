@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
-use tokio::process::Child;
+use tokio::process::{Child, Command};
 
 use super::{HUNTS, Stage};
 use crate::support::{huntctl, wait_for_file};
@@ -70,7 +70,7 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
         *'"h4"'*) printf '%0300d' 7 >&2; exit 1;;
         *'"h5"'*) trap '' TERM; sleep 600;;
         *'"h6"'*) echo nonsense;;
-        *) [ -e rested ] || { : > rested; exit 69; };;
+        *) [ -e rested ] || { : > rested; echo 'it is down' >&2; exit 69; };;
     esac"#;
     let _worker = work(&stage, script, "-j 8 --append --timeout 2s");
     stage.reaches(5, |it| it.held_keys.into()).await;
@@ -102,7 +102,7 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
     assert_eq!(stage.count_effects().await, 1);
     let said = fs::read_to_string(stage.cluster.dir().join("said")).expect("written");
     assert!(
-        said.contains("rejected: REJECT_REASON_HUNT_UNKNOWN"),
+        said.contains("rejected: REJECT_REASON_HUNT_UNKNOWN") && said.contains("it is down"),
         "{said}"
     );
 }
@@ -119,6 +119,25 @@ async fn sigterm_takes_nothing_more_and_waits() {
     assert_eq!(fs::read_to_string(dir.join("runs")).expect("written"), "\n");
     // It has left the group, so the next worker does not wait for a lease.
     assert_eq!(stage.worker("next").next().await.seen(), ("two", 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn under_nohup_a_hangup_stops_nothing() {
+    let stage = Stage::start(1, 1, "").await;
+    for word in ["one", "two", "three"] {
+        stage.append(&["h0"], word).await;
+    }
+    let huntctl = huntctl(&stage.cluster.endpoints());
+    let _worker = Command::new("nohup")
+        .arg(huntctl.as_std().get_program())
+        .args(huntctl.as_std().get_args())
+        .args(["group", "work", "g", "--exec", "sh -c 'kill -HUP $PPID'"])
+        .env_remove("HUNTLOG_CONTEXT")
+        .current_dir(stage.cluster.dir())
+        .kill_on_drop(true)
+        .spawn()
+        .expect("nohup starts");
+    stage.lags(0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use huntlog_client::{Done, NotDone, WorkerOptions, partition_of};
+use huntlog_client::{Client, ClientOptions, Done, NotDone, WorkerOptions, partition_of};
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{HUNTS, Handler, Stage};
 use crate::members::ask;
@@ -199,5 +204,63 @@ async fn a_handler_that_never_answers_fails_while_blocking_ones_run_side_by_side
     assert!(
         parked[1].is_null() && parked[0]["reason"] == "the handler took longer than 2s",
         "{parked}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cut_connection_brings_nothing_again() {
+    let mut stage = Stage::start(1, 1, "").await;
+    stage.append(&HUNTS, "one").await;
+    stage.append(&HUNTS, "two").await;
+
+    // The worker's connections go through a relay, which drops them all when it is told to.
+    let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let options = ClientOptions {
+        follow_leader: false,
+        ..ClientOptions::default()
+    };
+    let relayed = Client::connect([relay.local_addr().expect("bound").to_string()], options);
+    let (node, (cut, mut cuts)) = (stage.cluster.endpoints().remove(0), mpsc::channel(1));
+    let _relay = AbortOnDropHandle::new(tokio::spawn(async move {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                Ok((mut near, _)) = relay.accept() => {
+                    let mut far = TcpStream::connect(&node).await.expect("it listens");
+                    connections.spawn(async move { copy_bidirectional(&mut near, &mut far).await });
+                }
+                Some(()) = cuts.recv() => connections.shutdown().await,
+            }
+        }
+    }));
+    stage.client = relayed.expect("an address");
+    let mut worker = stage.worker("w");
+
+    for word in ["one", "two"] {
+        let mut handlers = worker.all().await;
+        assert!(handlers.iter().all(|it| it.seen() == (word, 1)), "I20");
+        handlers.drain(..4).for_each(Handler::done);
+        cut.send(()).await.expect("it relays");
+        stage.lags(if word == "one" { 12 } else { 4 }).await;
+        handlers.into_iter().for_each(Handler::done);
+    }
+    stage.lags(0).await;
+    assert!(worker.handlers.is_empty(), "I20");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pause_of_the_leader_is_not_taken_for_a_workers_silence() {
+    let mut stage = Stage::start(1, 1, "--lease 2s --max-deliveries 1").await;
+    stage.append(&["h0"], "one").await;
+    let mut worker = stage.worker("w");
+    let before = worker.next().await;
+    stage.cluster.node(1).pause().expect("paused");
+    // The host waits 3.5 s for a worker with this lease.
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    stage.cluster.node(1).resume().expect("goes on");
+    let after = worker.next().await;
+    assert_eq!(
+        (after.seen(), after.delivery.fence),
+        (("one", 1), before.delivery.fence)
     );
 }

@@ -1,11 +1,15 @@
 //! Groups under the commands of operators, and under a retention.
 
+use std::time::Duration;
+
 use huntlog_client::proto::{CreateGroupRequest, ReadRequest};
-use huntlog_client::{NotDone, event};
+use huntlog_client::{NotDone, event, partition_of};
 use huntlog_jepsen::Cluster;
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::{HUNTS, Handler, Stage};
+use crate::members::ask;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_held_released_and_skipped_and_parked_events_replayed() {
@@ -59,6 +63,11 @@ async fn keys_are_held_released_and_skipped_and_parked_events_replayed() {
     // An event that is discarded during its replay does not come again.
     stage.order("parked replay g").await;
     let discarded = worker.next().await;
+    let watch = stage.order("watch g --until-done --interval 50ms");
+    assert!(
+        timeout(Duration::from_secs(1), watch).await.is_err(),
+        "a replay is left to do"
+    );
     assert_eq!(
         stage.order("parked discard g --reason obsolete").await["changed"],
         1
@@ -164,6 +173,50 @@ async fn a_change_that_fails_in_the_middle_names_its_partitions_and_can_be_repea
     ] {
         assert_eq!(stage.order(words).await["changed"], changed, "{words}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reset_that_is_run_again_with_its_id_leaves_the_partitions_that_are_done() {
+    let stage = Stage::start(1, 2, "").await;
+    stage.append(&HUNTS, "one").await;
+    stage
+        .order("reset g --end --request-id 7 --partition 0")
+        .await;
+    stage.append(&HUNTS, "two").await;
+    assert_eq!(
+        stage.order("reset g --end --request-id 7").await["changed"],
+        1
+    );
+    let in_first = HUNTS
+        .iter()
+        .filter(|hunt| partition_of(hunt, 2) == 0)
+        .count();
+    stage.lags(in_first as u64).await;
+
+    let is_shown = async || {
+        let top = ask(&stage.cluster.endpoints(), &["top", "--interval=100ms"])
+            .await
+            .done();
+        (top["groups"][0]["lag_events"] == in_first).then_some(())
+    };
+    let _worker = stage.worker("w");
+    stage
+        .cluster
+        .wait_for("the lag in the metrics", is_shown)
+        .await
+        .expect("shown");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_of_the_most_in_flight_reaches_attached_workers() {
+    let stage = Stage::start(1, 1, "--max-in-flight 1").await;
+    stage.append(&["h0", "h1"], "one").await;
+    let mut worker = stage.worker("w");
+    let _first = worker.next().await;
+    stage.lags(2).await;
+    assert!(worker.handlers.is_empty());
+    stage.order("update g --max-in-flight 2").await;
+    worker.next().await;
 }
 
 /// Starts a node whose retention has deleted events that the group has not settled. Returns it with

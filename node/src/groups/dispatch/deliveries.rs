@@ -255,12 +255,14 @@ impl Dispatcher {
             .workers
             .get(&link.worker)
             .map(|worker| worker.epoch);
-        let rests = self.now_ms;
+        let (rests, credit_max) = (self.now_ms, self.state.policy.max_in_flight);
         let seat = self.seat_of(link)?;
         let (Some(stream), Stage::Member, Some(epoch)) = (&mut seat.stream, seat.stage, epoch)
         else {
             return Ok(None);
         };
+        // The policy may have been updated.
+        stream.credit = stream.asked_credit.min(credit_max) as usize;
         let mut page = WorkPage::default();
         if !std::mem::replace(&mut stream.is_greeted, true) {
             let credit = u32::try_from(stream.credit).expect("it came from a u32");

@@ -54,6 +54,8 @@ pub(super) struct Seat {
 pub(super) struct Stream {
     pub(super) number: u64,
     wake: Arc<Notify>,
+    /// The credit that the worker has asked for, and the part of it that the policy allows.
+    pub(super) asked_credit: u32,
     pub(super) credit: usize,
     pub(super) is_greeted: bool,
     /// Whether the worker has sent a second message. Until then, its `Attach` could be an old one
@@ -129,6 +131,7 @@ impl Dispatcher {
         seat.stream = Some(Stream {
             number: link.number,
             wake: link.wake.clone(),
+            asked_credit: attach.credit,
             credit: attach.credit.min(self.state.policy.max_in_flight) as usize,
             is_greeted: false,
             is_proven: false,

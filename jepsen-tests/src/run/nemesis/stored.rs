@@ -22,9 +22,19 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(20);
 const REFUSAL_POLL: Duration = Duration::from_millis(50);
 
 impl Injector {
+    /// Draws a follower that is in service. One that has only just started may have no data
+    /// directory yet. And the cluster refuses an emptied node only if it has recorded the old one.
+    async fn follower_in_service(&mut self) -> Result<u64, FaultError> {
+        let id = self.follower().await?;
+        match self.cluster.lock().await.is_ready(id).await {
+            true => Ok(id),
+            false => Err(FaultError::NoTarget(format!("node {id} is not in service"))),
+        }
+    }
+
     /// Kills a follower, changes a byte of its log, and restarts the follower.
     pub(super) async fn damage(&mut self) -> Result<Injected, FaultError> {
-        let id = self.follower().await?;
+        let id = self.follower_in_service().await?;
         let mut cluster = self.cluster.lock().await;
         let node = found(&mut cluster, id)?;
         let file = oldest_segment(&node.spec().data_dir())?;
@@ -84,13 +94,8 @@ impl Injector {
 
     /// Restarts a follower on an empty directory.
     pub(super) async fn empty(&mut self) -> Result<Injected, FaultError> {
-        let id = self.follower().await?;
+        let id = self.follower_in_service().await?;
         let mut cluster = self.cluster.lock().await;
-        // The cluster refuses an emptied node only if it has recorded the node's old data
-        // directory. That record exists once the node is in service.
-        if !cluster.is_ready(id).await {
-            return Err(FaultError::NoTarget(format!("node {id} is not in service")));
-        }
         let node = found(&mut cluster, id)?;
         node.kill().await?;
         let dir = node.spec().dir.join("empty");

@@ -65,9 +65,12 @@ fn is_leaving(facts: &Facts<'_>, life: usize, at: usize) -> bool {
 }
 
 fn find_cause(facts: &Facts<'_>, first: &Call<'_>, again: &Call<'_>) -> Option<&'static str> {
-    let is_gone = |noted: &Noted| match &noted.note {
-        Note::Stop { life, .. } => *life == first.life,
-        Note::LeaseLost { life, partition } => (*life, *partition) == (first.life, first.partition),
+    // Cancelling takes a moment, so on another thread a handler can begin after its worker's end.
+    let has_ended = facts.journal[first.life..again.begin]
+        .iter()
+        .any(|noted| matches!(noted.note, Note::Stop { life, .. } if life == first.life));
+    let is_lease_lost = |noted: &Noted| match noted.note {
+        Note::LeaseLost { life, partition } => (life, partition) == (first.life, first.partition),
         _ => false,
     };
     match (first.outcome, first.confirmed) {
@@ -78,7 +81,10 @@ fn find_cause(facts: &Facts<'_>, first: &Call<'_>, again: &Call<'_>) -> Option<&
         // A worker reports an append without a clear answer as unavailable.
         (Some(SettlementOutcome::Unavailable), _)
         | (_, Some((_, SettlementOutcome::Unavailable))) => Some("group_again_after_unavailable"),
-        _ if facts.journal[first.begin..again.begin].iter().any(is_gone)
+        _ if has_ended
+            || facts.journal[first.begin..again.begin]
+                .iter()
+                .any(is_lease_lost)
             || facts.is_zombie(first.life, again.begin) =>
         {
             Some("group_again_after_lease")

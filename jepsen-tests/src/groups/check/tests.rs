@@ -178,3 +178,20 @@ fn a_needless_delivery_and_a_forgotten_attempt_break_i20() {
         assert_eq!(broken(&["2 5"], twice), ["I20"], "{outcome:?}");
     }
 }
+
+#[test]
+fn a_handler_that_begins_as_its_worker_dies_may_come_again() {
+    let dying = |dies: Life| {
+        move |story: &mut Story| {
+            story.add(Note::Stop {
+                life: dies,
+                is_fenced: false,
+            });
+            let begin = story.begin(1, 1, 3, 1);
+            story.end(begin, DONE, false);
+            both(story);
+        }
+    };
+    assert_eq!(broken(&["2 5"], dying(1)), [""; 0]);
+    assert_eq!(broken(&["2 5"], dying(0)), ["I20"], "another's death");
+}

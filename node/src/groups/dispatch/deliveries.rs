@@ -55,9 +55,8 @@ impl Dispatcher {
         {
             return Err(Stale::Done);
         }
-        // The keys that workers have in hand can take the lanes beyond their limit, but not far.
-        let has_room = self.lanes.len() < 2 * self.keys_max + limits::WORKER_CREDIT_MAX as usize
-            || self.lanes.contains_key(&receipt.key);
+        let has_room =
+            self.lanes.len() < self.lanes_limit() || self.lanes.contains_key(&receipt.key);
         match receipt.fence == share.fence && receipt.last_offset < self.end_offset && has_room {
             true => Ok(()),
             false => Err(Stale::NotDelivered),

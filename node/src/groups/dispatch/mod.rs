@@ -50,8 +50,8 @@ pub(super) struct Dispatcher {
     links: u64,
     /// The lanes that the next ride has to look at.
     dirty: Vec<Key>,
-    /// The lanes whose progress is above the floor. They are looked at again when it rises.
-    ahead: Vec<Key>,
+    /// The lanes that wait for the reader to pass them. They are looked at again when it moves.
+    ahead: BTreeSet<Key>,
     /// The lanes that wait for a retry, by its time.
     due: BTreeSet<(u64, Key)>,
     /// The lanes that want dropped events read again, by the first offset that they lack.
@@ -91,7 +91,7 @@ impl Dispatcher {
                 .collect(),
             links: 0,
             dirty: Vec::new(),
-            ahead: Vec::new(),
+            ahead: BTreeSet::new(),
             due: BTreeSet::new(),
             hungry: BTreeSet::new(),
             replays: BTreeMap::new(),

@@ -264,8 +264,9 @@ impl Dispatcher {
             None if lane.is_idle(floor) && !has_replay() => drop(self.lanes.remove(&key)),
             // Apply has moved the key on, by parking an event.
             Some(listed) if position > listed.next_offset && !listed.held => _ = self.touch(&key),
-            _ if position >= self.read_to && !listed.is_some_and(|it| it.is_troubled()) => {
-                self.ahead.push(key)
+            // After a change of hosts, this can be a key whose event has failed.
+            _ if position >= self.read_to && !listed.is_some_and(|it| it.held) => {
+                self.ahead.insert(key);
             }
             _ => {}
         }

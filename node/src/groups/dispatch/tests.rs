@@ -56,6 +56,8 @@ struct World {
     begun: BTreeMap<usize, Vec<u64>>,
     /// Whether every handler parks its event.
     parks: bool,
+    /// Whether every handler fails.
+    fails: bool,
 }
 
 fn key(number: usize) -> Key {
@@ -152,6 +154,7 @@ impl World {
             confirmed: 0,
             begun: BTreeMap::new(),
             parks: false,
+            fails: false,
         };
         world.attach();
         world
@@ -281,7 +284,7 @@ impl World {
                     delay_ms: None,
                     reason: String::new(),
                 };
-                let outcome = if self.parks || receipt.key == key(POISON) {
+                let outcome = if self.parks || self.fails || receipt.key == key(POISON) {
                     failed
                 } else {
                     Outcome::Done
@@ -354,6 +357,27 @@ fn a_retry_comes_in_time_although_the_clock_is_an_hour_behind_the_log() {
         world.step(step);
     }
     assert!(world.begun[&POISON].len() > 2, "{:?}", world.begun);
+}
+
+#[test]
+fn keys_that_fail_ahead_of_a_new_hosts_reader_do_not_stop_it() {
+    use Step::{Deliver, End, NewHost, Read, Ride, Wait};
+    for keys_max in [3, 1] {
+        let mut world = World::new(&[2, 3, 4, 5], 1, usize::MAX);
+        (world.keys_max, world.fails) = (keys_max, true);
+        for step in [Ride, Read, Deliver, NewHost, End(0), End(0), End(0), Ride] {
+            world.step(step);
+        }
+        let state = state_of(&world.machine);
+        assert_eq!((state.floor, state.key_count()), (1, 3));
+
+        world.fails = false;
+        for step in [Read, Deliver, End(0), Ride, Wait].repeat(20) {
+            world.step(step);
+        }
+        let state = state_of(&world.machine);
+        assert_eq!(state.lowest_offset(), 5, "I16, with room for {keys_max}");
+    }
 }
 
 fn any_step() -> impl Strategy<Value = Step> {

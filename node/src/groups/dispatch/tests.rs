@@ -394,6 +394,33 @@ fn any_step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
+    fn a_full_group_settles_everything_once_its_handlers_stop_failing(
+        keys in prop::collection::vec(STUCK + 1..10, 1..30),
+        steps in prop::collection::vec(
+            (prop_oneof![8 => any_step(), 1 => Just(Step::NewHost)], any::<bool>()),
+            0..150,
+        ),
+        keys_max in 1..4_u32,
+    ) {
+        use Step::{Deliver, End, NewHost, Read, Ride};
+        let mut world = World::new(&keys, 1, usize::MAX);
+        world.keys_max = keys_max;
+        world.step(NewHost);
+        for (step, fails) in steps {
+            world.fails = fails;
+            world.step(step);
+        }
+
+        world.fails = false;
+        for _ in 0..4 * keys.len() + 8 {
+            world.now_ms += u64::from(Policy::default().backoff.max_ms);
+            [Read, Deliver, End(0), Ride].into_iter().for_each(|step| world.step(step));
+        }
+        let settled_to = state_of(&world.machine).lowest_offset();
+        prop_assert_eq!(settled_to, world.machine.view().end_offset(), "I16");
+    }
+
+    #[test]
     fn healthy_keys_get_each_event_once_beside_one_that_fails_and_one_that_hangs(
         keys in prop::collection::vec(0..KEYS, 1..80),
         steps in prop::collection::vec(any_step(), 0..200),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_proto::peer;
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
@@ -433,9 +433,9 @@ fn transfer_refusal(
 }
 
 /// The answers of an append stream.
-struct Answers<'s> {
+struct Answers<'s, S> {
     link: &'s PeerLink,
-    incoming: tonic::Streaming<peer::AppendEntriesResponse>,
+    incoming: S,
     /// Requests handed to the transport so far.
     sent: Arc<AtomicU64>,
     /// Answers received so far.
@@ -446,8 +446,27 @@ struct Answers<'s> {
     due: Option<Instant>,
 }
 
-impl Answers<'_> {
-    /// Returns the next answer; `None` at the stream's end.
+impl<S> Answers<'_, S>
+where
+    S: Stream<Item = Result<peer::AppendEntriesResponse, Status>> + Unpin,
+{
+    /// Whether a request still waits for its answer.
+    fn is_owing(&self) -> bool {
+        self.sent.load(Ordering::Relaxed) > self.received
+    }
+
+    /// Returns the last item of a stream that ends with `status`: an error, unless the peer has
+    /// answered every request. Only openraft's current order to replicate is safe from a purge,
+    /// and either mistake has it carry out another one.
+    ///
+    /// - If a request with just the commit index ends without an answer or an error, openraft
+    ///   repeats its last order, however old.
+    /// - An error after the last answer cancels the next order, which is carried out all the same.
+    fn end<T>(&self, status: &Status) -> Option<Result<T, RPCError<TypeConfig>>> {
+        (self.received == 0 || self.is_owing()).then(|| Err(unreachable(status).into()))
+    }
+
+    /// Returns the next answer; `None` at the end of a stream that has answered every request.
     ///
     /// A replication stream has no deadline. If requests stay unanswered for two idle
     /// periods in a row, the stream is dropped, and replication continues on a new one.
@@ -457,7 +476,7 @@ impl Answers<'_> {
         let left = |due: Instant| due.saturating_duration_since(Instant::now());
         loop {
             let idle = self.due.map_or(limits::PEER_STREAM_IDLE_TIMEOUT, left);
-            match tokio::time::timeout(idle, self.incoming.message()).await {
+            match tokio::time::timeout(idle, self.incoming.try_next()).await {
                 Ok(Ok(Some(response))) => {
                     if self.received == 0 {
                         self.link.note_answer(None);
@@ -469,16 +488,17 @@ impl Answers<'_> {
                             .map_err(|error| malformed(&error).into()),
                     );
                 }
-                Ok(Ok(None)) => return None,
+                // A peer that stops, or refuses a request, can end the stream without a status.
+                Ok(Ok(None)) => return self.end(&Status::unavailable("the stream has ended")),
                 Ok(Err(status)) => {
                     self.link.note_answer(Some(&status));
                     if status.code() == Code::Aborted {
                         tokio::time::sleep(limits::STOPPED_REPLICA_BACKOFF).await;
                     }
-                    return Some(Err(unreachable(&status).into()));
+                    return self.end(&status);
                 }
                 Err(_) => {
-                    let owing = self.sent.load(Ordering::Relaxed) > self.received;
+                    let owing = self.is_owing();
                     if self.due.is_some() || owing && self.silent {
                         let waited = self.due.map_or(2 * idle, |_| self.link.heartbeat_timeout());
                         let timeout = self.link.timed_out(RPCTypes::AppendEntries, waited);
@@ -523,4 +543,50 @@ pub(super) fn stream_result_from_proto(
             }
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{LocalIdentity, Tcp};
+
+    /// Returns whether each result is an answer, for a stream that ends after `answered` answers.
+    async fn results(sent: u64, answered: usize, status: Option<Status>) -> Vec<bool> {
+        let peers = Arc::new(Peers::new(LocalIdentity::default(), Arc::new(Tcp)));
+        let network = PeerNetwork::new(peers, PartitionId(0), Duration::from_secs(1));
+        let answer = peer::AppendEntriesResponse {
+            result: Some(peer::append_entries_response::Result::Matched(
+                Default::default(),
+            )),
+        };
+        let mut answers = Answers {
+            link: &network.link(NodeId(2), &MemberNode::default(), Purpose::Replication),
+            incoming: stream::iter(
+                vec![Ok(answer); answered]
+                    .into_iter()
+                    .chain(status.map(Err)),
+            ),
+            sent: Arc::new(sent.into()),
+            received: 0,
+            silent: false,
+            due: None,
+        };
+        let mut results = Vec::new();
+        while results.last() != Some(&false)
+            && let Some(result) = answers.next().await
+        {
+            results.push(result.is_ok());
+        }
+        results
+    }
+
+    #[tokio::test]
+    async fn a_stream_fails_only_if_it_ends_before_its_answers() {
+        for status in [None, Some(Status::unavailable("connection reset"))] {
+            assert_eq!(results(0, 0, status.clone()).await, [false]);
+            assert_eq!(results(1, 0, status.clone()).await, [false]);
+            assert_eq!(results(3, 2, status.clone()).await, [true, true, false]);
+            assert_eq!(results(2, 2, status).await, [true, true]);
+        }
+    }
 }

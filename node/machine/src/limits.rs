@@ -91,6 +91,15 @@ impl Limits {
         group_keys_max: 65_536,
         group_parked_max: 10_000,
     };
+
+    /// Returns the most keys of a group, counting those that its leader has not read itself.
+    ///
+    /// A new leader can fill the list up to `group_keys_max` while workers still hold other keys,
+    /// which an earlier leader delivered. Beyond this bound such deliveries are refused, and come
+    /// again. Apply decides by it, so it changes only with a feature level.
+    pub const fn group_keys_hard_max(&self) -> usize {
+        2 * self.group_keys_max as usize + 4_096
+    }
 }
 
 impl Default for Limits {
@@ -170,7 +179,7 @@ pub const CHANGED_ANSWERS_PER_HUNT_MAX: usize = 32_768;
 /// The most changes that one request about the past reads: a few seconds of one core.
 pub const FOLD_CHANGES_MAX: u64 = 2_000_000;
 
-/// The most memory of a hunt that is folded: about 8,000 players who have solved 40 clues each.
+/// The most memory of a hunt that is folded.
 pub const FOLD_STATE_BYTES_MAX: u64 = 32 << 20;
 
 /// The number of changes after which a fold looks whether its caller is still there.

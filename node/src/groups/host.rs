@@ -91,10 +91,7 @@ impl Host {
         Some(Self {
             term,
             incarnation: state.incarnation,
-            dispatcher: Mutex::new(Dispatcher::new(
-                state.clone(),
-                view.limits().group_keys_max as usize,
-            )),
+            dispatcher: Mutex::new(Dispatcher::new(state.clone(), view.limits())),
             wakes: Default::default(),
             ended: CancellationToken::new(),
             metrics: context.metrics().group(partition.id(), &name),

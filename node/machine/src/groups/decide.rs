@@ -155,8 +155,7 @@ impl Groups {
         if fence < share.fence {
             return Err(Stale::Fenced);
         }
-        // The leader stops listing keys at the limit, so no delivery takes a group to twice that.
-        let is_full = group.keys.len() >= 2 * limits.group_keys_max as usize + ACKS_BEYOND_LIMIT;
+        let is_full = group.keys.len() >= limits.group_keys_hard_max();
         let is_possible = fence == share.fence
             && share.owner.as_deref() == Some(&ack.worker)
             && (ack.first_offset..end_offset).contains(&ack.last_offset)
@@ -186,9 +185,6 @@ impl Groups {
         }
     }
 }
-
-/// Room for the keys that workers have in hand when a new leader has filled the list with others.
-const ACKS_BEYOND_LIMIT: usize = 4_096;
 
 impl Decision<'_> {
     fn offset_or_end(&self, offset: Option<u64>) -> Result<u64, GroupRefusal> {

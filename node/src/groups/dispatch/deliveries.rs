@@ -56,7 +56,7 @@ impl Dispatcher {
             return Err(Stale::Done);
         }
         let has_room =
-            self.lanes.len() < self.lanes_limit() || self.lanes.contains_key(&receipt.key);
+            self.lanes.len() < self.keys_hard_max || self.lanes.contains_key(&receipt.key);
         match receipt.fence == share.fence && receipt.last_offset < self.end_offset && has_room {
             true => Ok(()),
             false => Err(Stale::NotDelivered),

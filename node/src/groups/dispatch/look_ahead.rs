@@ -100,14 +100,10 @@ impl Dispatcher {
     }
 
     /// Returns the number of lanes at which no further key is taken. A lane that is ahead of the
-    /// reader ends only once the reader has passed it, so it must not keep the reader from going on.
+    /// reader ends only once the reader has passed it, so it does not count against the reader.
+    /// Only the hard bound comes first, which takes twice the limit of such lanes to reach.
     fn lanes_max(&self) -> usize {
-        (self.keys_max + self.ahead.len()).min(self.lanes_limit())
-    }
-
-    /// Returns the most lanes there can be, with the keys that workers bring to a new host.
-    pub(super) fn lanes_limit(&self) -> usize {
-        2 * self.keys_max + limits::WORKER_CREDIT_MAX as usize
+        (self.keys_max + self.ahead.len()).min(self.keys_hard_max)
     }
 
     /// Whether the window has room. Drops events from a full one if they keep workers idle.

@@ -23,6 +23,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use huntlog_machine::Limits;
 use huntlog_machine::groups::{ConsumerGroup, Key, Replayed};
 use huntlog_proto::encoded::Events;
 
@@ -42,6 +43,8 @@ pub(super) struct Dispatcher {
     /// The end of the log, as last observed.
     end_offset: u64,
     keys_max: usize,
+    /// The most lanes there can be, with the keys that workers bring to a new host.
+    keys_hard_max: usize,
     /// Every matching event below this offset is settled, or belongs to a lane.
     read_to: u64,
     lanes: HashMap<Key, Lane>,
@@ -77,13 +80,14 @@ enum ReplayStage {
 
 impl Dispatcher {
     /// Creates the dispatcher of a new host. `state` has to include every report of earlier hosts.
-    pub(super) fn new(state: Arc<ConsumerGroup>, keys_max: usize) -> Self {
+    pub(super) fn new(state: Arc<ConsumerGroup>, limits: &Limits) -> Self {
         let workers = state.shares.workers.iter();
         let mut dispatcher = Self {
             now_ms: 0,
             log_ms: 0,
             end_offset: state.floor,
-            keys_max,
+            keys_max: limits.group_keys_max as usize,
+            keys_hard_max: limits.group_keys_hard_max(),
             read_to: state.floor,
             lanes: HashMap::new(),
             seats: workers

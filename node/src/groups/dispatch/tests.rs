@@ -46,7 +46,7 @@ struct World {
     log: BTreeMap<u64, usize>,
     dispatcher: Dispatcher,
     budget_bytes: usize,
-    keys_max: u32,
+    limits: Limits,
     link: Option<Link>,
     streams: u64,
     in_hand: Vec<Receipt>,
@@ -141,12 +141,12 @@ impl World {
             }),
         );
         let mut world = Self {
-            dispatcher: Dispatcher::new(state_of(&machine), 65_536),
+            dispatcher: Dispatcher::new(state_of(&machine), &Limits::DEFAULT),
             machine,
             now_ms: 1,
             log: (1..).zip(keys.iter().copied()).collect(),
             budget_bytes,
-            keys_max: 65_536,
+            limits: Limits::DEFAULT,
             link: None,
             streams: 0,
             in_hand: Vec::new(),
@@ -313,7 +313,7 @@ impl World {
                 self.attach();
             }
             Step::NewHost => {
-                self.dispatcher = Dispatcher::new(state_of(&self.machine), self.keys_max as _);
+                self.dispatcher = Dispatcher::new(state_of(&self.machine), &self.limits);
                 self.attach();
             }
         }
@@ -364,7 +364,7 @@ fn keys_that_fail_ahead_of_a_new_hosts_reader_do_not_stop_it() {
     use Step::{Deliver, End, NewHost, Read, Ride, Wait};
     for keys_max in [3, 1] {
         let mut world = World::new(&[2, 3, 4, 5], 1, usize::MAX);
-        (world.keys_max, world.fails) = (keys_max, true);
+        (world.limits.group_keys_max, world.fails) = (keys_max, true);
         for step in [Ride, Read, Deliver, NewHost, End(0), End(0), End(0), Ride] {
             world.step(step);
         }
@@ -378,6 +378,32 @@ fn keys_that_fail_ahead_of_a_new_hosts_reader_do_not_stop_it() {
         let state = state_of(&world.machine);
         assert_eq!(state.lowest_offset(), 5, "I16, with room for {keys_max}");
     }
+}
+
+#[test]
+fn a_new_host_takes_back_no_more_keys_than_the_bound() {
+    use Step::{Deliver, NewHost, Read, Ride};
+    let mut world = World::new(&Vec::from_iter(STUCK + 1..5_000), 1, usize::MAX);
+    for step in [Ride, Read, Deliver] {
+        world.step(step);
+    }
+    let delivered = world.in_hand[0].clone();
+    let receipts = world.log.iter().map(|(&offset, &number)| Receipt {
+        key: key(number),
+        first_offset: offset,
+        last_offset: offset,
+        ..delivered.clone()
+    });
+    world.in_hand = receipts.collect();
+    world.limits.group_keys_max = 1;
+    world.step(NewHost);
+
+    let bound = world.limits.group_keys_hard_max();
+    assert_eq!(world.dispatcher.lanes.len(), bound, "I11");
+    let page = world.dispatcher.next_page(&world.link.expect("attached"));
+    let page = page.expect("attached").expect("a page").encode_to_vec();
+    let page = v1::WorkResponse::decode(&page[..]).expect("sound");
+    assert_eq!(page.refused.len(), world.in_hand.len() - bound);
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
@@ -404,7 +430,7 @@ proptest! {
     ) {
         use Step::{Deliver, End, NewHost, Read, Ride};
         let mut world = World::new(&keys, 1, usize::MAX);
-        world.keys_max = keys_max;
+        world.limits.group_keys_max = keys_max;
         world.step(NewHost);
         for (step, fails) in steps {
             world.fails = fails;
@@ -430,7 +456,7 @@ proptest! {
     ) {
         use Step::{Deliver, End, Read, Ride, Wait};
         let mut world = World::new(&keys, key_batch, budget_bytes);
-        world.keys_max = keys_max;
+        world.limits.group_keys_max = keys_max;
         world.step(Step::NewHost);
         let calm = [Read, Deliver, End(2), End(1), End(0), Ride, Wait].repeat(4 * keys.len() + 8);
         for step in steps.into_iter().chain(calm) {

@@ -66,9 +66,11 @@ fn is_leaving(facts: &Facts<'_>, life: usize, at: usize) -> bool {
 
 fn find_cause(facts: &Facts<'_>, first: &Call<'_>, again: &Call<'_>) -> Option<&'static str> {
     // Cancelling takes a moment, so on another thread a handler can begin after its worker's end.
-    let has_ended = facts.journal[first.life..again.begin]
-        .iter()
-        .any(|noted| matches!(noted.note, Note::Stop { life, .. } if life == first.life));
+    let has_ended = || {
+        facts.journal[first.life..again.begin]
+            .iter()
+            .any(|noted| matches!(noted.note, Note::Stop { life, .. } if life == first.life))
+    };
     let is_lease_lost = |noted: &Noted| match noted.note {
         Note::LeaseLost { life, partition } => (life, partition) == (first.life, first.partition),
         _ => false,
@@ -81,7 +83,7 @@ fn find_cause(facts: &Facts<'_>, first: &Call<'_>, again: &Call<'_>) -> Option<&
         // A worker reports an append without a clear answer as unavailable.
         (Some(SettlementOutcome::Unavailable), _)
         | (_, Some((_, SettlementOutcome::Unavailable))) => Some("group_again_after_unavailable"),
-        _ if has_ended
+        _ if has_ended()
             || facts.journal[first.begin..again.begin]
                 .iter()
                 .any(is_lease_lost)

@@ -3,12 +3,13 @@
 //! All partitions share the connections between two nodes, so no firewall can cut off just one
 //! of them. The simulation also has the middlebox repeat, delay and lose requests ([`Fate`]).
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use h2::{RecvStream, SendStream, client, server};
+use h2::{Ping, PingPong, RecvStream, SendStream, client, server};
 use http::{Request, Response};
 use huntlog_proto::peer::install_snapshot_request::Part;
 use huntlog_proto::peer::peer_service_server::SERVICE_NAME;
@@ -20,6 +21,7 @@ use tokio::sync::watch;
 /// The largest body that is held in memory, in bytes.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 const WINDOW_BYTES: u32 = 16 << 20;
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The size of gRPC's prefix of a message: a flag for compression, and the length.
 const PREFIX_BYTES: usize = 5;
 
@@ -183,7 +185,7 @@ impl Middlebox {
         near: impl AsyncRead + AsyncWrite + Unpin,
         far: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) -> Result<(), h2::Error> {
-        let (requests, connection) = client::Builder::new()
+        let (requests, mut connection) = client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
             .handshake::<_, Bytes>(far)
@@ -193,7 +195,14 @@ impl Middlebox {
             .initial_connection_window_size(WINDOW_BYTES)
             .handshake::<_, Bytes>(near)
             .await?;
-        let mut far_end = tokio::spawn(connection);
+        let pings = connection.ping_pong().expect("taken only here");
+        let mut far_end = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                ended = connection => ended,
+                never = keep_pinging(pings) => match never {},
+            }
+        });
         loop {
             tokio::select! {
                 // When the upstream connection ends, close the caller's connection too.
@@ -289,6 +298,17 @@ impl Middlebox {
         }
         let answer = send(head, body, requests).await?;
         answer_with(answer, respond).await
+    }
+}
+
+/// Pings the far end. The caller's own pings end at the middlebox, and a machine that has lost its
+/// power resets a connection only when something is sent on it. Without these pings, a call that
+/// has sent all of its request would wait for ever.
+async fn keep_pinging(mut pings: PingPong) -> Infallible {
+    loop {
+        tokio::time::sleep(PING_INTERVAL).await;
+        // A ping fails only with its connection, which reports why.
+        let _ = pings.ping(Ping::opaque()).await;
     }
 }
 
@@ -396,8 +416,24 @@ fn prefixed(message: &impl Message) -> Bytes {
 #[cfg(test)]
 mod tests {
     use huntlog_proto::peer::{AppendEntriesRequest, Beat};
+    use tokio::io::AsyncReadExt as _;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_far_end_of_a_quiet_connection_is_pinged() {
+        // RFC 9113, 6.7: eight bytes long, type 6, no flags, stream 0.
+        const PING_HEADER: [u8; 9] = [0, 0, 8, 6, 0, 0, 0, 0, 0];
+        let (caller, near) = tokio::io::duplex(1 << 10);
+        let (far, mut callee) = tokio::io::duplex(1 << 10);
+        tokio::spawn(Middlebox::default().forward(near, far));
+        let _open = client::handshake(caller).await.expect("a connection");
+
+        let mut arrived = Vec::new();
+        let ended = tokio::time::timeout(2 * PING_INTERVAL, callee.read_to_end(&mut arrived));
+        ended.await.expect_err("the connection stays open");
+        assert!(arrived.windows(9).any(|bytes| bytes == PING_HEADER));
+    }
 
     #[test]
     fn a_cut_drops_only_its_partitions_messages_from_and_to_its_node() {

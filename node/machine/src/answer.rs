@@ -10,6 +10,7 @@ use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCa
 use crate::id::is_ignorable;
 use crate::level::{FIRST_LEVEL, RELEASE_0_3};
 use crate::limits::FOLDED_ANSWER_BYTES_MAX;
+use crate::unicode_17;
 
 /// A hunt's rule for comparing answers.
 ///
@@ -121,8 +122,7 @@ fn fold(answer: &str) -> String {
 /// letters and digits only.
 ///
 /// The conversion to upper case can undo NFKC, so NFKC is applied again. The result
-/// depends on the release's Unicode tables, so it is computed before an answer is logged,
-/// never while the log is applied.
+/// is computed before an answer is logged, never while the log is applied.
 #[must_use]
 pub fn normalise(answer: &str) -> String {
     if answer.is_ascii() {
@@ -134,9 +134,9 @@ pub fn normalise(answer: &str) -> String {
     }
     answer
         .nfkc()
-        .flat_map(char::to_uppercase)
+        .flat_map(unicode_17::to_uppercase)
         .nfkc()
-        .filter(|character| character.is_alphanumeric())
+        .filter(|character| unicode_17::is_alphanumeric(*character))
         .collect()
 }
 
@@ -284,9 +284,7 @@ mod tests {
     }
 
     /// Attempts are logged in the form that [`normalise`] returns, and a retried batch is
-    /// recognised by its logged bytes, so that form must never change. Some of the Unicode
-    /// tables come with the compiler. If this test fails, a new compiler has changed them, and
-    /// the old tables have to be kept.
+    /// recognised by its logged bytes, so that form must never change.
     #[test]
     fn the_first_rule_is_the_same_in_every_build() {
         let forms: String = characters().map(|row| normalise(&row)).collect();

@@ -55,6 +55,7 @@ mod ruling;
 mod sessions;
 mod snapshot;
 mod topics;
+mod unicode_17;
 mod view;
 pub mod workflow;
 

@@ -85,9 +85,10 @@ fn is_plain(id: &str) -> bool {
 /// # Errors
 /// Returns every fault, with the path of its field.
 pub fn settled_batch_command(
-    requested: v1::Batch,
+    mut requested: v1::Batch,
     view: &View,
 ) -> Result<NamedCommand, InvalidRequest> {
+    name_rule_for_new_letters(&mut requested);
     let session = view.session(&requested.session);
     let is_repeated = session.is_some_and(|session| requested.sequence <= session.last_sequence);
     let mut settled = requested.clone();
@@ -105,6 +106,29 @@ pub fn settled_batch_command(
     }
     let command = encode_settled_batch(&settled, &requested);
     named(settled, command.with_acks(&acks))
+}
+
+/// Names case folding in each definition that would get it, and has an answer in which only that
+/// rule finds a letter. The batch as the client sent it is converted too, by the first rule unless it
+/// names another, and would be refused for that answer.
+fn name_rule_for_new_letters(batch: &mut v1::Batch) {
+    for event in batch.events.iter_mut().take(limits::BATCH_EVENTS_MAX) {
+        if let Some(Kind::HuntCreated(created)) = &mut event.kind
+            && let Some(definition) = &mut created.definition
+            && gets_case_folding(definition)
+            && (definition.clues.iter().flat_map(|clue| &clue.answers))
+                .any(|answer| AnswerRule::UpperCase.normalise(answer).is_empty())
+        {
+            definition.answer_rule = AnswerRule::CaseFolding.number();
+        }
+    }
+}
+
+/// If a definition names no answer rule, any hashes in it were computed with the first rule. So it
+/// gets case folding only if there are no hashes.
+fn gets_case_folding(definition: &v1::HuntDefinition) -> bool {
+    let hashed = |clue: &v1::Clue| !clue.answer_hashes.is_empty();
+    definition.answer_rule == 0 && !definition.clues.iter().any(hashed)
 }
 
 /// Checks the sizes of definitions now that their answers are hashed.
@@ -233,10 +257,7 @@ pub(super) fn settle_definition(
     for id in required.flatten() {
         settle_id(id, |_| false);
     }
-    // If the request names no answer rule, any hashes in it were computed with the first rule.
-    // So default to case folding only if there are no hashes.
-    let hashed = |clue: &v1::Clue| !clue.answer_hashes.is_empty();
-    if definition.answer_rule == 0 && !definition.clues.iter().any(hashed) {
+    if gets_case_folding(definition) {
         definition.answer_rule = AnswerRule::CaseFolding.number();
     }
 }

@@ -453,3 +453,26 @@ fn what_hashing_makes_too_large_is_refused() {
     // Each definition is within its own limit, but together they exceed the batch limit.
     assert_eq!(refused(vec![created(500, 79); 5]).path, "batch");
 }
+
+#[test]
+fn an_answer_needs_a_letter_by_the_rule_that_its_hunt_gets() {
+    let mut fed = Fed::new();
+    fed.apply(&encode_raise_level(3));
+    let with_answer = |fed: &Fed, answer: &str| {
+        let mut definition = definition("c");
+        definition.clues[0].answers = vec![answer.to_owned()];
+        fed.settled(fed.batch(1, vec![defined("pier", definition)]))
+    };
+    let refused = with_answer(&fed, "?!").expect_err("no rule finds a letter");
+    assert!(refused.to_string().contains("at least one letter"));
+    // U+A7DD is a letter only for case folding. The second batch is a retry of the first.
+    let results = [(); 2].map(|()| {
+        let named = with_answer(&fed, "\u{a7dd}").expect("it has a letter");
+        fed.apply(&named.command)
+    });
+    use {BatchResult::*, CommandResult::Batch};
+    assert!(
+        matches!(results, [Batch(Applied(_)), Batch(Duplicate(_))]),
+        "{results:?}"
+    );
+}

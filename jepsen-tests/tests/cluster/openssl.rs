@@ -9,6 +9,8 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::disk_faults::is_possible;
+use crate::security::startup::{check_says, prepare_with_files};
+use crate::support::succeed;
 
 /// A script that replaces the certificates of a secured cluster by those that a company might
 /// have: RSA keys, an intermediate CA, and a client with only a common name. The arguments are
@@ -56,14 +58,44 @@ async fn s_client(dir: &Path, address: &str, flags: &str, text: &str) -> String 
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_and_handshakes_of_openssl_are_understood() {
+async fn has_openssl() -> bool {
     let help = Command::new("openssl")
         .args(["req", "-help"])
         .output()
         .await;
     let can_sign = help.is_ok_and(|help| String::from_utf8_lossy(&help.stderr).contains("-CAkey"));
-    if !is_possible((!can_sign).then_some("OpenSSL 3 is not installed")) {
+    is_possible((!can_sign).then_some("OpenSSL 3 is not installed"))
+}
+
+#[tokio::test]
+async fn a_ca_with_an_unsupported_key_is_named_as_the_cause() {
+    const CERTIFY: &str = "
+        req() { openssl req -config /dev/null -x509 -days 9 -nodes \"$@\"; }
+        req -newkey $1 -keyout ca.key -out ca.pem -subj /CN=ca -addext basicConstraints=critical,CA:true
+        req -key node.key -out node.pem -subj /CN=node -CA ca.pem -CAkey ca.key \
+            -addext basicConstraints=CA:false -addext subjectAltName=IP:$2,URI:huntlog:node/1";
+    if !has_openssl().await {
+        return;
+    }
+    for key in ["ec -pkeyopt ec_paramgen_curve:P-521", "rsa-pss"] {
+        let (cluster, _) = prepare_with_files(1, "required");
+        let spec = cluster.nodes()[0].spec();
+        let mut certify = Command::new("sh");
+        certify.args(["-ec", CERTIFY, "certify", key, &spec.ip]);
+        certify.current_dir(&spec.dir);
+        succeed(certify).await;
+        check_says(
+            &cluster,
+            2,
+            &["algorithm that is not supported", "use a CA"],
+        )
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificates_and_handshakes_of_openssl_are_understood() {
+    if !has_openssl().await {
         return;
     }
     let mut cluster = Cluster::prepare(2, "").expect("files");

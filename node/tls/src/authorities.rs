@@ -170,6 +170,12 @@ impl Authorities {
                     expected.to_str()
                 )
             }
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                "is signed with an algorithm that is not supported, such as ECDSA P-521 or an RSA-PSS key; \
+                 use a CA whose key is ECDSA P-256 or P-384, Ed25519, or RSA"
+                    .to_owned()
+            }
             other => format!("cannot be used here ({other}); {issue}"),
         }
     }

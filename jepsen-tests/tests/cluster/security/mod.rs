@@ -12,7 +12,7 @@ mod reload;
 mod rolling;
 mod scopes;
 mod sight;
-mod startup;
+pub(crate) mod startup;
 
 use huntlog_client::{Client, ClientOptions};
 use huntlog_jepsen::{Cluster, Secrets};

@@ -13,14 +13,14 @@ use crate::support::ended;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn edit_file(file: PathBuf, edit: impl FnOnce(String) -> String) {
+pub(super) fn edit_file(file: PathBuf, edit: impl FnOnce(String) -> String) {
     let text = fs::read_to_string(&file).expect("readable");
     fs::write(file, edit(text)).expect("written");
 }
 
 /// Prepares nodes whose configurations name their files, since `check` reads no environment
 /// variables.
-fn prepare_with_files(count: u64, mode: &str) -> (Cluster, Secrets) {
+pub(crate) fn prepare_with_files(count: u64, mode: &str) -> (Cluster, Secrets) {
     let mut cluster = Cluster::prepare(count, "").expect("prepared");
     let secrets = cluster.secure("");
     for node in cluster.nodes() {
@@ -35,7 +35,7 @@ fn prepare_with_files(count: u64, mode: &str) -> (Cluster, Secrets) {
 }
 
 /// Expects `huntlog-node check` of all nodes to exit with `status`, and to say all `parts`.
-async fn check_says(cluster: &Cluster, status: i32, parts: &[&str]) {
+pub(crate) async fn check_says(cluster: &Cluster, status: i32, parts: &[&str]) {
     let mut command = Command::new(binary("huntlog-node").expect("built"));
     let files = cluster.nodes().iter().map(|node| node.spec().config_file());
     let output = command

@@ -219,8 +219,12 @@ const GIVEN_UP_REQUEST_BYTES_MIN: usize = 64;
 /// Flow-control window of one stream on the client port.
 pub const CLIENT_STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 /// Flow-control window of one client connection: the bytes that a client can send before it has
-/// to wait for this node to read them.
+/// to wait for this node to read them. h2 also limits the number of unread frames, and closes a
+/// connection beyond [`SMALL_FRAMES_UNREAD_MIN`] of them if they are very small.
 pub const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+/// The number of unread DATA frames that a client connection can always have. h2 charges each up
+/// to 256 bytes against half of the connection's window, and neither hyper nor tonic can change that.
+pub const SMALL_FRAMES_UNREAD_MIN: usize = CLIENT_CONNECTION_WINDOW_BYTES as usize / 2 / 256;
 /// Silence after which a client is sent a keepalive ping.
 pub const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// Time to answer a keepalive ping before the connection is closed.
@@ -241,6 +245,8 @@ const _: () = assert!(MIB / GIVEN_UP_REQUEST_BYTES_MIN <= RESETS_PENDING_MAX);
 const _: () = assert!(CONNECTION_IDLE_MIN.as_millis() < HANDSHAKE_TIMEOUT.as_millis());
 const _: () = assert!(SUBSCRIBE_PROGRESS_INTERVAL.as_millis() < CONNECTION_SILENT_MIN.as_millis());
 const _: () = assert!(CLIENT_STREAM_WINDOW_BYTES <= CLIENT_CONNECTION_WINDOW_BYTES);
+// A client that keeps to the batches in flight that a stream allows has its connection left open.
+const _: () = assert!(APPEND_STREAM_IN_FLIGHT_BATCHES_MAX < SMALL_FRAMES_UNREAD_MIN);
 const _: () = assert!(REQUEST_DEADLINE_DEFAULT.as_millis() <= REQUEST_DEADLINE_MAX.as_millis());
 
 // --- Certificates, quotas and the audit log ----------------------------------
@@ -630,6 +636,8 @@ const _: () = assert!(2 * DESCRIBED_FILES_MAX * 280 + MIB <= ANSWER_BYTES_MAX);
 
 /// Interval at which the retention is applied.
 pub const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest time for which a leader's retention waits for snapshots on their way to followers.
+pub const RETENTION_DELAY_MAX: Duration = Duration::from_secs(600);
 /// Smallest size limit that the retention accepts: two segments.
 pub const RETENTION_BYTES_MIN: u64 = 128 << 20;
 /// Time after which an unfinished write means that the disk is hung. The node then warns, and a

@@ -27,6 +27,8 @@ pub enum Bug {
     NoReadIndex,
     /// A leader gives read indexes without confirming that it still leads.
     DeposedLeaderReads,
+    /// A response to a request from before a read counts towards the quorum that confirms the read.
+    OldResponseConfirmsRead,
     /// A node answers a stale read before it has caught up to the read's minimum offset.
     MinOffsetIgnored,
     /// A duplicate batch is answered with the current revision instead of the recorded
@@ -114,13 +116,14 @@ pub enum Bug {
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 47] = [
         Self::AcknowledgeBeforeSync,
         Self::NoDedup,
         Self::SnapshotWithoutSessions,
         Self::DedupWipedByRestart,
         Self::NoReadIndex,
         Self::DeposedLeaderReads,
+        Self::OldResponseConfirmsRead,
         Self::MinOffsetIgnored,
         Self::OutcomesNotRecorded,
         Self::FencedEpochAccepted,
@@ -173,6 +176,7 @@ impl Bug {
             Self::DedupWipedByRestart => "dedup-wiped-by-restart",
             Self::NoReadIndex => "no-read-index",
             Self::DeposedLeaderReads => "deposed-leader-reads",
+            Self::OldResponseConfirmsRead => "old-response-confirms-read",
             Self::MinOffsetIgnored => "min-offset-ignored",
             Self::OutcomesNotRecorded => "outcomes-not-recorded",
             Self::FencedEpochAccepted => "fenced-epoch-accepted",

@@ -359,3 +359,26 @@ async fn a_client_that_disconnects_in_mid_stream_goes_on_where_it_was() {
     assert_eq!(acknowledged.len() as u64, BATCHES);
     check_all_nodes(&cluster, &acknowledged).await;
 }
+
+/// Some proxies follow each message with an empty frame. HTTP/2 libraries take many of those for an
+/// attack.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_frame_after_each_request_does_not_end_the_connection() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let address = &cluster.endpoints()[0];
+    let stream = TcpStream::connect(address).await.expect("it listens");
+    stream.set_nodelay(true).expect("set");
+    let (mut sender, connection) = h2::client::handshake(stream).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    for _ in 0..200 {
+        let request = http::Request::post(format!("http://{address}/grpc.health.v1.Health/Check"));
+        let request = request.header("content-type", "application/grpc").body(());
+        sender = sender.ready().await.expect("the connection is open");
+        let sent = sender.send_request(request.expect("a request"), false);
+        let (response, mut body) = sent.expect("sent");
+        for (data, is_last) in [(&[0; 5][..], false), (&[], false), (&[], true)] {
+            body.send_data(data.into(), is_last).expect("sent");
+        }
+        response.await.expect("a response");
+    }
+}

@@ -10,6 +10,7 @@ mod documents;
 mod expansive;
 mod failover;
 mod groups;
+mod held_links;
 mod hostile;
 mod members;
 mod monitoring;

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +18,10 @@ use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use parking_lot::RwLock;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
+use super::contacts::Contacts;
+use super::core_queries::CoreQueries;
 use super::log_store::LogStore;
 use super::members::{Members, MembersChange, ProposeError};
 use super::network::PeerNetwork;
@@ -27,7 +29,9 @@ use super::options::{RaftTimings, raft_options};
 use super::peer_service::PeerRaft;
 use super::peers::Peers;
 use super::proposal::{Proposal, Stopped, stopped};
+use super::snapshot_source::SnapshotSource;
 use super::state_machine::{ApplyObserver, MachineRules, Raft, StateMachine};
+use super::ticks::Ticks;
 use super::types::{
     Ballot, EntryData, MemberNode, Responder, StoredMembership, TypeConfig, ballot, plain_log_id,
     raft_log_id,
@@ -40,8 +44,12 @@ pub struct Group {
     raft: Raft,
     node_id: NodeId,
     peer_raft: PeerRaft,
-    /// Whether [`Self::pace_timers`] has the ticks on.
-    ticks: Arc<AtomicBool>,
+    contacts: Arc<Contacts>,
+    snapshots: Arc<SnapshotSource>,
+    core: CoreQueries,
+    ticks: Ticks,
+    /// Tasks that end with the last handle.
+    _tasks: Arc<JoinSet<()>>,
     /// A channel that closes when the state machine is dropped, after which no more entries are
     /// applied.
     applying: watch::Receiver<()>,
@@ -234,7 +242,7 @@ pub struct Progress {
 pub struct MemberProgress {
     /// The last entry that the member is known to have; `None` if there is none.
     pub matched: Option<LogId>,
-    /// The time since the member last answered; `None` if it never has.
+    /// The age of the newest request that the member has acknowledged; `None` if there is none.
     pub since_contact: Option<Duration>,
 }
 
@@ -257,22 +265,35 @@ impl Group {
             parts.rules,
         );
         let applying = state_machine.watch();
-        let lease = Duration::from_millis(parts.timings.election_max_ms);
+        let source = state_machine.snapshot_source();
+        let contacts = Arc::<Contacts>::default();
+        let network = PeerNetwork {
+            peers: parts.peers.clone(),
+            partition: parts.partition,
+            lease: Duration::from_millis(parts.timings.election_max_ms),
+            contacts: contacts.clone(),
+            snapshots: source.clone(),
+        };
         let term = log.vote().map_or(0, |vote| vote.term);
         let is_paced = parts.peers.coalesces_beats();
         let raft = Raft::new(
             parts.node_id,
             options,
-            PeerNetwork::new(parts.peers.clone(), parts.partition, lease),
+            network,
             LogStore::new(log),
             state_machine,
         )
         .await
         .map_err(|fatal| GroupStartError::Raft(fatal.to_string()))?;
+        source.note_started();
+        let ticks = Ticks::new(raft.clone());
         if is_paced {
             raft.runtime_config().heartbeat(false);
-            raft.runtime_config().tick(false);
+            ticks.set_wanted(false);
         }
+        let core = CoreQueries::new(raft.clone());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(ticks.clone().suspend_while_stalled(core.clone()));
         // Wait for the stored term to appear in the metrics. Until its core has run once, Raft
         // reports term 0, as if the node had forgotten its vote.
         raft.wait(None)
@@ -280,10 +301,20 @@ impl Group {
             .await
             .map_err(|error| GroupStartError::Raft(error.to_string()))?;
         Ok(Self {
-            peer_raft: PeerRaft::new(raft.clone(), snapshots, parts.partition, &parts.peers),
+            peer_raft: PeerRaft::new(
+                raft.clone(),
+                snapshots,
+                parts.partition,
+                &parts.peers,
+                contacts.clone(),
+            ),
             raft,
             node_id: parts.node_id,
-            ticks: Arc::default(),
+            contacts,
+            snapshots: source,
+            core,
+            ticks,
+            _tasks: Arc::new(tasks),
             applying,
         })
     }
@@ -329,8 +360,8 @@ impl Group {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let since_contact = |id: &NodeId| {
-            let acked = metrics.heartbeat.as_ref().and_then(|acked| *acked.get(id)?);
-            acked.map(|at| at.elapsed())
+            let sent = self.contacts.of_node(metrics.vote.leader_id, *id);
+            sent.map(|sent| sent.age())
         };
         // openraft keeps a leader's replication metrics after its core task has ended, so
         // they are valid only while the state is `Leader`.
@@ -369,27 +400,21 @@ impl Group {
         if metrics.membership_config.voter_ids().eq([metrics.id]) {
             return Some(Duration::ZERO);
         }
-        metrics.last_quorum_acked.map(|at| at.elapsed())
+        let membership = metrics.membership_config.membership();
+        let sent = self.contacts.of_quorum(metrics.vote.leader_id, membership);
+        sent.map(|sent| sent.age())
     }
 
     /// Returns the time since this node last heard from a leader; `None` if it has heard
     /// from none since it started, or if an election has begun since then.
     pub async fn leader_contact_age(&self) -> Option<Duration> {
-        let raft = self.raft.clone();
-        // A separate task, so that the answer is received even if the caller is dropped.
-        // Otherwise openraft would log an error.
-        let age = tokio::spawn(async move {
-            let age = raft.with_raft_state(|state| {
-                // An uncommitted vote means that an election is in progress.
-                let led = state.vote_ref().committed;
-                state
-                    .vote_last_modified()
-                    .filter(|_| led)
-                    .map(|at| at.elapsed())
-            });
-            age.await
+        let age = self.core.ask(|state| {
+            // An uncommitted vote means that an election is in progress.
+            let led = state.vote_ref().committed;
+            let heard = state.vote_last_modified().filter(|_| led);
+            heard.map(|at| at.elapsed())
         });
-        age.await.ok()?.ok()?
+        age.await?
     }
 
     /// Proposes an entry in the state machine's encoding. `proposal` always learns the
@@ -402,16 +427,18 @@ impl Group {
         }
     }
 
-    /// Hands leadership to `target`, and does not wait for `target` to take it.
+    /// Hands leadership to `target`, and does not wait for `target` to take it. Does nothing and
+    /// returns `false` if `target` is not a voter, or is being removed. openraft never abandons a
+    /// transfer, so if no other voter remained, this node would never serve again.
     ///
     /// # Errors
     /// When Raft has stopped.
-    pub async fn transfer_leader(&self, target: NodeId) -> Result<(), Stopped> {
-        self.raft
-            .trigger()
-            .transfer_leader(target)
-            .await
-            .map_err(stopped)
+    pub async fn transfer_leader(&self, target: NodeId) -> Result<bool, Stopped> {
+        if !self.state().members().voters_to_be.contains(&target) {
+            return Ok(false);
+        }
+        let begun = self.raft.trigger().transfer_leader(target).await;
+        begun.map(|()| true).map_err(stopped)
     }
 
     /// Drives this group's timers on a node with several groups. Call it every heartbeat interval.
@@ -425,10 +452,8 @@ impl Group {
             // If the Raft core's queue is full, skip this round rather than delay other groups.
             let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
         }
-        let ticks = !leads && !self.peer_raft.took_beat_within(lease / 2);
-        if self.ticks.swap(ticks, Ordering::Relaxed) != ticks {
-            self.raft.runtime_config().tick(ticks);
-        }
+        self.ticks
+            .set_wanted(!leads && !self.peer_raft.took_beat_within(lease / 2));
     }
 
     /// Starts an election now.
@@ -462,11 +487,18 @@ impl Group {
             .await
     }
 
+    /// Returns whether a follower is being sent a snapshot. It needs the entries after that
+    /// snapshot next.
+    pub fn sends_snapshot(&self) -> bool {
+        self.snapshots.has_transfers()
+    }
+
     /// Purges the log through `index`, which a snapshot covers.
     ///
     /// # Errors
     /// When Raft has stopped.
     pub async fn purge(&self, index: u64) -> Result<(), Stopped> {
+        self.snapshots.note_purge(index);
         self.raft
             .trigger()
             .purge_log(index)
@@ -605,6 +637,7 @@ impl Group {
     /// # Errors
     /// When Raft had failed before.
     pub async fn shutdown(&self) -> Result<(), Stopped> {
+        self.core.close().await;
         let ended = self.raft.shutdown().await;
         // Wait for the state machine: after Raft's core has ended it still applies the
         // entries that it was given, and needs the storage for that.

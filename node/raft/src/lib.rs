@@ -5,9 +5,13 @@
 
 mod beats;
 pub mod blocking;
+mod contacts;
+mod core_queries;
 mod dial;
 mod entry;
 mod group;
+#[cfg(test)]
+mod guard_tests;
 mod in_flight;
 pub mod limits;
 mod log_store;
@@ -25,7 +29,9 @@ mod peers;
 mod proposal;
 mod runtime;
 mod snapshot;
+mod snapshot_source;
 mod state_machine;
+mod ticks;
 mod types;
 
 pub use beats::gather_beats;

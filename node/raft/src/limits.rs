@@ -86,6 +86,9 @@ pub const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const SNAPSHOT_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Timeout of one attempt to get the leader's read index.
 pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for which Raft's core may not respond before its ticks are suspended, and the interval
+/// of that check. The shortest ticks take a minute to fill the core's queue.
+pub const CORE_STALL_MAX: Duration = Duration::from_secs(10);
 /// Time for a stopping node to apply the entries that Raft has given to its state machine.
 /// The rest is applied at the next start.
 pub const APPLY_REST_TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
 
 use super::entry::{decode_payload, encode_payload};
-use super::types::{Entry, LogId, TypeConfig, Vote, plain_log_id, raft_log_id};
+use super::types::{Entry, LeaderId, LogId, TypeConfig, Vote, plain_log_id, raft_log_id};
 use crate::limits;
 
 /// One partition's log, as openraft sees it.
@@ -30,7 +30,7 @@ impl LogStore {
     /// Reads the entries of `range` that fit in `max_bytes`, at least one if there is any.
     ///
     /// The range may begin below the log's first index or end above its last one. The
-    /// missing entries are then left out, which openraft's contract allows.
+    /// missing entries are then left out.
     async fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let range = self.contained(range);
         if range.is_empty() {
@@ -125,8 +125,15 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.log.vote().map(vote_from_storage))
     }
 
+    /// Reads the entries of one replication request, which have to begin at `start`. If that entry
+    /// is purged, returns none, because an error would stop the node. openraft then sends a
+    /// heartbeat, and the network ends the stream.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start..end, limits::REPLICATION_BYTES_MAX).await
+        let mut entries = self.read(start..end, limits::REPLICATION_BYTES_MAX).await?;
+        if entries.first().is_some_and(|it| it.log_id.index != start) {
+            entries.clear();
+        }
+        Ok(entries)
     }
 
     /// Returns the last log id of each leader in `range`, from memory. openraft's default
@@ -271,7 +278,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
 fn vote_from_storage(vote: huntlog_storage::Vote) -> Vote {
     Vote {
-        leader_id: openraft::impls::leader_id_adv::LeaderId {
+        leader_id: LeaderId {
             term: vote.term,
             node_id: vote.node_id,
         },

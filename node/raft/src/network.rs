@@ -1,15 +1,17 @@
 //! The leader's and candidate's side of the peer protocol: openraft's network
 //! over tonic.
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::stream::AbortHandle;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_proto::peer;
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
+use huntlog_storage::SnapshotInfo;
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{
@@ -20,16 +22,19 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::contacts::{Contacts, Stamp};
 use super::peer_wire::{
     PeerWireError, append_to_proto, log_id_from_proto, log_id_to_proto, optional_log_id,
     snapshot_meta_to_proto, vote_from_proto, vote_request_to_proto, vote_response_from_proto,
     vote_to_proto,
 };
 use super::snapshot::{Snapshot, SnapshotFile, chunks};
+use super::snapshot_source::SnapshotSource;
 use super::types::{MemberNode, TypeConfig, Vote};
 use crate::limits;
 use crate::peers::{Peers, Purpose};
@@ -37,28 +42,23 @@ use crate::peers::{Peers, Purpose};
 /// openraft's network to the peers of one partition.
 #[derive(Clone)]
 pub(crate) struct PeerNetwork {
-    peers: Arc<Peers>,
-    partition: PartitionId,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) partition: PartitionId,
     /// The leader's lease: the time after a heartbeat within which a follower grants no
     /// vote.
-    lease: Duration,
+    pub(crate) lease: Duration,
+    pub(crate) contacts: Arc<Contacts>,
+    pub(crate) snapshots: Arc<SnapshotSource>,
 }
 
 impl PeerNetwork {
-    /// Creates the network of `partition`, whose followers grant their leader a `lease`.
-    pub(crate) fn new(peers: Arc<Peers>, partition: PartitionId, lease: Duration) -> Self {
-        Self {
-            peers,
-            partition,
-            lease,
-        }
-    }
-
     fn link(&self, target: NodeId, node: &MemberNode, purpose: Purpose) -> PeerLink {
         PeerLink {
             peers: self.peers.clone(),
             partition: self.partition,
             lease: self.lease,
+            contacts: self.contacts.clone(),
+            snapshots: self.snapshots.clone(),
             target,
             node: node.clone(),
             purpose,
@@ -88,6 +88,8 @@ pub(crate) struct PeerLink {
     peers: Arc<Peers>,
     partition: PartitionId,
     lease: Duration,
+    contacts: Arc<Contacts>,
+    snapshots: Arc<SnapshotSource>,
     target: NodeId,
     node: MemberNode,
     purpose: Purpose,
@@ -168,12 +170,35 @@ impl PeerLink {
             .peers
             .beat_stream(self.target, &self.node)
             .map_err(|error| Unreachable::new(&error))?;
+        let sent = self.contacts.stamp(request.vote.leader_id);
         let request = append_to_proto(&request, None, self.partition);
         let call = async { stream.send_beat(request).await.map(tonic::Response::new) };
         let response = self
             .within(RPCTypes::AppendEntries, self.heartbeat_timeout(), call)
             .await?;
-        stream_result_from_proto(response).map_err(|error| malformed(&error).into())
+        self.take_response(sent, response)
+    }
+
+    /// Parses the response to the request of `sent`, and records the contact. A conflict counts
+    /// too: the peer has accepted the leader, though not its entries.
+    fn take_response(
+        &self,
+        sent: Stamp,
+        response: peer::AppendEntriesResponse,
+    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let result = stream_result_from_proto(response).map_err(|error| malformed(&error))?;
+        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+            self.contacts.acknowledge(self.target, sent);
+        }
+        Ok(result)
+    }
+
+    /// Has a refused snapshot checked for damage on this node.
+    async fn check_refused(&self, info: Option<SnapshotInfo>) {
+        let snapshots = self.snapshots.clone();
+        let check = move || info.map(|info| snapshots.check_refused(&info));
+        // If the check panics, the next attempt sends the same snapshot.
+        let _ = crate::blocking::spawn_blocking(check).await;
     }
 
     /// Waits after a failed stream, with exponential backoff. Without this wait, openraft would
@@ -240,12 +265,22 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             // Open a stream. Only its first request has the header.
             let mut client = self.client(self.purpose)?;
             let partition = self.partition;
-            let sent = Arc::new(AtomicU64::new(0));
+            let unanswered = Arc::<Mutex<VecDeque<Stamp>>>::default();
             let mut header = Some(self.header());
+            let (input, abort) = stream::abortable(input);
+            let requests = EndRequests(abort.clone());
             let outgoing = input.map({
-                let sent = sent.clone();
+                let (unanswered, contacts) = (unanswered.clone(), self.contacts.clone());
+                let snapshots = self.snapshots.clone();
                 move |request| {
-                    sent.fetch_add(1, Ordering::Relaxed);
+                    // If the next entry is purged, openraft would fill this stream with empty
+                    // requests for ever. It takes up its next order only when the stream ends.
+                    let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
+                    if request.entries.is_empty() && snapshots.is_purged(next) {
+                        abort.abort();
+                    }
+                    let sent = contacts.stamp(request.vote.leader_id);
+                    unanswered.lock().push_back(sent);
                     append_to_proto(&request, header.take(), partition)
                 }
             });
@@ -264,6 +299,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let incoming = match opened {
                 Ok(incoming) => incoming,
                 Err(error) => {
+                    drop(requests);
                     // Heartbeats need no backoff: they are sent at a fixed interval.
                     if !heartbeat {
                         self.pause(limits::PEER_BACKOFF_DOUBLINGS_MAX).await;
@@ -277,7 +313,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let answers = Answers {
                 link: self,
                 incoming,
-                sent,
+                _requests: requests,
+                unanswered,
                 received: 0,
                 silent: false,
                 due,
@@ -345,13 +382,20 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         let start = peer::InstallSnapshotRequest {
             part: Some(peer::install_snapshot_request::Part::Start(start)),
         };
+        let info = snapshot.snapshot.info().cloned();
         let parts = chunks(snapshot.snapshot).map(|chunk| peer::InstallSnapshotRequest {
             part: Some(peer::install_snapshot_request::Part::Chunk(chunk)),
         });
         let call = client.install_snapshot(stream::once(async { start }).chain(parts));
         let limit = option.hard_ttl();
+        // Retention waits for a transfer, so the attempts to reach a dead peer must not count.
+        let contact = self.contacts.of_node(vote.leader_id, self.target);
+        let is_alive = contact.is_some_and(|sent| sent.age() < limits::PEER_KEEPALIVE_TIMEOUT);
+        let transfer = is_alive.then(|| self.snapshots.begin_transfer());
         let sent = async {
-            match tokio::time::timeout(limit, call).await {
+            let response = tokio::time::timeout(limit, call).await;
+            drop(transfer);
+            match response {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => {
                     let reason = status.message();
@@ -361,6 +405,9 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                         reason,
                         "a snapshot was not taken"
                     );
+                    if matches!(status.code(), Code::DataLoss | Code::Internal) {
+                        self.check_refused(info).await;
+                    }
                     let doublings_max = match status.code() {
                         // The peer's disk is full, or it is receiving another snapshot.
                         Code::ResourceExhausted => limits::PEER_FULL_DOUBLINGS_MAX,
@@ -382,6 +429,9 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             sent = sent => sent.map_err(|error: StreamingError<TypeConfig>| error)?,
         };
         self.failures = 0;
+        if let Some(last) = snapshot.meta.last_log_id {
+            self.snapshots.note_installed(last.index);
+        }
         let vote = vote_from_proto(response.vote).map_err(|error| malformed(&error))?;
         Ok(SnapshotResponse::new(vote))
     }
@@ -432,12 +482,24 @@ fn transfer_refusal(
     })
 }
 
+/// Ends a stream of requests when it is dropped. The transport polls the requests on a task of its
+/// own, also after the call has failed. It would otherwise take requests that are meant for the next
+/// stream, and read entries that are no longer protected from a purge.
+struct EndRequests(AbortHandle);
+
+impl Drop for EndRequests {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
 /// The answers of an append stream.
 struct Answers<'s, S> {
     link: &'s PeerLink,
     incoming: S,
-    /// Requests handed to the transport so far.
-    sent: Arc<AtomicU64>,
+    _requests: EndRequests,
+    /// The requests that were handed to the transport and have no answer yet, oldest first.
+    unanswered: Arc<Mutex<VecDeque<Stamp>>>,
     /// Answers received so far.
     received: u64,
     /// Whether a whole idle period has passed with answers outstanding.
@@ -452,7 +514,7 @@ where
 {
     /// Whether a request still waits for its answer.
     fn is_owing(&self) -> bool {
-        self.sent.load(Ordering::Relaxed) > self.received
+        !self.unanswered.lock().is_empty()
     }
 
     /// Returns the last item of a stream that ends with `status`: an error, unless the peer has
@@ -483,10 +545,11 @@ where
                     }
                     self.received += 1;
                     self.silent = false;
-                    return Some(
-                        stream_result_from_proto(response)
-                            .map_err(|error| malformed(&error).into()),
-                    );
+                    let Some(sent) = self.unanswered.lock().pop_front() else {
+                        let surplus = PeerWireError::Impossible("it answers no request".to_owned());
+                        return Some(Err(malformed(&surplus).into()));
+                    };
+                    return Some(self.link.take_response(sent, response));
                 }
                 // A peer that stops, or refuses a request, can end the stream without a status.
                 Ok(Ok(None)) => return self.end(&Status::unavailable("the stream has ended")),
@@ -546,47 +609,5 @@ pub(super) fn stream_result_from_proto(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{LocalIdentity, Tcp};
-
-    /// Returns whether each result is an answer, for a stream that ends after `answered` answers.
-    async fn results(sent: u64, answered: usize, status: Option<Status>) -> Vec<bool> {
-        let peers = Arc::new(Peers::new(LocalIdentity::default(), Arc::new(Tcp)));
-        let network = PeerNetwork::new(peers, PartitionId(0), Duration::from_secs(1));
-        let answer = peer::AppendEntriesResponse {
-            result: Some(peer::append_entries_response::Result::Matched(
-                Default::default(),
-            )),
-        };
-        let mut answers = Answers {
-            link: &network.link(NodeId(2), &MemberNode::default(), Purpose::Replication),
-            incoming: stream::iter(
-                vec![Ok(answer); answered]
-                    .into_iter()
-                    .chain(status.map(Err)),
-            ),
-            sent: Arc::new(sent.into()),
-            received: 0,
-            silent: false,
-            due: None,
-        };
-        let mut results = Vec::new();
-        while results.last() != Some(&false)
-            && let Some(result) = answers.next().await
-        {
-            results.push(result.is_ok());
-        }
-        results
-    }
-
-    #[tokio::test]
-    async fn a_stream_fails_only_if_it_ends_before_its_answers() {
-        for status in [None, Some(Status::unavailable("connection reset"))] {
-            assert_eq!(results(0, 0, status.clone()).await, [false]);
-            assert_eq!(results(1, 0, status.clone()).await, [false]);
-            assert_eq!(results(3, 2, status.clone()).await, [true, true, false]);
-            assert_eq!(results(2, 2, status).await, [true, true]);
-        }
-    }
-}
+#[path = "network_tests.rs"]
+mod tests;

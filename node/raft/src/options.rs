@@ -52,9 +52,6 @@ pub(crate) fn raft_options(
         snapshot_policy: SnapshotPolicy::Never,
         // The node also purges the log itself, according to its retention settings.
         max_in_snapshot_log_to_keep: u64::MAX,
-        // A follower is sent entries, not a snapshot, as long as the leader
-        // still has the entries.
-        replication_lag_threshold: u64::MAX,
         max_payload_entries: limits::REPLICATION_ENTRIES_MAX,
         max_append_entries: Some(limits::REPLICATION_ENTRIES_MAX),
         // The timeout of a whole snapshot transfer. A stalled transfer fails much earlier.
@@ -84,7 +81,6 @@ mod tests {
         assert_eq!(options.heartbeat_min_interval, Some(0));
         assert_eq!(options.snapshot_policy, SnapshotPolicy::Never);
         assert_eq!(options.max_in_snapshot_log_to_keep, u64::MAX);
-        assert_eq!(options.replication_lag_threshold, u64::MAX);
         assert_ne!(options.allow_log_reversion, Some(true));
     }
 }

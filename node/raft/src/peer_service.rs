@@ -5,21 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::peer;
-use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderError, TransferLeaderRequest,
 };
+use openraft::{ReadPolicy, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
+use super::contacts::Contacts;
 use super::in_flight::{InFlight, Intake};
 use super::peer_wire::{
     PeerWireError, append_from_proto, log_id_to_proto, optional_log_id, snapshot_from_proto,
@@ -27,7 +28,7 @@ use super::peer_wire::{
 };
 use super::snapshot::{Snapshot, SnapshotReception};
 use super::state_machine::Raft;
-use super::types::{Ballot, Entry, LogId, Payload, TypeConfig, Vote, ballot};
+use super::types::{Ballot, Entry, LeaderId, LogId, Payload, TypeConfig, Vote, ballot};
 use crate::limits;
 
 /// The handler of the peers' requests to one partition's Raft group.
@@ -36,8 +37,10 @@ pub struct PeerRaft {
     raft: Raft,
     snapshots: huntlog_storage::SnapshotStore,
     partition: PartitionId,
+    contacts: Arc<Contacts>,
     intake: Intake,
-    /// A single permit, which limits this group to one incoming snapshot, in transfer or queued.
+    /// A single permit, which limits this group to one incoming snapshot: queued, in transfer, or
+    /// being installed.
     installs: Arc<Semaphore>,
     /// The connection on which the leader was last heard; `None` before the first contact.
     /// Other tasks watch it to learn when it closes.
@@ -70,16 +73,18 @@ impl LeaderConnection {
 
 impl PeerRaft {
     /// Serves `raft`, receiving snapshots into `snapshots`.
-    pub fn new(
+    pub(crate) fn new(
         raft: Raft,
         snapshots: huntlog_storage::SnapshotStore,
         partition: PartitionId,
         peers: &crate::Peers,
+        contacts: Arc<Contacts>,
     ) -> Self {
         Self {
             raft,
             snapshots,
             partition,
+            contacts,
             intake: peers.intake.clone(),
             installs: Arc::new(Semaphore::new(1)),
             leader: watch::Sender::new(None),
@@ -269,20 +274,20 @@ impl PeerRaft {
     pub async fn install_snapshot(
         &self,
         start: peer::SnapshotStart,
-        mut parts: Streaming<peer::InstallSnapshotRequest>,
+        mut parts: impl Stream<Item = Result<peer::InstallSnapshotRequest, Status>> + Unpin,
     ) -> Result<peer::InstallSnapshotResponse, Status> {
-        let _place = self.installs.try_acquire().map_err(|_| {
+        let place = self.installs.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted("another snapshot is being received; retry later")
         })?;
         let (meta, vote) = snapshot_from_proto(start.meta, start.vote).map_err(invalid)?;
         self.check_term(&vote)?;
         // Snapshots of different groups wait their turn, and flow control pauses their senders. If
         // they were refused instead, this node would sit idle while the senders back off.
-        let _turn = self.intake.installs.acquire().await;
+        let turn = self.intake.installs.clone().acquire_owned().await;
         let mut reception =
             SnapshotReception::start(&self.snapshots, self.partition, start.size_bytes)?;
         loop {
-            let message = tokio::time::timeout(limits::SNAPSHOT_IDLE_TIMEOUT, parts.message())
+            let message = tokio::time::timeout(limits::SNAPSHOT_IDLE_TIMEOUT, parts.try_next())
                 .await
                 .map_err(|_| Status::deadline_exceeded("the snapshot's sender went silent"))??;
             let Some(message) = message else { break };
@@ -294,13 +299,43 @@ impl PeerRaft {
             }
         }
         let snapshot = reception.finish(&meta)?;
-        let response = self
-            .raft
-            .install_full_snapshot(vote, Snapshot { meta, snapshot })
-            .await
-            .map_err(|error| stopped(&error))?;
+        // The permits are held until the installation ends, even if the caller goes away: openraft
+        // can panic if it gets a snapshot while it installs another.
+        let this = self.clone();
+        let installed = tokio::spawn(async move {
+            let _permits = (place, turn);
+            this.install(vote, Snapshot { meta, snapshot }).await
+        });
+        let vote = installed.await.map_err(|error| stopped(&error))??;
         Ok(peer::InstallSnapshotResponse {
-            vote: Some(vote_to_proto(&response.vote)),
+            vote: Some(vote_to_proto(&vote)),
+        })
+    }
+
+    /// Installs a snapshot, unless the log already has what it covers. Returns this node's vote
+    /// once the snapshot or those entries are on disk.
+    async fn install(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, Status> {
+        let covered = snapshot.meta.last_log_id;
+        let heartbeat = async || {
+            let request = AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: covered,
+            };
+            let response = self.raft.append_entries(request).await;
+            response.map_err(|error| stopped(&error))
+        };
+        // Announce that the covered entries are committed. If the log has them, openraft then
+        // ignores the snapshot; installing it would stall apply until the next new entry.
+        heartbeat().await?;
+        let response = self.raft.install_full_snapshot(vote, snapshot).await;
+        let response = response.map_err(|error| stopped(&error))?;
+        // openraft ignores a snapshot without waiting for the log's sync, but answers a heartbeat
+        // only after it.
+        Ok(match heartbeat().await? {
+            AppendEntriesResponse::HigherVote(higher) => higher,
+            _ => response.vote,
         })
     }
 
@@ -344,7 +379,7 @@ impl PeerRaft {
 
     /// Returns the read index, if this node leads: the log id that a replica has to apply
     /// before it answers a linearizable read. A quorum first confirms that this node still
-    /// leads.
+    /// leads, by acknowledging requests that were sent after this call began.
     ///
     /// # Errors
     /// UNAVAILABLE when this node does not lead or reaches no quorum.
@@ -356,15 +391,47 @@ impl PeerRaft {
                 read_log_id: Some(log_id_to_proto(&applied)),
             });
         }
-        let limit = limits::READ_INDEX_TIMEOUT;
-        let linearizer =
-            tokio::time::timeout(limit, self.raft.get_read_linearizer(ReadPolicy::ReadIndex))
-                .await
-                .map_err(|_| Status::unavailable("no quorum confirmed this leader in time; retry"))?
+        let arrival = self.contacts.next_sequence();
+        let confirmed = async {
+            // This sends the heartbeats, and usually returns only after a quorum has answered them.
+            let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+            let linearizer = linearizer
                 .map_err(|error| Status::unavailable(format!("no read index: {error}; retry")))?;
-        Ok(peer::ReadIndexResponse {
-            read_log_id: Some(log_id_to_proto(linearizer.read_log_id().log_id())),
-        })
+            let read_log_id = linearizer.read_log_id().log_id();
+            if !is_planted(Bug::OldResponseConfirmsRead) {
+                self.await_quorum(read_log_id.leader_id, arrival).await?;
+            }
+            Ok(peer::ReadIndexResponse {
+                read_log_id: Some(log_id_to_proto(read_log_id)),
+            })
+        };
+        tokio::time::timeout(limits::READ_INDEX_TIMEOUT, confirmed)
+            .await
+            .map_err(|_| Status::unavailable("no quorum confirmed this leader in time; retry"))?
+    }
+
+    /// Waits until a quorum has acknowledged requests that `leader` sent after `arrival`.
+    async fn await_quorum(&self, leader: LeaderId, arrival: u64) -> Result<(), Status> {
+        let mut servers = self.raft.server_metrics();
+        loop {
+            let acknowledged = self.contacts.changed();
+            let server = servers.borrow_and_update().clone();
+            if server.vote.leader_id > leader {
+                return Err(Status::unavailable("this leader was deposed; retry"));
+            }
+            // A node that no longer leads may already have its successor's membership.
+            let leads = server.state == ServerState::Leader && server.vote.leader_id == leader;
+            let membership = server.membership_config.membership();
+            let quorum = self.contacts.of_quorum(leader, membership);
+            if leads && quorum.is_some_and(|sent| sent.is_after(arrival)) {
+                return Ok(());
+            }
+            tokio::select! {
+                biased;
+                changed = servers.changed() => changed.map_err(|error| stopped(&error))?,
+                () = acknowledged => {}
+            }
+        }
     }
 }
 

@@ -6,12 +6,13 @@
 use bytes::Bytes;
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_proto::peer;
-use openraft::impls::leader_id_adv::LeaderId;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 
 use super::entry::{EntryFormatError, decode_payload, encode_payload};
 use super::membership_wire::{InvalidMembership, membership_from_proto, membership_to_proto};
-use super::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use super::types::{
+    Entry, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+};
 use crate::limits;
 
 /// The error of a peer's message that lacks something or says something impossible.
@@ -59,9 +60,7 @@ pub(super) fn optional_log_id(id: Option<peer::LogId>) -> Result<Option<LogId>, 
     id.map(log_id_from_proto).transpose()
 }
 
-fn leader_id_from_proto(
-    id: Option<peer::LeaderId>,
-) -> Result<LeaderId<u64, NodeId>, PeerWireError> {
+fn leader_id_from_proto(id: Option<peer::LeaderId>) -> Result<LeaderId, PeerWireError> {
     let id = id.ok_or(PeerWireError::Missing("leader_id"))?;
     Ok(LeaderId {
         term: possible("term", id.term)?,
@@ -128,27 +127,37 @@ pub(super) fn append_to_proto(
         vote: Some(vote_to_proto(&request.vote)),
         prev_log_id: request.prev_log_id.as_ref().map(log_id_to_proto),
         entries: request.entries.iter().map(entry_to_proto).collect(),
-        leader_commit: request.leader_commit.as_ref().map(log_id_to_proto),
+        leader_commit: own_commit(request.leader_commit, &request.vote)
+            .as_ref()
+            .map(log_id_to_proto),
     }
 }
 
 pub(super) fn append_from_proto(
     request: peer::AppendEntriesRequest,
 ) -> Result<AppendEntriesRequest<TypeConfig>, PeerWireError> {
+    let vote = vote_from_proto(request.vote)?;
     let request = AppendEntriesRequest {
-        vote: vote_from_proto(request.vote)?,
+        vote,
         prev_log_id: optional_log_id(request.prev_log_id)?,
         entries: request
             .entries
             .into_iter()
             .map(entry_from_proto)
             .collect::<Result<_, _>>()?,
-        leader_commit: optional_log_id(request.leader_commit)?,
+        leader_commit: own_commit(optional_log_id(request.leader_commit)?, &vote),
     };
     of_a_leader(&request.vote)?;
     let ids = request.entries.iter().map(|entry: &Entry| entry.log_id);
     in_sequence(request.prev_log_id, ids, &request.vote)?;
     Ok(request)
+}
+
+/// Drops a commit index of a later leader than `vote`. openraft can put one into the request of a
+/// deposed leader, and a follower of that leader would then apply entries that were never
+/// committed. Receivers drop it too, because earlier releases send it.
+fn own_commit(commit: Option<LogId>, vote: &Vote) -> Option<LogId> {
+    commit.filter(|commit| commit.leader_id <= vote.leader_id)
 }
 
 /// Checks that `vote` is an elected leader's: only a leader sends entries and snapshots.

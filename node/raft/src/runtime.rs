@@ -12,7 +12,7 @@ use crate::limits;
 /// nodes would never elect a leader. With this runtime a late vote still counts, unless its
 /// election is over. Requests that are never answered time out in `PeerNetwork`.
 #[derive(Debug)]
-pub struct Runtime(TokioRuntime);
+pub(crate) struct Runtime(TokioRuntime);
 
 impl AsyncRuntime for Runtime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;

@@ -24,7 +24,7 @@ use crate::limits;
 pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
 /// The file of a snapshot.
-pub struct SnapshotFile {
+pub(crate) struct SnapshotFile {
     store: SnapshotStore,
     state: State,
 }
@@ -45,8 +45,16 @@ impl SnapshotFile {
         }
     }
 
+    /// Returns the file's place in the catalogue; `None` for a received file.
+    pub(super) fn info(&self) -> Option<&SnapshotInfo> {
+        match &self.state {
+            State::Kept(info) => Some(info),
+            State::Received(_) => None,
+        }
+    }
+
     /// Returns the size of the file.
-    pub fn size_bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         match &self.state {
             State::Kept(info) => info.size_bytes,
             State::Received(received) => received.size_bytes(),

@@ -22,7 +22,8 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use super::snapshot::{Snapshot, SnapshotFile, SnapshotLevel, decode_meta, encode_meta};
+use super::snapshot::{Snapshot, SnapshotFile, SnapshotLevel, encode_meta};
+use super::snapshot_source::{KeptSnapshot, SnapshotSource};
 use super::types::{
     Entry, EntryData, LogId as RaftLogId, Payload, Response, SnapshotMeta, StoredMembership,
     TypeConfig, plain_log_id, raft_log_id,
@@ -124,7 +125,7 @@ impl MachineRules {
 }
 
 /// One partition's replicated state.
-pub struct StateMachine {
+pub(crate) struct StateMachine {
     machine: Arc<RwLock<Machine>>,
     membership: Arc<Mutex<StoredMembership>>,
     storage: Storage,
@@ -132,7 +133,9 @@ pub struct StateMachine {
     snapshots: SnapshotStore,
     observer: Arc<dyn ApplyObserver>,
     rules: MachineRules,
-    newest: Arc<Mutex<Option<KeptSnapshot>>>,
+    source: Arc<SnapshotSource>,
+    /// The snapshot that was last built or handed to openraft.
+    last_known: Arc<Mutex<Option<KeptSnapshot>>>,
     /// The sender behind [`Self::watch`]. Dropping it tells the receivers that the state
     /// machine is gone.
     running: watch::Sender<()>,
@@ -140,13 +143,10 @@ pub struct StateMachine {
     step_bytes: usize,
 }
 
-/// A snapshot in the catalogue, with openraft's metadata.
-type KeptSnapshot = (SnapshotMeta, SnapshotInfo);
-
 impl StateMachine {
     /// Creates a state machine that applies entries to `machine`, an empty one created with
     /// `rules`. The derived records are stored beside the log of `partition`.
-    pub fn new(
+    pub(crate) fn new(
         machine: Arc<RwLock<Machine>>,
         partition: PartitionId,
         storage: Storage,
@@ -159,9 +159,13 @@ impl StateMachine {
             membership: Arc::default(),
             log: storage.partition(partition),
             snapshots: storage.snapshots(),
+            source: Arc::new(SnapshotSource::new(
+                storage.partition(partition),
+                storage.snapshots(),
+            )),
             storage,
             observer,
-            newest: Arc::default(),
+            last_known: Arc::default(),
             running: watch::Sender::default(),
             step_bytes: 0,
         }
@@ -171,6 +175,10 @@ impl StateMachine {
     /// then the state machine can still apply entries.
     pub(super) fn watch(&self) -> watch::Receiver<()> {
         self.running.subscribe()
+    }
+
+    pub(super) fn snapshot_source(&self) -> Arc<SnapshotSource> {
+        self.source.clone()
     }
 
     fn apply_entry(&self, entry: Entry) -> io::Result<Option<Applied>> {
@@ -310,7 +318,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             partition: self.log.id(),
             snapshots: self.snapshots.clone(),
             observer: self.observer.clone(),
-            newest: self.newest.clone(),
+            last_known: self.last_known.clone(),
             needed: true,
         }
     }
@@ -362,20 +370,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Returns the newest snapshot. If the look-up fails, returns the last known snapshot
-    /// without checking its file, because an error would stop the node. An unreadable file only
-    /// cuts the transfer to the follower short, and openraft retries the transfer.
+    /// Returns the snapshot that [`SnapshotSource`] chooses. If the look-up fails, returns the last
+    /// known snapshot without checking its file, because an error would stop the node. An unreadable
+    /// file only cuts the transfer to the follower short, and openraft retries the transfer.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let snapshots = self.snapshots.clone();
+        let source = self.source.clone();
         let partition = self.log.id();
-        let found = crate::blocking::spawn_blocking(move || newest(&snapshots, partition))
+        let found = crate::blocking::spawn_blocking(move || source.current())
             .await
             .map_err(io::Error::other)?;
-        let mut known = self.newest.lock();
+        let mut known = self.last_known.lock();
         match found {
             Ok(found) => *known = found,
             Err(error) if known.is_some() => {
-                tracing::warn!(partition = partition.0, %error, "the newest snapshot cannot be read now");
+                tracing::warn!(partition = partition.0, %error, "the snapshot for a follower cannot be read now");
             }
             Err(error) => return Err(error),
         }
@@ -386,32 +394,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Returns the newest snapshot that is not damaged. Damaged ones are logged and set aside.
-fn newest(snapshots: &SnapshotStore, partition: PartitionId) -> io::Result<Option<KeptSnapshot>> {
-    while let Some(info) = snapshots.newest(partition) {
-        match snapshots.open(&info) {
-            Ok(reader) => return Ok(Some((decode_meta(reader.meta())?, info))),
-            Err(error @ huntlog_storage::SnapshotError::Damaged { .. }) => {
-                tracing::error!(%error, "a snapshot is damaged and set aside; the one before it is used");
-                if let Err(error) = snapshots.set_aside(&info) {
-                    tracing::warn!(%error, "it keeps its name until the next start");
-                }
-            }
-            Err(error) => return Err(io::Error::other(error)),
-        }
-    }
-    Ok(None)
-}
-
 /// A builder that writes the state as it was when the builder was created. Meanwhile
 /// entries are still applied.
-pub struct Builder {
+pub(crate) struct Builder {
     meta: SnapshotMeta,
     view: Option<View>,
     partition: PartitionId,
     snapshots: SnapshotStore,
     observer: Arc<dyn ApplyObserver>,
-    newest: Arc<Mutex<Option<KeptSnapshot>>>,
+    last_known: Arc<Mutex<Option<KeptSnapshot>>>,
     /// Whether Raft cannot start without the snapshot.
     needed: bool,
 }
@@ -440,7 +431,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             }
             written => {
                 let written = written?;
-                *self.newest.lock() = Some(written.clone());
+                *self.last_known.lock() = Some(written.clone());
                 written
             }
         };

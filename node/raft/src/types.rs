@@ -5,7 +5,6 @@ use std::fmt;
 
 use bytes::Bytes;
 use huntlog_ids::NodeId;
-use openraft::impls::leader_id_adv::LeaderId;
 use openraft::vote::RaftLeaderId;
 
 /// A node as every member knows it: its identity and its addresses.
@@ -34,7 +33,7 @@ pub fn retired_ids<'a>(nodes: impl IntoIterator<Item = &'a MemberNode>) -> BTree
 
 /// A normal entry's payload, in the machine's encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EntryData(pub Bytes);
+pub(crate) struct EntryData(pub Bytes);
 
 impl fmt::Display for EntryData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -44,11 +43,11 @@ impl fmt::Display for EntryData {
 
 /// The machine's answer to an applied entry; `None` for Raft's own entries.
 #[derive(Debug, Clone)]
-pub struct Response(pub Option<huntlog_machine::Applied>);
+pub(crate) struct Response(pub Option<huntlog_machine::Applied>);
 
 /// The types huntlog runs openraft with.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TypeConfig;
+pub(crate) struct TypeConfig;
 
 impl openraft::RaftTypeConfig for TypeConfig {
     type D = EntryData;
@@ -56,7 +55,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type NodeId = NodeId;
     type Node = MemberNode;
     type Term = u64;
-    type LeaderId = LeaderId<u64, NodeId>;
+    type LeaderId = LeaderId;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
     type Payload = openraft::EntryPayload<EntryData, NodeId, MemberNode>;
     type Entry = openraft::impls::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
@@ -76,7 +75,7 @@ pub(crate) trait Waiting<T>: Send {
 
 /// A responder that calls its receiver on the task that produces the answer, so that no
 /// other task has to be woken.
-pub struct Responder<T>(Option<Box<dyn Waiting<T>>>);
+pub(crate) struct Responder<T>(Option<Box<dyn Waiting<T>>>);
 
 impl<T> Responder<T> {
     pub(super) fn new(waiting: impl Waiting<T> + 'static) -> Self {
@@ -108,6 +107,8 @@ impl<T> Drop for Responder<T> {
     }
 }
 
+/// One leadership: a term, and the node that leads in it.
+pub(super) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 /// The leader that proposed an entry, and the entry's index.
 pub(super) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 /// A vote; see [`Ballot`].

@@ -23,6 +23,7 @@ mod distance;
 mod levels;
 mod members;
 mod partitions;
+mod replacement;
 mod retention;
 mod riding;
 mod routing;

@@ -7,9 +7,9 @@ use crate::config::NodeConfig;
 use crate::host::HostStorageError;
 
 const PARTITIONS: u32 = 4;
-const SEGMENT_BYTES: u64 = 4096;
+pub(super) const SEGMENT_BYTES: u64 = 4096;
 
-struct SmallSegments;
+pub(super) struct SmallSegments;
 
 impl Host for SmallSegments {
     fn open_storage(

@@ -14,16 +14,16 @@ use super::*;
 use crate::partition::AdminError;
 use crate::telemetry::Condition;
 
-const HUNT: &str = "h";
+pub(super) const HUNT: &str = "h";
 
 /// Producer of batches of position reports.
-struct Producer {
+pub(super) struct Producer {
     epoch: u64,
     sequence: u64,
 }
 
 impl Producer {
-    async fn open(nodes: &Nodes) -> Self {
+    pub(super) async fn open(nodes: &Nodes) -> Self {
         let opened = nodes.write(opening("s")).await.expect("it is committed");
         let CommandResult::SessionOpened { epoch, .. } = opened else {
             panic!("{opened:?}");
@@ -73,7 +73,7 @@ impl Producer {
         assert!(outcome.iter().all(accepted), "{outcome:?}");
     }
 
-    async fn reports(&mut self, nodes: &Nodes, batches: usize, payload_bytes: usize) {
+    pub(super) async fn reports(&mut self, nodes: &Nodes, batches: usize, payload_bytes: usize) {
         for _ in 0..batches {
             let kind = EventKind::Custom {
                 type_name: "position".to_owned(),
@@ -331,17 +331,21 @@ async fn retention_gives_up_the_oldest_segments() {
     nodes.stop_all().await;
 }
 
-/// Flips a bit in the middle of the newest snapshot of `id`, which must be stopped.
+/// Damages the newest snapshot of `id`, which must be stopped.
 fn damage_newest_snapshot(nodes: &Nodes, id: NodeId) {
     let dir = nodes.dir.path().join(format!("node{id}/data/snapshots"));
     let entries = std::fs::read_dir(dir).expect("there are snapshots");
     let paths = entries.map(|entry| entry.expect("readable").path());
     let snapshots = paths.filter(|path| path.extension().is_some_and(|e| e == "snapshot"));
-    let newest = snapshots.max().expect("there is one");
-    let mut bytes = std::fs::read(&newest).expect("readable");
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    std::fs::write(&newest, bytes).expect("written");
+    damage_snapshot(&snapshots.max().expect("there is one"));
+}
+
+/// Flips a bit in the state of a snapshot, which comes after its header.
+pub(super) fn damage_snapshot(file: &std::path::Path) {
+    let mut bytes = std::fs::read(file).expect("readable");
+    let within = bytes.len() * 3 / 4;
+    bytes[within] ^= 1;
+    std::fs::write(file, bytes).expect("written");
 }
 
 /// The node still has the purged entries as history, so it rebuilds the lost snapshot by

@@ -6,8 +6,8 @@
 //! lost: every later state can be derived from the base.
 //!
 //! The base and the newest snapshot are verified before anything is deleted. First openraft's
-//! log is purged through the base: a follower that needs earlier entries then receives a
-//! snapshot. Then readers lose access to the same entries. Last, storage deletes the segments
+//! log is purged through the base: a follower that needs earlier entries then receives the
+//! base. Then readers lose access to the same entries. Last, storage deletes the segments
 //! that hold nothing else.
 //!
 //! Partitions share the segments, and a quiet partition must not pin segments that the others have
@@ -21,6 +21,7 @@ use std::time::Duration;
 use huntlog_machine::{EntryRef, RecordHeader};
 use huntlog_storage::{ClosedSegment, PartitionLog, SnapshotInfo, SnapshotStore};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::rederive;
 use super::snapshots::snapshot_through;
@@ -106,9 +107,10 @@ impl Keeper {
         let partition = self.replica.log().id().0;
         let mut rounds = tokio::time::interval(limits::RETENTION_CHECK_INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut delay = TransferDelay::new();
         loop {
             rounds.tick().await;
-            match self.round().await {
+            match self.round(&mut delay).await {
                 Ok(()) => attempts.note_success(),
                 Err(RoundError::Unreadable(error)) => {
                     tracing::warn!(partition, %error, "the snapshots that history is to rest on cannot be read or copied; nothing is given up for now");
@@ -123,7 +125,10 @@ impl Keeper {
         }
     }
 
-    async fn round(&self) -> Result<(), RoundError> {
+    async fn round(&self, delay: &mut TransferDelay) -> Result<(), RoundError> {
+        if delay.applies(self.group.sends_snapshot()) {
+            return Ok(());
+        }
         let log = self.replica.log();
         let Some(kept_start) = log.history().first().map(|range| range.start) else {
             return Ok(());
@@ -151,7 +156,9 @@ impl Keeper {
                         info.log_id.index == base || Some(&info.log_id.index) == indexes.last()
                     })
                     .collect();
-                if self.all_whole(resting_on).await? {
+                // A transfer may begin while the snapshots are verified.
+                if self.all_whole(resting_on).await? && !delay.applies(self.group.sends_snapshot())
+                {
                     self.give_up(base).await?;
                 }
                 Ok(())
@@ -284,6 +291,28 @@ impl Keeper {
     }
 }
 
+/// The wait for followers that are being sent the base. They need the entries after it next.
+struct TransferDelay {
+    last_without_transfer: Instant,
+}
+
+impl TransferDelay {
+    fn new() -> Self {
+        Self {
+            last_without_transfer: Instant::now(),
+        }
+    }
+
+    /// Returns whether to delete nothing now. The wait is limited, or a stalled follower could fill
+    /// this node's disk.
+    fn applies(&mut self, has_transfer: bool) -> bool {
+        if !has_transfer {
+            *self = Self::new();
+        }
+        has_transfer && self.last_without_transfer.elapsed() < limits::RETENTION_DELAY_MAX
+    }
+}
+
 /// The reason why a round of the retention did not finish.
 #[derive(Debug)]
 enum RoundError {
@@ -377,6 +406,16 @@ mod tests {
             max_bytes,
         };
         retention.last_to_go(&segments(), 50, 60_000, |index| Some(index * 1_000))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_delays_the_retention_for_a_limited_time() {
+        let mut delay = TransferDelay::new();
+        assert!(delay.applies(true));
+        tokio::time::advance(limits::RETENTION_DELAY_MAX).await;
+        assert!(!delay.applies(true));
+        assert!(!delay.applies(false));
+        assert!(delay.applies(true), "the next transfer has its own time");
     }
 
     #[test]

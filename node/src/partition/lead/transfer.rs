@@ -20,7 +20,7 @@ impl Lead {
     /// When this node does not lead, or `successors` contains no other voter. Also when the
     /// wrong node takes over, or no node does within [`limits::LEADER_TRANSFER_TIMEOUT`].
     pub async fn transfer(&self, successors: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
-        let voters = self.group.state().voters();
+        let voters = self.group.state().members().voters_to_be;
         let successors = successors.intersection(&voters).copied().collect();
         let target = self.successor(&successors)?;
         self.hand_to(target).await
@@ -32,7 +32,7 @@ impl Lead {
     /// # Errors
     /// As [`Self::transfer`].
     pub async fn give_up(&self) -> Result<NodeId, AdminError> {
-        let target = self.successor(&self.group.state().voters())?;
+        let target = self.successor(&self.group.state().members().voters_to_be)?;
         self.hand_to(target).await
     }
 
@@ -134,7 +134,9 @@ impl Lead {
                 "appends in flight take long; another node may be elected instead of the one named"
             );
         }
-        self.group.transfer_leader(target).await?;
+        if !self.group.transfer_leader(target).await? {
+            return Err(AdminError::NoOtherVoter);
+        }
         let limit = limits::LEADER_TRANSFER_TIMEOUT;
         // Also stop waiting if this node itself is re-elected in a later term.
         let changed = group.wait_for(|state| {

@@ -30,6 +30,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const EXIT_PATIENCE: Duration = Duration::from_secs(2);
 
 fn main() -> ExitStatus {
+    #[cfg(feature = "planted-bugs")]
+    if let Ok(name) = std::env::var("JEPSEN_BUG") {
+        let bug = name.parse().unwrap_or_else(|error| panic!("{error}"));
+        huntlog_planted::plant(bug).expect("it is the first");
+    }
     match Cli::parse().command {
         Command::Check(arguments) => check(&arguments),
         Command::Inspect(arguments) => inspect(&arguments),

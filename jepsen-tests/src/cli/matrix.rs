@@ -18,13 +18,14 @@ use crate::run::{
 };
 
 /// The nemeses, one for each row of the table. A mix of faults takes a single row.
-const NEMESES: [Nemesis; 17] = [
+const NEMESES: [Nemesis; 18] = [
     Nemesis::Mix(Mix::None),
     Nemesis::Mix(Mix::Kill),
     Nemesis::Mix(Mix::Pause),
     Nemesis::Mix(Mix::Partition),
     Nemesis::One(Fault::PacketLoss),
     Nemesis::One(Fault::Delay),
+    Nemesis::One(Fault::HeldLinks),
     Nemesis::One(Fault::ClockJump),
     Nemesis::One(Fault::PowerCut),
     Nemesis::One(Fault::DiskFull),

@@ -66,6 +66,9 @@ pub enum Fault {
     PacketLoss,
     /// Connections between nodes get latency and jitter.
     Delay,
+    /// The leader's connections hold their bytes for longer than an election, and then deliver
+    /// them, each at its own time. A client keeps reading from that node.
+    HeldLinks,
     /// A node's wall clock jumps, by up to an hour either way.
     ClockJump,
     /// The power of some nodes is cut, and their unsynced data is gone.
@@ -183,7 +186,9 @@ impl Fault {
             Self::PacketLoss => {
                 !of_the_bridge && !matches!(other, Self::RollingRestart | Self::Emptied)
             }
-            Self::Delay | Self::ClockJump => other != self,
+            // Both faults of the links count the pieces that they have delayed.
+            Self::Delay => other != self && other != Self::HeldLinks,
+            Self::ClockJump => other != self,
             // `DiskSlow` uses strace. `other` must not end the process, because strace would exit
             // too. Nor may `other` use strace, because only one strace can be attached.
             Self::DiskSlow => {
@@ -210,6 +215,7 @@ impl Fault {
             | Self::PartitionBridge
             | Self::PacketLoss
             | Self::OnePartitionQuorum
+            | Self::HeldLinks
             | Self::Delay => &[Requirement::Namespaces],
             Self::PowerCut | Self::PowerCutAll | Self::DiskFull => &[Requirement::LoopDisks],
             Self::DiskSlow | Self::DiskFailing => &[Requirement::Strace],
@@ -225,6 +231,8 @@ impl Fault {
         match self {
             Self::KillMajority | Self::KillAll | Self::PowerCut | Self::PowerCutAll => 200..2_000,
             Self::Transfer => 100..1_000,
+            // The fault follows a schedule of its own, which takes at most this long.
+            Self::HeldLinks => 2_600..2_601,
             Self::PacketLoss
             | Self::Delay
             | Self::DiskSlow

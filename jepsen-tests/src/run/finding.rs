@@ -24,6 +24,8 @@ pub enum Finding {
     /// A refusal lacks the information that its client needs (I10), or an answer breaks
     /// the contract.
     Answer(String),
+    /// A linearizable read has missed an acknowledged write (I6), as the text says.
+    StaleRead(String),
     /// A durable group has broken one of I16 to I20, which the text names.
     Group(String),
     /// The harness failed.
@@ -39,7 +41,7 @@ impl fmt::Display for Finding {
             Self::Ended(what) => write!(f, "ended by itself: {what}"),
             Self::Accepted(what) => write!(f, "I12 loud: {what}"),
             Self::Answer(what) => write!(f, "an answer: {what}"),
-            Self::Group(what) => f.write_str(what),
+            Self::StaleRead(what) | Self::Group(what) => f.write_str(what),
             Self::Harness(what) => write!(f, "the harness: {what}"),
         }
     }

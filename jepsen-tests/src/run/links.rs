@@ -1,9 +1,9 @@
 //! Relayed connections between the nodes. Every connection from one node to another goes through
-//! the harness, which delays the bytes, because the kernel of a test machine may be unable to delay
+//! the harness, which delays or holds the bytes, because the kernel of a test machine may be unable to delay
 //! packets. Links with a middlebox drop the messages of individual partitions instead of delaying
 //! bytes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,11 +14,12 @@ use rand::RngExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::command::{CommandError, run_with_input};
+use crate::held_links::Flow;
 use crate::middlebox::Middlebox;
 use crate::network::Network;
 
@@ -34,9 +35,11 @@ const PIECE_BYTES: usize = 16 << 10;
 
 /// The reason why connections cannot be made slow.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LinkError {
+pub enum LinkError {
+    /// The connections could not be redirected.
     #[error(transparent)]
     Command(#[from] CommandError),
+    /// The harness could not listen.
     #[error("listening for a link: {0}")]
     Listen(#[from] io::Error),
 }
@@ -51,8 +54,10 @@ struct Slowness {
 #[derive(Debug, Default)]
 struct Shared {
     slowness: Mutex<Slowness>,
-    /// The number of pieces delayed since the delay was last set.
+    /// The number of pieces delayed or held since the delay was last set.
     delayed: AtomicU64,
+    /// The flows whose bytes wait until they are released.
+    held: watch::Sender<BTreeSet<Flow>>,
     middlebox: Option<Middlebox>,
 }
 
@@ -64,7 +69,7 @@ impl Shared {
 
 /// The relayed connections between the nodes.
 #[derive(Debug)]
-pub(crate) struct Links {
+pub struct Links {
     shared: Arc<Shared>,
     made: Mutex<Made>,
 }
@@ -79,7 +84,14 @@ struct Made {
 
 impl Links {
     /// Relays the connections between `nodes`. None of the connections may be open yet.
-    pub(crate) fn start(
+    ///
+    /// # Errors
+    /// When the connections cannot be redirected.
+    pub fn start(network: &mut Network, nodes: &[u64]) -> Result<Self, LinkError> {
+        Self::start_with(network, nodes, None)
+    }
+
+    pub(crate) fn start_with(
         network: &mut Network,
         nodes: &[u64],
         middlebox: Option<Middlebox>,
@@ -115,7 +127,7 @@ impl Links {
                 let listener = std::net::TcpListener::bind((Network::HARNESS, port))?;
                 listener.set_nonblocking(true)?;
                 let listener = TcpListener::from_std(listener)?;
-                tasks.spawn(accept(listener, to, Arc::clone(&self.shared)));
+                tasks.spawn(accept(listener, (from, to), Arc::clone(&self.shared)));
                 lead_through(network, from, to, port)?;
                 network.relay(from, to, port);
             }
@@ -141,7 +153,22 @@ impl Links {
         *self.shared.slowness() = Slowness { delay, jitter };
     }
 
-    /// The number of pieces delayed since the delay was last set.
+    /// Holds the bytes of `flow` back, until it is released.
+    pub fn hold(&self, flow: Flow) {
+        self.shared.held.send_if_modified(|held| held.insert(flow));
+    }
+
+    /// Delivers the held bytes of `flow`, in order.
+    pub fn release(&self, flow: Flow) {
+        self.shared.held.send_if_modified(|held| held.remove(&flow));
+    }
+
+    /// Releases every flow.
+    pub fn release_all(&self) {
+        self.shared.held.send_replace(BTreeSet::new());
+    }
+
+    /// The number of pieces delayed or held since the delay was last set.
     pub(crate) fn delayed(&self) -> u64 {
         self.shared.delayed.load(Ordering::Relaxed)
     }
@@ -174,13 +201,13 @@ fn nft(network: &Network, id: u64, script: &str) -> Result<(), CommandError> {
     run_with_input(&mut nft, script).map(drop)
 }
 
-async fn accept(listener: TcpListener, to: u64, shared: Arc<Shared>) {
+async fn accept(listener: TcpListener, nodes: (u64, u64), shared: Arc<Shared>) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => {
                 if let Ok((stream, _)) = accepted {
-                    connections.spawn(connect(stream, to, Arc::clone(&shared)));
+                    connections.spawn(connect(stream, nodes, Arc::clone(&shared)));
                 }
             }
             Some(_) = connections.join_next() => {}
@@ -188,7 +215,7 @@ async fn accept(listener: TcpListener, to: u64, shared: Arc<Shared>) {
     }
 }
 
-async fn connect(near: TcpStream, to: u64, shared: Arc<Shared>) {
+async fn connect(near: TcpStream, (from, to): (u64, u64), shared: Arc<Shared>) {
     let Ok(far) = TcpStream::connect((Network::address(to), PEER_PORT)).await else {
         return;
     };
@@ -203,15 +230,25 @@ async fn connect(near: TcpStream, to: u64, shared: Arc<Shared>) {
     }
     let (near_read, near_write) = near.into_split();
     let (far_read, far_write) = far.into_split();
+    let flow = |responses| Flow {
+        dialer: from,
+        listener: to,
+        responses,
+    };
     // The connection ends when one direction does.
     tokio::select! {
-        () = pass_bytes(near_read, far_write, &shared) => {}
-        () = pass_bytes(far_read, near_write, &shared) => {}
+        () = pass_bytes(near_read, far_write, flow(false), &shared) => {}
+        () = pass_bytes(far_read, near_write, flow(true), &shared) => {}
     }
 }
 
 /// Passes bytes on until either end is gone.
-async fn pass_bytes(mut read: OwnedReadHalf, mut write: OwnedWriteHalf, shared: &Shared) {
+async fn pass_bytes(
+    mut read: OwnedReadHalf,
+    mut write: OwnedWriteHalf,
+    flow: Flow,
+    shared: &Shared,
+) {
     let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES);
     let receive = async move {
         let mut last = Instant::now();
@@ -234,8 +271,14 @@ async fn pass_bytes(mut read: OwnedReadHalf, mut write: OwnedWriteHalf, shared: 
         }
     };
     let send = async move {
+        let mut held = shared.held.subscribe();
         while let Some((due, bytes)) = pieces.recv().await {
             sleep_until(due).await;
+            if held.borrow().contains(&flow) {
+                shared.delayed.fetch_add(1, Ordering::Relaxed);
+                // This cannot fail, because `shared` owns the sender.
+                let _ = held.wait_for(|held| !held.contains(&flow)).await;
+            }
             if write.write_all(&bytes).await.is_err() {
                 return;
             }
@@ -323,7 +366,7 @@ mod tests {
     #[test]
     fn rules_hold_for_connections_that_go_through_the_harness() {
         alone(|network| {
-            let links = Links::start(network, &[1, 2], None).expect("links");
+            let links = Links::start(network, &[1, 2]).expect("links");
             let (mut near, mut far) = connected(network, 1, 2);
             assert!(passes(&mut near, &mut far) && passes(&mut far, &mut near));
             let peer = far.peer_addr().expect("connected").ip().to_string();
@@ -349,7 +392,7 @@ mod tests {
     #[test]
     fn a_node_that_comes_later_is_as_slow_as_the_others() {
         alone(|network| {
-            let links = Links::start(network, &[1, 2], None).expect("links");
+            let links = Links::start(network, &[1, 2]).expect("links");
             network.add_node(3).expect("added");
             links.add_node(network, 3).expect("led through");
             for (from, to) in [(3, 1), (2, 3)] {

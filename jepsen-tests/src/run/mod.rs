@@ -29,6 +29,7 @@ use tokio::time::Instant;
 pub use error::{RunError, SetupError};
 pub use faults::{Fault, Mix, Nemesis};
 pub use finding::Finding;
+pub use links::{LinkError, Links};
 pub(crate) use nemesis::RESTARTED;
 pub use plan::{Plan, Workload};
 pub use report::{Outcome, Spread, Summary};

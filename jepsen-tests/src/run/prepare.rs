@@ -65,9 +65,10 @@ pub(super) fn prepare(plan: &Plan, mut network: Option<Network>) -> Result<Prepa
         equip(&mut cluster, plan.nemesis, *id)?;
     }
     let middlebox = plan.needs_middlebox().then(Middlebox::default);
+    let needs_links = |fault: &Fault| matches!(fault, Fault::Delay | Fault::HeldLinks);
     let links = match &mut network {
-        Some(network) if middlebox.is_some() || plan.nemesis.faults().contains(&Fault::Delay) => {
-            Some(Arc::new(Links::start(network, &ids, middlebox)?))
+        Some(network) if middlebox.is_some() || plan.nemesis.faults().iter().any(needs_links) => {
+            Some(Arc::new(Links::start_with(network, &ids, middlebox)?))
         }
         _ => None,
     };

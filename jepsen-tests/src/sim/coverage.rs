@@ -40,6 +40,8 @@ pub(super) struct Coverage {
     pub(super) batches_of_forgotten: u64,
     pub(super) reads: u64,
     pub(super) stale_reads: u64,
+    /// Deposed leaders that were asked for a write of their successor while their links were held.
+    pub(super) deposed_leaders_read: u64,
     pub(super) polls: u64,
     pub(super) claims: u64,
     /// Correct answers whose outcome names the unlocked clues.
@@ -155,6 +157,7 @@ impl Coverage {
             ("batches_of_forgotten", self.batches_of_forgotten),
             ("reads", self.reads),
             ("stale_reads", self.stale_reads),
+            ("deposed_leaders_read", self.deposed_leaders_read),
             ("polls", self.polls),
             ("claims", self.claims),
             ("unlocked_by_name", self.unlocked_by_name),

@@ -25,6 +25,9 @@ pub enum Fault {
     PacketLoss,
     /// TCP segments take longer to arrive.
     Delay,
+    /// The leader's connections hold their bytes for longer than an election, and then deliver
+    /// them, each at its own time. A client keeps reading from that node.
+    HeldLinks,
     /// Connections are reset.
     ResetConnections,
     /// The connecting side sees its connections drop, but its last bytes still reach the

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::clients::{
     self, Claimer, Collector, GroupRole, Grouped, Operator, Phase, Prober, Producer, Reader,
-    Router, Stray, Subscriber, Unlocker, Watcher,
+    Router, Straggler, Stray, Subscriber, Unlocker, Watcher,
 };
 use super::coverage::Coverage;
 use super::deposed::is_of_a_deposed_leader;
@@ -149,6 +149,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
             stages.probe_isolation(&meddler);
             meddler.set_mischief(mischief);
         }
+        stages.add_straggler();
         stages.populate_across();
         for group in 0..stages.world.groups.len() {
             stages.populate(group);
@@ -341,6 +342,14 @@ impl Stages {
             questions: 1.into(),
         };
         self.world.add_client(0, Arc::new(watcher));
+    }
+
+    /// Adds the client of `held-links`, unless its sessions could evict those of other clients.
+    fn add_straggler(&mut self) {
+        if !self.world.setup.has_few_sessions() {
+            let straggler = Straggler::new(self.world.all_shared(), self.own());
+            self.world.add_client(0, Arc::new(straggler));
+        }
     }
 
     /// Runs a prober to its end, and takes its machine away again.

@@ -55,7 +55,9 @@ impl Injector {
             | Hold::Empty(_)
             | Hold::Flipped { named: true, .. } => Ok(true),
             Hold::Rules | Hold::Flapping => Ok(self.dropped_frames()? > 0),
-            Hold::SlowLinks => Ok(self.links.as_ref().is_some_and(|links| links.delayed() > 0)),
+            Hold::SlowLinks | Hold::HeldLinks(..) => {
+                Ok(self.links.as_ref().is_some_and(|links| links.delayed() > 0))
+            }
             Hold::Cut { dropped_before, .. } => Ok(self.middlebox()?.dropped() > *dropped_before),
             Hold::Clock(_, seconds) => Ok(self.clock_is_off(injected.nodes[0], *seconds).await),
             Hold::Slow(injection) => Ok(injection.count() > 0),

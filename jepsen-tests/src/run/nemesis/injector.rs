@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rand::rngs::SmallRng;
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use super::super::excuses::Excuses;
 use super::super::finding::Finding;
@@ -13,6 +14,7 @@ use super::super::links::Links;
 use super::super::stage::Stage;
 use crate::cluster::{Cluster, ClusterError};
 use crate::disk::DiskError;
+use crate::held_links::Schedule;
 use crate::injection::Injection;
 use crate::middlebox::Cut;
 use crate::network::{Network, NetworkError};
@@ -84,6 +86,8 @@ pub(super) enum Hold {
     Restarting,
     /// Connections between peers are slow.
     SlowLinks,
+    /// The leader's links are held by this schedule, which began at that time.
+    HeldLinks(Schedule, Instant),
     /// The middlebox drops one partition's messages.
     Cut { cut: Cut, dropped_before: u64 },
     /// The file that sets the offset of the node's clock, and that offset in seconds.

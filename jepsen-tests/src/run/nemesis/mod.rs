@@ -6,6 +6,7 @@
 mod disks;
 mod effects;
 mod expected;
+mod held_links;
 mod injector;
 mod partitions;
 mod processes;
@@ -233,6 +234,7 @@ impl Injector {
         self.set_rules(&[])?;
         if let Some(links) = &self.links {
             links.set(Duration::ZERO, Duration::ZERO);
+            links.release_all();
         }
         let mut cluster = self.cluster.lock().await;
         for node in cluster.nodes_mut() {
@@ -259,6 +261,7 @@ impl Injector {
             Fault::PartitionBridge => self.bridge().await,
             Fault::PacketLoss => self.lose_packets().await,
             Fault::Delay => self.delay().await,
+            Fault::HeldLinks => self.hold_links().await,
             Fault::ClockJump => self.jump_clock().await,
             Fault::PowerCut => self.cut_power(Who::Some).await,
             Fault::PowerCutAll => self.cut_power(Who::All).await,
@@ -277,6 +280,10 @@ impl Injector {
     /// Keeps the fault going until `until`.
     async fn hold(&mut self, injected: &Injected, until: Instant) -> Result<(), FaultError> {
         match injected.hold {
+            Hold::HeldLinks(ref schedule, began) => {
+                self.follow_schedule(injected.nodes[0], schedule, began)
+                    .await
+            }
             Hold::Flapping => self.keep_flapping(injected.nodes[0], until).await,
             Hold::Restarting => self.restart_each(&injected.nodes).await,
             Hold::Cut { cut, .. } => {
@@ -298,9 +305,10 @@ impl Injector {
             Hold::Flapping | Hold::Rules => self.set_rules(&[]).map(|()| None),
             Hold::Ended => self.start(&nodes).await,
             Hold::Paused => self.resume(&nodes).await.map(|()| None),
-            Hold::SlowLinks => {
+            Hold::SlowLinks | Hold::HeldLinks(..) => {
                 if let Some(links) = &self.links {
                     links.set(Duration::ZERO, Duration::ZERO);
+                    links.release_all();
                 }
                 Ok(None)
             }

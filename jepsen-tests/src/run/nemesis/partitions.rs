@@ -50,7 +50,7 @@ impl Injector {
         Ok(network.dropped_frames()?)
     }
 
-    async fn others(&self, than: u64) -> Vec<u64> {
+    pub(super) async fn others(&self, than: u64) -> Vec<u64> {
         let cluster = self.cluster.lock().await;
         let ids = cluster.nodes().iter().map(|node| node.spec().id);
         ids.filter(|id| *id != than).collect()

@@ -11,6 +11,7 @@ mod prober;
 mod producer;
 mod reader;
 mod router;
+mod straggler;
 mod stray;
 mod subscriber;
 mod unlocker;
@@ -39,6 +40,7 @@ pub(super) use prober::Prober;
 pub(super) use producer::{Disk as ProducerDisk, Producer, TIMEOUTS as PRODUCER_TIMEOUTS};
 pub(super) use reader::{Disk as ReaderDisk, Reader};
 pub(super) use router::Router;
+pub(super) use straggler::{HeldLeader, Straggler};
 pub(super) use stray::Stray;
 pub(super) use subscriber::{Disk as SubscriberDisk, Subscriber};
 pub(super) use unlocker::{Disk as UnlockerDisk, Unlocker};
@@ -84,6 +86,8 @@ pub(super) struct Shared {
     pub(super) acknowledged: Arc<AtomicU64>,
     /// The node hit by the last fault; 0 before the first.
     pub(super) hit: Arc<AtomicU64>,
+    /// The leader whose links were last held.
+    pub(super) held: watch::Sender<Option<HeldLeader>>,
     /// Whether retention deletes history in this world.
     pub(super) gives_up: bool,
     /// The number of times that each session expired and was opened again; `None` in worlds

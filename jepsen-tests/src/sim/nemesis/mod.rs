@@ -46,6 +46,8 @@ struct Active {
 
 /// The way to end a fault.
 enum Undo {
+    /// The fault has ended by itself.
+    Nothing,
     Lift(Impairment),
     Uncut(Cut),
     Sever(Vec<PipeId>),
@@ -129,8 +131,10 @@ impl Nemesis {
         let mut kinds: Vec<Fault> = drawn.collect();
         // Most runs include isolating the leader. Few other faults last long enough to produce
         // a stale leader.
-        if random.one_in(2) && !kinds.contains(&Fault::PartitionLeader) {
-            kinds.push(Fault::PartitionLeader);
+        for deposing in [Fault::PartitionLeader, Fault::HeldLinks] {
+            if random.one_in(2) && !kinds.contains(&deposing) {
+                kinds.push(deposing);
+            }
         }
         while kinds.len() < 3 {
             kinds.push(*random.pick(&possible));
@@ -238,6 +242,7 @@ impl Nemesis {
             fault, nodes, undo, ..
         } = active;
         match undo {
+            Undo::Nothing => {}
             Undo::Lift(impairment) => world.net.lift(impairment),
             Undo::Uncut(cut) => world.cutter().expect("it has made the cut").lift(cut),
             Undo::Sever(held) => {
@@ -336,6 +341,7 @@ impl Nemesis {
             Fault::OnePartitionLeader => self.cut_partition(world, fault, scene, Some(leader?))?,
             Fault::PacketLoss => self.loss(world, fault, scene),
             Fault::Delay => self.delay(world, fault, scene),
+            Fault::HeldLinks => self.hold_links(world, fault, scene)?,
             Fault::ResetConnections => self.reset_connections(world, scene)?,
             Fault::LateBytes => self.late_bytes(world, fault, scene)?,
             Fault::Kill => self.crash_one(world, scene, Crash::Process),

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{Hit, LASTS, Nemesis, Scene, Undo};
+use crate::held_links::Schedule;
 use crate::middlebox::Cut;
+use crate::sim::clients::HeldLeader;
 use crate::sim::faults::Fault;
 use crate::sim::net::{Effect, Pair};
 use crate::sim::node::node_ip;
@@ -47,6 +49,30 @@ impl Nemesis {
         let lasts = self.random.within(&ISOLATED);
         self.part(world, fault, &[leader], &scene.others(leader), lasts);
         Some(Hit::Now(vec![leader]))
+    }
+
+    pub(super) fn hold_links(&mut self, world: &World, fault: Fault, scene: &Scene) -> Option<Hit> {
+        let node = scene.leader?;
+        let schedule = Schedule::draw(node, &scene.others(node), |it| self.random.within(it));
+        for (flow, during) in &schedule.holds {
+            let ends = (node_ip(flow.dialer), node_ip(flow.listener));
+            world.net.hold(ends, flow.responses, during);
+        }
+        // Appends that reach the leader meanwhile make its last requests differ from those that the
+        // followers have answered. Both cases are of interest.
+        if !self.random.one_in(4) {
+            for client in world.workload() {
+                let during = schedule.isolated.start..schedule.end;
+                world.net.hold((client, node_ip(node)), false, &during);
+            }
+        }
+        world.common().held.send_replace(Some(HeldLeader {
+            node,
+            partition: world.groups[scene.group].shared.partition,
+            lasts: schedule.end,
+        }));
+        self.at(world.now + schedule.end, fault, vec![node], Undo::Nothing);
+        Some(Hit::Now(vec![node]))
     }
 
     /// Drops the peer messages of the scene's partition: those of `node`, or all.

@@ -28,7 +28,7 @@ use link::Links;
 pub(super) use link::{Effect, Impairment, LinkQuality, Pair};
 pub(super) use socket::{Dial, Port, Socket};
 pub(super) use state::PipeId;
-use state::{Event, Listener, State};
+use state::{Event, Hold, Listener, State};
 
 use super::random::Random;
 
@@ -55,6 +55,7 @@ impl Net {
             random,
             dark: BTreeSet::new(),
             links: Links::new(usual),
+            holds: Vec::new(),
             listeners: BTreeMap::new(),
             pipes: BTreeMap::new(),
             dials: BTreeMap::new(),
@@ -100,6 +101,22 @@ impl Net {
         let mut state = self.0.lock();
         let pairs = state.links.lift(impairment);
         state.resume(|pipe| pairs.contains(&(pipe.from, pipe.to)));
+    }
+
+    /// Holds back one direction of the connections that `dialer` opens to `listener`, for the time
+    /// `during` from now. The data then arrives at once and in order.
+    pub(super) fn hold(&self, (dialer, listener): Pair, responses: bool, during: &Range<Duration>) {
+        let mut state = self.0.lock();
+        let now = state.now;
+        state.holds.retain(|hold| hold.during.end > now);
+        state.holds.push(Hold {
+            pair: match responses {
+                true => (listener, dialer),
+                false => (dialer, listener),
+            },
+            dialed: !responses,
+            during: now + during.start..now + during.end,
+        });
     }
 
     /// Picks connections at random, each with the given chance, holds back their new data, and

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::link::Links;
+use super::link::{Links, Pair};
 use super::{Counts, Net, Socket};
 use crate::sim::random::Random;
 
@@ -35,6 +35,7 @@ pub(super) struct State {
     /// Machines without power.
     pub(super) dark: BTreeSet<IpAddr>,
     pub(super) links: Links,
+    pub(super) holds: Vec<Hold>,
     pub(super) listeners: BTreeMap<SocketAddr, Listener>,
     pub(super) pipes: BTreeMap<PipeId, Pipe>,
     pub(super) dials: BTreeMap<DialId, Dialing>,
@@ -48,6 +49,14 @@ pub(super) enum Event {
     Deliver(PipeId),
     Open(DialId),
     Opened(DialId),
+}
+
+/// A time for which some pipes deliver nothing.
+pub(super) struct Hold {
+    pub(super) pair: Pair,
+    /// The value of [`Pipe::dialed`] in those pipes.
+    pub(super) dialed: bool,
+    pub(super) during: Range<Duration>,
 }
 
 pub(super) struct Listener {
@@ -142,6 +151,13 @@ impl State {
             return;
         };
         if *due > self.now || pipe.stalled || pipe.held {
+            return;
+        }
+        let held = self.holds.iter().find(|hold| {
+            (hold.pair, hold.dialed) == ((from, to), pipe.dialed) && hold.during.contains(&self.now)
+        });
+        if let Some(until) = held.map(|hold| hold.during.end) {
+            self.at(until, Event::Deliver(id));
             return;
         }
         if !self.passes(from, to) {

@@ -98,6 +98,7 @@ impl World {
             seen: Arc::new(Mutex::new(Seen::default())),
             acknowledged: Arc::default(),
             hit: Arc::default(),
+            held: watch::Sender::default(),
             never: Arc::default(),
             opened: Arc::default(),
             gives_up: setup.retention_bytes.is_some(),

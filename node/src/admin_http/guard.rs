@@ -14,6 +14,7 @@ use http::{HeaderValue, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::listener::BoundedListener;
+use crate::config::ANY_HOST;
 use crate::gate::{AuditLine, Pass, Security};
 use crate::host::Port;
 
@@ -79,7 +80,8 @@ impl Guard {
                     .host()
                     .trim_matches(['[', ']'])
                     .to_ascii_lowercase();
-                let listed = self.security.config.admin.hosts.contains(&name);
+                let mut hosts = self.security.config.admin.hosts.iter();
+                let listed = hosts.any(|host| *host == name || host == ANY_HOST);
                 !host.contains(&b'@')
                     && (listed || name == "localhost" || name.parse::<IpAddr>().is_ok())
             })

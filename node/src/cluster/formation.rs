@@ -385,6 +385,7 @@ pub async fn finish_forming(
         exists: false,
         partition_count: own.partitions,
         feature_level: identity.founding_level()?,
+        ..peer::AdoptRequest::default()
     };
     for (id, node) in members.iter().filter(|(id, _)| **id != own.node_id) {
         let mut told = false;

@@ -1,6 +1,5 @@
 //! The identity kept in a data directory.
 
-use bytes::Bytes;
 use huntlog_machine::{FIRST_LEVEL, LevelRange, RELEASE_0_4, release_of};
 use huntlog_proto::peer;
 use huntlog_storage::{Identity, IdentityError, Storage};
@@ -8,6 +7,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use std::collections::BTreeMap;
 
+use crate::config::may_be_exempt;
 use huntlog_raft::{LocalIdentity, MemberNode, NodeId, member_from_proto, member_to_proto};
 
 /// Error of a data directory that the configured node cannot use.
@@ -84,12 +84,16 @@ pub fn load_or_mint(
     let identity = match storage.identity() {
         Some(identity) => identity,
         None => {
+            let adoption = peer::AdoptRequest {
+                closed_by_default: true,
+                ..peer::AdoptRequest::default()
+            };
             let identity = Identity {
                 cluster_id: String::new(),
                 cluster_name: cluster_name.to_owned(),
                 node_id,
                 node_uuid: new_uuid(),
-                members: Bytes::new(),
+                members: adoption.encode_to_vec().into(),
             };
             storage.save_identity(&identity)?;
             identity
@@ -216,6 +220,7 @@ impl NodeIdentity {
             partition_count: if has_several { self.partitions } else { 0 },
             members,
             exists,
+            closed_by_default: self.adoption()?.closed_by_default,
             // Omit the field at the first level, so that the bytes match those written by
             // releases without feature levels.
             feature_level: match founding_level {
@@ -232,6 +237,24 @@ impl NodeIdentity {
         if joined != current {
             self.storage.save_identity(&joined)?;
             *self.current.lock() = joined;
+        }
+        Ok(())
+    }
+
+    /// Records on disk that the node has started with TLS, which ends its exemption for plain ports.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// When the identity cannot be written.
+    pub fn end_exemption(&self) -> Result<(), IdentityFault> {
+        let _writing = self.writing.lock();
+        let mut adoption = self.adoption()?;
+        if may_be_exempt(&adoption) {
+            adoption.closed_by_default = true;
+            let mut identity = self.current.lock().clone();
+            identity.members = adoption.encode_to_vec().into();
+            self.storage.save_identity(&identity)?;
+            *self.current.lock() = identity;
         }
         Ok(())
     }

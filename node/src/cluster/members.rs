@@ -137,8 +137,8 @@ impl MemberChanger {
             cluster_id: own.cluster_id,
             members: everyone,
             exists: true,
-            feature_level: 0,
             partition_count: own.partitions,
+            ..peer::AdoptRequest::default()
         };
         give_cluster(self.state.peers(), id, &node, &adoption)
             .await

@@ -11,6 +11,7 @@
 
 mod address;
 mod cluster_files;
+mod exemption;
 mod fault;
 #[cfg(test)]
 mod fuzz;
@@ -26,6 +27,7 @@ mod validate;
 
 pub use address::{Address, AddressError};
 pub use cluster_files::disagreements;
+pub(crate) use exemption::{ANY_HOST, may_be_exempt};
 pub use fault::{Fault, Faults, Severity};
 pub use keys::{
     AdminConfig, AuditConfig, ClusterConfig, Config, KEYS, Key, ListenConfig, LogConfig,
@@ -57,7 +59,8 @@ impl Config {
         let mut findings = fault::Findings::default();
         let text = sources.read_file(&mut findings);
         let config = sources.gather(&text, &mut findings).and_then(|raw| {
-            let settings = keys::Settings::read(&raw, &mut findings);
+            let mut settings = keys::Settings::read(&raw, &mut findings);
+            exemption::apply(&raw, &mut settings, &mut findings);
             validate::check_listeners(&settings, &mut findings);
             validate::check_timers(&settings, &mut findings);
             validate::check_membership(&settings, &mut findings);

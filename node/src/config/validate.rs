@@ -2,6 +2,7 @@
 //! whichever comes later in this order: defaults, file, environment, flags. Defaults come first
 //! because they have no line to point to.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::fault::{Findings, Location};
@@ -103,26 +104,11 @@ pub(super) fn check_membership(settings: &Settings, findings: &mut Findings) {
 /// Checks that TLS has the files that it needs, and that no plaintext port is exposed to other
 /// machines by accident. The files themselves are read later.
 pub(super) fn check_security(settings: &Settings, findings: &mut Findings) {
-    let Settings {
-        tls,
-        security,
-        listen,
-        ..
-    } = settings;
+    let Settings { tls, security, .. } = settings;
     let (Some((mode, mode_at)), Some((insecure, _))) = (tls.mode, security.insecure) else {
         return;
     };
-    // A faulty value counts as set: its fault is already reported.
-    let has = |file: &Option<(PathBuf, Location)>| file.as_ref().is_none_or(|(it, _)| is_set(it));
-    let files = [
-        &tls.cert,
-        &tls.key,
-        &tls.ca,
-        &tls.peer_cert,
-        &tls.peer_key,
-        &tls.peer_ca,
-    ];
-    let mode = mode.resolve(files.into_iter().any(has));
+    let mode = mode.resolve(has_tls_files(settings));
     for (key, file, needed) in [
         ("tls.cert", &tls.cert, true),
         ("tls.key", &tls.key, true),
@@ -147,15 +133,7 @@ pub(super) fn check_security(settings: &Settings, findings: &mut Findings) {
     if mode == TlsMode::Required || insecure {
         return;
     }
-    let listeners = [
-        ("client", listen.client),
-        ("peer", listen.peer),
-        ("admin", listen.admin),
-    ];
-    let mut listeners = listeners
-        .into_iter()
-        .filter_map(|(key, value)| Some((key, value?)));
-    if let Some((key, (address, at))) = listeners.find(|(_, (it, _))| !it.ip().is_loopback()) {
+    if let Some((key, address, at)) = exposed_listener(settings) {
         let text = format!(
             "listen.{key} is {address}, where other machines could enter without TLS; either make \
              certificates with `huntctl cert init` and set tls.mode = \"required\", or set \
@@ -163,4 +141,36 @@ pub(super) fn check_security(settings: &Settings, findings: &mut Findings) {
         );
         findings.error(at, text);
     }
+}
+
+/// Whether an optional file is set. A faulty value counts as set: its fault is already reported.
+fn has(file: &Option<(PathBuf, Location)>) -> bool {
+    file.as_ref().is_none_or(|(it, _)| is_set(it))
+}
+
+pub(super) fn has_tls_files(Settings { tls, .. }: &Settings) -> bool {
+    let files = [
+        &tls.cert,
+        &tls.key,
+        &tls.ca,
+        &tls.peer_cert,
+        &tls.peer_key,
+        &tls.peer_ca,
+    ];
+    files.into_iter().any(has)
+}
+
+/// Returns the first listener that other machines can reach, with its key in `[listen]`.
+pub(super) fn exposed_listener(
+    Settings { listen, .. }: &Settings,
+) -> Option<(&'static str, SocketAddr, Location)> {
+    let listeners = [
+        ("client", listen.client),
+        ("peer", listen.peer),
+        ("admin", listen.admin),
+    ];
+    listeners.into_iter().find_map(|(key, value)| {
+        let (address, at) = value.filter(|(address, _)| !address.ip().is_loopback())?;
+        Some((key, address, at))
+    })
 }

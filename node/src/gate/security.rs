@@ -90,8 +90,7 @@ impl Security {
 
     fn warn_of_mode(&self) {
         if self.config.security.insecure && self.takes_plain() {
-            let message =
-                "security.insecure is set: anyone who reaches this node's ports can do anything";
+            let message = "security.insecure is in force: anyone who reaches this node's ports can do anything";
             self.health.warn(Condition::Insecure, message);
         }
         if self.config.tls.mode == TlsMode::Permissive {

@@ -9,7 +9,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::admin_http::AdminServer;
 use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
-use crate::config::Config;
+use crate::config::{Config, TlsMode};
 use crate::gate::{Audit, Capacity, NodeContext, Policy, Security, secure_dialer};
 use crate::groups::Hosts;
 use crate::host::{Computer, Host, Port};
@@ -121,6 +121,9 @@ impl Node {
                 host.feature_levels(),
                 u32::try_from(config.cluster.partitions).expect("it is validated"),
             )?;
+            if config.tls.mode_in_force() != TlsMode::Off {
+                identity.end_exemption()?;
+            }
             Ok((storage, Arc::new(identity)))
         };
         let (storage, identity) = match opened.await {

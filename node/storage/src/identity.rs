@@ -1,10 +1,11 @@
 //! The identity of the node and the cluster that a data directory belongs to.
 
 use crate::error::{IdentityError, OpenError};
-use crate::files::{Files, read_small, replace};
+use crate::files::{Files, ReadOnlyFiles, read_small, replace};
 use crate::limits::IDENTITY_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use huntlog_ids::NodeId;
+use std::path::Path;
 
 pub(crate) const NAME: &str = "identity";
 const MAGIC: [u8; 8] = *b"hl-node\x01";
@@ -27,6 +28,14 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Reads the identity in the data directory `dir`, without opening or changing the directory.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or is damaged.
+    pub fn read(dir: &Path) -> Result<Option<Self>, OpenError> {
+        Self::load(&ReadOnlyFiles::new(dir))
+    }
+
     pub(crate) fn load(files: &dyn Files) -> Result<Option<Self>, OpenError> {
         let bytes =
             read_small(files, NAME, IDENTITY_BYTES_MAX).map_err(files.failed("read", NAME))?;

@@ -4,6 +4,7 @@ mod admin_port;
 mod audit;
 mod callers;
 mod connections;
+mod exemption;
 mod handshakes;
 mod hostile;
 mod matrix;

@@ -21,6 +21,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out_dir.join("huntlog.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure()
         .bytes(".")
+        // prost derives these only for messages without repeated messages, which these two have
+        // gained since they were released.
+        .message_attribute(".huntlog.v1.Player", "#[derive(Eq, Hash)]")
+        .message_attribute(".huntlog.v1.GetPlayerResponse", "#[derive(Eq, Hash)]")
         .compile_fds(descriptors.clone())?;
     let encoded_dir = out_dir.join("encoded");
     std::fs::create_dir_all(&encoded_dir)?;

@@ -54,6 +54,9 @@ pub const SLOW_START_DELAY_MAX: Duration = Duration::from_millis(100);
 /// The maximum number of requests that wait for the transport of one stream.
 pub const STREAM_QUEUE_REQUESTS: usize = 256;
 
+/// No longer used; kept for programs written against releases 0.1.0 and 0.2.0.
+pub const COMMAND_QUEUE: usize = 1_024;
+
 /// The space that each event takes in the client's buffer in addition to its encoded size:
 /// its ticket and other bookkeeping.
 pub const EVENT_OVERHEAD_BYTES: usize = 64;

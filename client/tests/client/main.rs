@@ -4,3 +4,4 @@ mod partitions;
 mod peer;
 mod producing;
 mod reading;
+mod released;

@@ -21,6 +21,7 @@ mod paused_nodes;
 mod power_loss;
 mod python_client;
 mod recorded_hunt;
+mod released;
 mod security;
 mod standard;
 mod startup;

@@ -102,6 +102,7 @@ const CODES: [&str; 17] = [
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct OutcomeLabels {
+    side: &'static str,
     port: RpcPort,
     method: &'static str,
     code: &'static str,
@@ -109,9 +110,13 @@ struct OutcomeLabels {
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct MethodLabels {
+    side: &'static str,
     port: RpcPort,
     method: &'static str,
 }
+
+/// The only value of the label `side`, by which queries for releases 0.1.0 and 0.2.0 select.
+const SIDE: &str = "server";
 
 /// Requests by method and outcome.
 #[derive(Clone, Debug)]
@@ -144,7 +149,11 @@ impl RpcMetrics {
         let (port, method) = (RpcPort::Client, Method::APPEND_STREAM.0);
         metrics
             .streams
-            .get_or_create(&MethodLabels { port, method })
+            .get_or_create(&MethodLabels {
+                side: SIDE,
+                port,
+                method,
+            })
             .set(0);
         metrics
     }
@@ -154,7 +163,11 @@ impl RpcMetrics {
         if method.is_stream() {
             let method = method.0;
             self.streams
-                .get_or_create(&MethodLabels { port, method })
+                .get_or_create(&MethodLabels {
+                    side: SIDE,
+                    port,
+                    method,
+                })
                 .inc();
         }
     }
@@ -164,12 +177,14 @@ impl RpcMetrics {
     pub fn observe(&self, port: RpcPort, method: Method, code: i32, elapsed: Duration) {
         let code = usize::try_from(code).ok().and_then(|code| CODES.get(code));
         let labels = OutcomeLabels {
+            side: SIDE,
             port,
             method: method.0,
             code: code.unwrap_or(&"UNKNOWN"),
         };
         self.outcomes.get_or_create(&labels).inc();
         let labels = MethodLabels {
+            side: SIDE,
             port,
             method: method.0,
         };

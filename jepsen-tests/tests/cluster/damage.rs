@@ -296,6 +296,7 @@ async fn stopped_after_history() -> (Cluster, Acknowledged, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn damage_is_repaired_or_refused_and_always_said() {
     let (mut cluster, acknowledged) = cluster_with_history().await;
     inflict_all(&mut cluster, ROWS, 0, &acknowledged).await;
@@ -401,6 +402,7 @@ fn releases(log: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn a_released_log_survives_one_damaged_snapshot_and_is_refused_without_any() {
     let (mut cluster, mut acknowledged, from_offset) = stopped_after_history().await;
     // Retention is enabled only now, because it makes a node take extra snapshots. The test
@@ -465,6 +467,7 @@ async fn a_damaged_old_entry_is_named_and_never_served() {
 /// The scrub reads entries that no client requests. Readiness and the metrics report
 /// the damage it finds, and the node goes on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn the_scrub_finds_what_goes_bad_under_a_running_node() {
     let (mut cluster, mut acknowledged) = cluster_with_history().await;
     let oldest = segments(&cluster.node(VICTIM).spec().data_dir()).swap_remove(0);

@@ -132,11 +132,13 @@ async fn a_disk_full_of_segments_is_named_and_room_brings_the_node_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn a_disk_with_no_room_for_the_index_is_named_and_room_brings_the_node_back() {
     a_full_disk(400 << 20, 64 << 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn a_failing_disk_ends_the_node_and_a_failed_sync_is_not_tried_again() {
     if !is_possible(Injection::unavailable()) {
         return;
@@ -241,6 +243,7 @@ async fn longest_wait(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn a_disk_that_hangs_stops_neither_the_cluster_nor_its_node() {
     if !is_possible(LoopDisk::unavailable()) {
         return;

@@ -269,6 +269,7 @@ async fn the_python_producer_produces() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn performance_is_measured_as_its_page_says() {
     check("node/PERFORMANCE.md").await;
 }

@@ -217,6 +217,7 @@ fn memory_is_bounded(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn who_unlocks_all_clues_for_all_players_at_once_harms_nobody() {
     let config = "[snapshot]\nevery_bytes = 1048576\n";
     let mut cluster = Cluster::prepare(3, config).expect("files");

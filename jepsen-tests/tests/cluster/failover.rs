@@ -18,11 +18,19 @@ pub(crate) const HUNT: &str = "pier";
 
 pub(crate) type Acknowledged = BTreeMap<(String, u64), Vec<u64>>;
 
-/// Several sessions that append until told to stop, in rounds of one batch for each partition.
+/// The rounds for which a load stays at full speed after those that a test has waited for.
+const FULL_SPEED_ROUNDS: u64 = 50;
+/// The pause between a session's later rounds.
+const TRICKLE: Duration = Duration::from_millis(100);
+
+/// Several sessions that append until told to stop, in rounds of one batch for each partition. A
+/// fault right after [`Self::progress`] meets them at full speed. Later they slow down, so that a
+/// test that waits for a timer leaves the CPU to other tests.
 pub(crate) struct Load {
     tasks: JoinSet<Acknowledged>,
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
+    awaited: Arc<AtomicU64>,
 }
 
 impl Load {
@@ -36,12 +44,13 @@ impl Load {
         open_hunts(&client, &hunts).await;
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
+        let awaited = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
         for number in 0..sessions {
             let client = client.clone();
             let hunts = hunts.clone();
             let stop = stop.clone();
-            let acknowledged = acknowledged.clone();
+            let (acknowledged, awaited) = (acknowledged.clone(), awaited.clone());
             tasks.spawn(async move {
                 let name = format!("server-{number}");
                 let producer = client.session(&name).await.expect("a session");
@@ -64,7 +73,10 @@ impl Load {
                             offsets,
                         );
                     }
-                    acknowledged.fetch_add(1, Ordering::Relaxed);
+                    let rounds = acknowledged.fetch_add(1, Ordering::Relaxed);
+                    if rounds > awaited.load(Ordering::Relaxed) + FULL_SPEED_ROUNDS {
+                        tokio::time::sleep(TRICKLE).await;
+                    }
                 }
                 batches
             });
@@ -73,12 +85,14 @@ impl Load {
             tasks,
             stop,
             acknowledged,
+            awaited,
         }
     }
 
     /// Waits until `more` further rounds are acknowledged.
     pub(crate) async fn progress(&self, cluster: &Cluster, more: u64) {
         let wanted = self.acknowledged.load(Ordering::Relaxed) + more;
+        self.awaited.fetch_max(wanted, Ordering::Relaxed);
         cluster
             .wait_for("further acknowledged batches", async || {
                 (self.acknowledged.load(Ordering::Relaxed) >= wanted).then_some(())

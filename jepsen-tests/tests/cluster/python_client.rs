@@ -25,6 +25,7 @@ async fn python_stubs_drive_a_cluster_through_the_table_of_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn python_stubs_are_told_where_the_retained_history_begins() {
     let cluster = Cluster::prepare(3, "[retention]\nmax_age_seconds = 1\n");
     run("retention_test.py", cluster.expect("files")).await;

@@ -87,6 +87,7 @@ async fn replay_through(cluster: &mut Cluster, disturb: impl AsyncFnOnce(&mut Cl
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn the_real_hunt_survives_the_death_of_its_leader() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     replay_through(&mut cluster, async |cluster| {
@@ -100,6 +101,7 @@ async fn the_real_hunt_survives_the_death_of_its_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn the_real_hunt_survives_the_death_of_all_nodes() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     replay_through(&mut cluster, async |cluster| {

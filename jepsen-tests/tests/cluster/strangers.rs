@@ -400,6 +400,7 @@ async fn impossible_numbers_of_a_member_change_nothing() {
 /// A node that is not a member keeps sending requests while the members work. The
 /// receiver has to answer every request and continue to work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn one_who_is_no_member_cannot_bring_a_node_to_a_stop() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 8).await;

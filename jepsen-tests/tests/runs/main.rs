@@ -353,6 +353,7 @@ fn one_that_is_interrupted_while_it_makes_its_network_leaves_nothing_behind() {
 /// Tests the whole harness on a cluster that loses acknowledged events. Both the run and a
 /// later check of its history file must report the loss.
 #[test]
+#[ignore = "scripts/test --all slow"]
 fn acknowledged_writes_that_a_lying_disk_loses_are_missed() {
     let dir = TempDir::new().expect("a directory");
     let output = run(dir.path(), 20, &["--nemesis", "disk-lying", "--seed", "1"])

@@ -14,7 +14,7 @@ use crate::support::get;
 
 /// All allowed labels. Each has low cardinality. Only `group` has values that an operator chooses.
 const LABELS: &str = "cluster cluster_id code file_system group hash key kind le limit method \
-    node_id partition peer port reason result task version what which";
+    node_id partition peer port reason result side task version what which";
 
 /// Returns the ways in which an exposition breaks the conventions of Prometheus, or ours.
 fn lint(text: &str) -> Vec<String> {
@@ -90,8 +90,13 @@ fn the_lint_finds_each_kind_of_fault() {
 }
 
 #[tokio::test]
-async fn promtool_accepts_the_shipped_files_and_passes_their_tests() {
+async fn promtool_accepts_the_shipped_files() {
     promtool(["check", "config"], &shipped("prometheus/prometheus.yml")).await;
+}
+
+#[tokio::test]
+#[ignore = "scripts/test --all conditions"]
+async fn the_shipped_rules_pass_their_tests() {
     for name in ["minutes", "hours", "stories"] {
         promtool(
             ["test", "rules"],
@@ -144,7 +149,7 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
     let text = get(&admin, "/metrics").await;
     assert_eq!(lint(&text), [""; 0]);
     assert!(text.len() < 300_000, "{} bytes", text.len());
-    let forwarded = r#"{port="peer",method="huntlog.v1.EventService/Append",code="OK"} 1"#;
+    let forwarded = r#",port="peer",method="huntlog.v1.EventService/Append",code="OK"} 1"#;
     assert!(text.contains(forwarded), "{text}");
     let Some(prometheus) = &ward.prometheus else {
         return;

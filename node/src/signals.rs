@@ -29,14 +29,14 @@ impl StopSignals {
     /// # Errors
     /// When the operating system refuses.
     pub fn handle() -> io::Result<(Self, Signal)> {
-        // The first signal sets a flag. The second one finds the flag set, and ends the process
-        // inside the signal handler, even if the runtime hangs. Handlers run in the order of
-        // their registration, so register the handler that checks the flag before the one that
-        // sets it.
-        let told_before = Arc::new(AtomicBool::new(false));
-        for signal in [SIGTERM, SIGINT] {
-            flag::register_conditional_shutdown(signal, 0, told_before.clone())?;
-            flag::register(signal, told_before.clone())?;
+        // The second signal ends the process inside the signal handler, even if the runtime hangs.
+        // Handlers run in the order of their registration. Two threads can handle SIGTERM and SIGINT
+        // at once, so each signal sets its own flag before it checks the other's.
+        let [term, int]: [Arc<AtomicBool>; 2] = Default::default();
+        for (signal, own, other) in [(SIGTERM, &term, &int), (SIGINT, &int, &term)] {
+            flag::register_conditional_shutdown(signal, 0, own.clone())?;
+            flag::register(signal, own.clone())?;
+            flag::register_conditional_shutdown(signal, 0, other.clone())?;
         }
         // With a handler, a write beyond the file size limit returns an error. Without one, the
         // signal would kill the process with no explanation.

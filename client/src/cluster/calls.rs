@@ -86,10 +86,12 @@ impl Cluster {
             tracing::debug!(node = %address, %refusal, ?delay, attempts, "a call goes again");
             let awaits_leader = handling(&refusal) == Handling::Unavailable;
             let reason = &refusal.reason;
-            if refusal.has_reason()
-                && *reason != ErrorReason::WrongCluster
-                && *reason != ErrorReason::Deadline
-            {
+            // A node's reason says more than a failed connection, which says more than a timeout.
+            let is_telling = match refusal.has_reason() {
+                true => *reason != ErrorReason::WrongCluster && *reason != ErrorReason::Deadline,
+                false => last_reason.is_none(),
+            };
+            if is_telling {
                 last_reason = Some(refusal);
             }
 
@@ -109,8 +111,11 @@ impl Cluster {
 /// appends the more informative refusal of an earlier attempt (`before`) to the message.
 fn with_earlier(before: Option<&Refusal>, mut refusal: Refusal) -> Refusal {
     let says_little = !refusal.has_reason() || refusal.reason == ErrorReason::Deadline;
-    if let Some(before) = before.filter(|_| says_little) {
-        let words = format!("; an attempt before it was answered: {before}");
+    if let Some(before) = before.filter(|it| says_little && it.message != refusal.message) {
+        let words = match before.has_reason() {
+            true => format!("; an attempt before it was answered: {before}"),
+            false => format!("; an attempt before it failed: {before}"),
+        };
         refusal.message.push_str(&words);
     }
     refusal

@@ -104,6 +104,21 @@ async fn what_a_node_said_is_told_though_the_last_attempt_was_cut_off() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_refused_connection_is_told_though_the_last_attempt_was_cut_off() {
+    let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
+    cluster.id.set("known".to_owned()).expect("not yet set");
+    let attempts = AtomicU64::new(0);
+    let call = cluster.call(0, Duration::from_secs(1), Repeat::Idempotent, async |_| {
+        if attempts.fetch_add(1, Ordering::Relaxed) > 0 {
+            std::future::pending::<()>().await;
+        }
+        Err::<Response<()>, _>(Status::unavailable("connection refused"))
+    });
+    let error = call.await.expect_err("there is no time for more");
+    assert!(error.to_string().contains("connection refused"), "{error}");
+}
+
 #[test]
 fn only_a_member_tells_the_number_of_partitions() {
     let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");

@@ -23,6 +23,8 @@ pub struct Client {
     buffer: Arc<Buffer>,
     /// The partition given to [`Self::at`].
     pin: Option<u32>,
+    /// The consistency of the reads whose requests name none.
+    consistency: Option<v1::Consistency>,
 }
 
 impl Client {
@@ -48,6 +50,7 @@ impl Client {
             connections,
             buffer,
             pin: None,
+            consistency: None,
         })
     }
 
@@ -60,6 +63,29 @@ impl Client {
             pin: Some(partition),
             ..self.clone()
         }
+    }
+
+    /// Returns a client whose reads are stale, unless their requests say otherwise: a node answers
+    /// from its own copy, which can be out of date, and needs no quorum. Both clients share their
+    /// connections.
+    #[must_use]
+    pub fn stale(&self) -> Self {
+        let level = Some(v1::consistency::Level::Stale(v1::Stale::default()));
+        Self {
+            consistency: Some(v1::Consistency { level }),
+            ..self.clone()
+        }
+    }
+
+    /// Whether this client is from [`Self::stale`].
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
+        self.consistency.is_some()
+    }
+
+    /// Gives a request the client's consistency, unless it has its own.
+    pub(crate) fn fill_consistency(&self, of_request: &mut Option<v1::Consistency>) {
+        *of_request = of_request.or(self.consistency);
     }
 
     /// Returns the cluster's number of partitions. It is cached once a member has reported it.
@@ -136,7 +162,8 @@ impl Client {
     /// another. Unless the client is from [`Self::at`], a filter's hunts choose the partition;
     /// hunts of several partitions are refused as SPANS_PARTITIONS.
     #[must_use]
-    pub fn read(&self, request: v1::ReadRequest) -> Reader {
+    pub fn read(&self, mut request: v1::ReadRequest) -> Reader {
+        self.fill_consistency(&mut request.consistency);
         Reader::new(self.pages(), request)
     }
 
@@ -205,6 +232,7 @@ impl Client {
         mut request: v1::GetHuntRequest,
     ) -> Result<v1::GetHuntResponse, CallError> {
         request.partition = self.locate(&request.hunt).await?;
+        self.fill_consistency(&mut request.consistency);
         let at = request.at;
         let answer = self
             .at(request.partition)
@@ -223,6 +251,7 @@ impl Client {
         &self,
         mut request: v1::ListHuntsRequest,
     ) -> Result<v1::ListHuntsResponse, CallError> {
+        self.fill_consistency(&mut request.consistency);
         request.every_partition = self.pin.is_none() && self.partitions().await? > 1;
         request.partition = self.partition();
         self.ask(Repeat::Idempotent, request, |attempt, request| async move {
@@ -240,6 +269,7 @@ impl Client {
         mut request: v1::GetPlayerRequest,
     ) -> Result<v1::GetPlayerResponse, CallError> {
         request.partition = self.locate(&request.hunt).await?;
+        self.fill_consistency(&mut request.consistency);
         let at = request.at;
         let answer = self
             .at(request.partition)
@@ -259,6 +289,7 @@ impl Client {
         mut request: v1::GetScoreboardRequest,
     ) -> Result<v1::GetScoreboardResponse, CallError> {
         request.partition = self.locate(&request.hunt).await?;
+        self.fill_consistency(&mut request.consistency);
         let at = request.at;
         let answer = self
             .at(request.partition)
@@ -375,6 +406,7 @@ impl Client {
         &self,
         mut request: v1::ListSessionsRequest,
     ) -> Result<v1::ListSessionsResponse, CallError> {
+        self.fill_consistency(&mut request.consistency);
         request.partition = self.partition();
         self.ask(Repeat::Idempotent, request, |attempt, request| async move {
             attempt.admin().list_sessions(request).await

@@ -8,13 +8,15 @@ use crate::cluster::Repeat;
 use crate::error::CallError;
 
 macro_rules! calls {
-    ($($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident;)*) => {
+    ($($(#[$doc:meta])* $name:ident($request:ident $(, $consistency:ident)?) -> $response:ident;)*) => {
         impl Client {$(
             $(#[$doc])*
             ///
             /// # Errors
             /// Refused, or no answer in time.
             pub async fn $name(&self, request: v1::$request) -> Result<v1::$response, CallError> {
+                $(let mut request = request;
+                self.fill_consistency(&mut request.$consistency);)?
                 self.ask(Repeat::Idempotent, request, |attempt, request| async move {
                     attempt.groups().$name(request).await
                 })
@@ -32,13 +34,13 @@ calls! {
     /// Deletes a group, if it exists.
     delete_group(DeleteGroupRequest) -> DeleteGroupResponse;
     /// Returns a group's state and lag in each partition.
-    get_group(GetGroupRequest) -> GetGroupResponse;
+    get_group(GetGroupRequest, consistency) -> GetGroupResponse;
     /// Returns the names of all groups.
-    list_groups(ListGroupsRequest) -> ListGroupsResponse;
+    list_groups(ListGroupsRequest, consistency) -> ListGroupsResponse;
     /// Returns one page of a group's unfinished keys in one partition.
-    list_keys(ListKeysRequest) -> ListKeysResponse;
+    list_keys(ListKeysRequest, consistency) -> ListKeysResponse;
     /// Returns one page of a group's parked events in one partition.
-    list_parked(ListParkedRequest) -> ListParkedResponse;
+    list_parked(ListParkedRequest, consistency) -> ListParkedResponse;
 }
 
 impl Client {

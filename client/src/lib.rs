@@ -63,4 +63,4 @@ pub use read::{
     InvalidCursor, Reader, Start, StartAll, Subscription, SubscriptionAll, VectorCursor,
 };
 pub use routing::{narrow_filter, partition_of};
-pub use worker::{Delivery, Done, NotDone, Notice, Worker, WorkerOptions};
+pub use worker::{Delivery, Done, HandlerError, NotDone, Notice, Warning, Worker, WorkerOptions};

@@ -142,7 +142,7 @@ pub const EFFECT_BATCHES_IN_FLIGHT: usize = 4;
 /// The longest interval between two renewals of a worker's lease, and the longest wait for one.
 pub const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The first and the longest time for which a worker takes nothing while its handler is unavailable.
+/// The first and the longest wait that a node chooses while a handler is unavailable.
 pub const REST: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
 
 /// The longest delay that a handler can ask for.

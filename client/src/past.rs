@@ -15,8 +15,9 @@ impl Client {
     /// [`answer_timeout`](crate::ClientOptions::answer_timeout).
     pub async fn scoreboard_history(
         &self,
-        request: v1::GetScoreboardHistoryRequest,
+        mut request: v1::GetScoreboardHistoryRequest,
     ) -> Result<Vec<v1::ScoreboardFrame>, CallError> {
+        self.fill_consistency(&mut request.consistency);
         self.at(self.locate(&request.hunt).await?)
             .ask(Repeat::Idempotent, request, |attempt, request| async move {
                 let (headers, mut messages, extensions) = attempt
@@ -40,8 +41,9 @@ impl Client {
     /// NOT_FOUND, OUT_OF_RANGE, a change with faults, or no answer in time.
     pub async fn what_if(
         &self,
-        request: v1::WhatIfRequest,
+        mut request: v1::WhatIfRequest,
     ) -> Result<v1::WhatIfResponse, CallError> {
+        self.fill_consistency(&mut request.consistency);
         self.at(self.locate(&request.hunt).await?)
             .ask(Repeat::Idempotent, request, |attempt, request| async move {
                 attempt.hunts().what_if(request).await

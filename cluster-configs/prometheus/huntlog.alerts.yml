@@ -429,7 +429,7 @@ groups:
           severity: critical
         annotations:
           summary: "A group has its limit of unfinished keys, and reads no further"
-          description: "Keys that do not fail get nothing either. No event is dropped. Mend the handler, then release or skip the held keys, or reset the group."
+          description: "Keys that do not fail get nothing either. No event is dropped. Fix the handler, then run `huntctl group release GROUP --all`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#group_stalled
       - alert: HuntlogGroupGap
@@ -438,8 +438,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Retention has deleted events that a group had not settled"
-          description: "No handler will get them. The group goes on after them. `huntctl group get` names the offsets. Keep history for longer than a group can lag. A reset of the group ends the warning."
+          summary: "Retention has deleted events that a group had not settled, or had parked"
+          description: "No handler will get them. The group goes on after them. `huntctl group get` names the loss. Keep history for longer than a group can lag. `huntctl group acknowledge-loss` ends the warning."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#group_gap
       - alert: HuntlogGroupDiffers
@@ -508,8 +508,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node's certificate or CA expires within 14 days"
-          description: "From then on neither clients nor peers connect to the node. Issue a new one with `huntctl cert issue`, and put it in the place of the old one. No restart is needed."
+          summary: "A node's certificate, or a CA in use, has less than 14 days and a sixth of its lifetime left"
+          description: "From then on the node, or the callers of that CA, cannot connect. Issue a new one with `huntctl cert issue`, and put it in the place of the old one. No restart is needed."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#certificate_expires
       - alert: HuntlogCertificateExpiresSoon
@@ -518,7 +518,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "A node's certificate or CA expires within two days, or has expired"
+          summary: "A node's certificate, or a CA in use, has less than two days and a 24th of its lifetime left, or has expired"
           description: "Certificates that were issued together expire together, and the cluster stops. Issue a new one with `huntctl cert issue`, and put it in the place of the old one. No restart is needed."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#certificate_expires_soon
@@ -542,6 +542,16 @@ groups:
           description: "The node enforces the rules it read before, and would not start again. Correct the line that the message names. `huntctl access check` finds such faults beforehand."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#access_reload_failed
+      - alert: HuntlogTokenIgnored
+        expr: 'huntlog_health{code="token_ignored"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A token in a node's access file stands under another identity than the one it was made for"
+          description: "The node refuses that token. Move the line that the message names, with its comment, to the right identity. `huntctl token new NAME --access FILE` puts it there."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#token_ignored
       - alert: HuntlogAccessDiffers
         expr: 'huntlog_health{code="access_differs"} == 1'
         for: 5m

@@ -31,7 +31,7 @@ Exit status:
      an operator has to decide
   5  inspect: there are faults in the data directory
 
-A supervisor should restart the node after 1 only.";
+A supervisor should restart the node after 1 or a kill by a signal, and not otherwise.";
 
 const SIGNALS_HELP: &str = "\
 Signals:
@@ -220,6 +220,9 @@ fn policy_faults(files: &[(PathBuf, Config)]) -> Vec<Fault> {
         else {
             continue;
         };
+        for warning in policy.access.warnings() {
+            report(Severity::Warning, warning.clone());
+        }
         let mut cluster = files
             .iter()
             .zip(&policies)

@@ -279,6 +279,8 @@ pub const AUDIT_REFUSALS_PER_SECOND_MAX: usize = 10;
 /// Maximum number of an identity's refusals that are audited each minute. At this rate, a
 /// caller needs weeks to push other lines out of the files.
 pub const AUDIT_REFUSALS_PER_MINUTE_MAX: usize = 60;
+/// Maximum size of the description of one organiser's event in the audit log.
+pub const AUDIT_EVENT_BYTES_MAX: usize = 512;
 /// Time for which an administrative call waits for its line to be on disk.
 pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -706,6 +708,10 @@ const _: () = {
 /// Maximum size of a configuration file.
 pub const CONFIG_FILE_BYTES_MAX: usize = MIB;
 
+/// The entries that two nodes compare, by their distance from the last one that both have committed.
+/// The last ones can be equal although the logs have forked, since blank entries have no content.
+pub const COMPARED_ENTRIES: [u64; 6] = [0, 1, 2, 4, 16, 64];
+
 // Groups.
 
 /// The longest name of a group.
@@ -722,6 +728,10 @@ pub const WORKER_CREDIT_MAX: u32 = 4_096;
 pub const UNCONFIRMED_MAX: usize = 8_192;
 /// The most settlements in one message: all that a worker can have to repeat when it attaches.
 pub const SETTLEMENTS_MAX: usize = UNCONFIRMED_MAX + WORKER_CREDIT_MAX as usize;
+/// The first and the longest wait after a handler was unavailable, if the worker names none.
+pub const UNAVAILABLE_WAIT_MS: (u64, u64) = (1_000, 60_000);
+/// The number of keys that are unavailable in a row, at which their worker gets nothing for a while.
+pub const UNAVAILABLE_KEYS_MAX: u32 = 3;
 /// The largest message of a worker's stream.
 pub const WORK_MESSAGE_BYTES_MAX: usize = 8 * MIB;
 /// The most acknowledgements in a batch.

@@ -221,13 +221,19 @@ impl WorkPage {
         &mut self,
         receipt: &v1::Receipt,
         events: impl Iterator<Item = &'a Events> + Clone,
+        announce_first: bool,
     ) {
         let events_bytes: usize = events.clone().map(Events::size_bytes).sum();
-        let bytes = encoding::message::encoded_len(1, receipt) + events_bytes;
+        let bytes = encoding::message::encoded_len(1, receipt)
+            + events_bytes
+            + usize::from(announce_first) * encoding::bool::encoded_len(3, &true);
         encoding::encode_key(1, WireType::LengthDelimited, &mut self.deliveries);
         encoding::encode_varint(bytes as u64, &mut self.deliveries);
         encoding::message::encode(1, receipt, &mut self.deliveries);
         events.for_each(|event| self.deliveries.extend_from_slice(&event.0));
+        if announce_first {
+            encoding::bool::encode(3, &true, &mut self.deliveries);
+        }
     }
 
     /// Returns the size of the encoded deliveries, in bytes.

@@ -46,6 +46,14 @@ const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The default time limit of `bench connect`: long enough to measure a slow storm to its end.
 const STORM_TIMEOUT: Duration = Duration::from_mins(1);
 
+/// Returns the option --stale, which every command that reads from a cluster has.
+pub(crate) fn stale() -> clap::Arg {
+    clap::Arg::new("stale")
+        .long("stale")
+        .action(clap::ArgAction::SetTrue)
+        .help("Read a node's own copy, which can be out of date, without asking the leader")
+}
+
 /// Operates a huntlog cluster: hunts, events, nodes.
 #[derive(Debug, Parser)]
 #[command(name = "huntctl", version, after_help = EXIT_CODES, max_term_width = 100)]
@@ -66,6 +74,9 @@ pub(crate) struct Arguments {
     pub output: Format,
     #[command(subcommand)]
     pub command: Command,
+    /// Whether the command has [`stale`], and it is given.
+    #[arg(skip)]
+    pub is_stale: bool,
 }
 
 impl Arguments {
@@ -79,7 +90,8 @@ impl Arguments {
             innermost = matches;
         }
         let given = innermost.value_source("endpoints") == Some(ValueSource::CommandLine);
-        let arguments = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        let mut arguments = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        arguments.is_stale = matches!(innermost.try_get_one("stale"), Ok(Some(true)));
         (arguments, given)
     }
 

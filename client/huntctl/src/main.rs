@@ -13,6 +13,7 @@ mod output;
 mod past;
 mod progress;
 mod security;
+mod stderr;
 mod time;
 
 use std::io::IsTerminal;
@@ -44,6 +45,9 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 fn main() -> anyhow::Result<ExitCode> {
+    if group::watchdog::is_this_process() {
+        return Ok(group::watchdog::run());
+    }
     let (arguments, endpoints_given) = Arguments::parse_with_endpoints_given();
     log_to_stderr();
     output::warn(&args::stray_variables(std::env::vars_os()));
@@ -51,7 +55,7 @@ fn main() -> anyhow::Result<ExitCode> {
     let result = runtime.block_on(run(arguments, endpoints_given));
     // Tasks that still run in the background no longer matter.
     runtime.shutdown_background();
-    Ok(match result {
+    let exit_code = match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.is_silent() {
@@ -59,7 +63,9 @@ fn main() -> anyhow::Result<ExitCode> {
             }
             failure.exit_code()
         }
-    })
+    };
+    stderr::finish();
+    Ok(exit_code)
 }
 
 /// Logs to standard error if HUNTLOG_LOG is set. With `HUNTLOG_LOG=huntlog_client=debug`,
@@ -70,7 +76,7 @@ fn log_to_stderr() {
         tracing_subscriber::fmt()
             .with_env_filter(filter)
             .with_ansi(std::io::stderr().is_terminal() && !no_color)
-            .with_writer(std::io::stderr)
+            .with_writer(|| stderr::Stderr)
             .init();
     }
 }
@@ -79,7 +85,12 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
     let (format, options) = (arguments.output, arguments.client_options());
     let (flags, context) = (&arguments.flags, arguments.context.as_deref());
     // Only commands that call a node read the context, so the others work even if it is broken.
-    let destination = || Destination::resolve(flags, context, options.clone());
+    let destination = || {
+        let mut destination = Destination::resolve(flags, context, options.clone())?;
+        destination.is_stale = arguments.is_stale;
+        destination.warn_of_expiry();
+        Ok::<_, Failure>(destination)
+    };
     let client = || destination()?.client();
     let sampler =
         || destination().and_then(|it| Ok(Sampler::new(it.client()?.known_nodes(), it.options)));

@@ -7,6 +7,7 @@ use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
 use serde_json::Value;
 
 use crate::failure::Failure;
+use crate::stderr::Stderr;
 
 /// The format of printed results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -40,7 +41,7 @@ pub(crate) fn write(text: &str) -> Result<(), Failure> {
 pub(crate) fn print_message(message: &str) {
     let lines: Vec<String> = message.lines().map(printable).collect();
     // Ignore a write error: there is nowhere else to report it.
-    let _ = writeln!(std::io::stderr(), "huntctl: {}", lines.join("\n  "));
+    let _ = Stderr.write_all(format!("huntctl: {}\n", lines.join("\n  ")).as_bytes());
 }
 
 /// Prints the warnings of a command that succeeded, on standard error.
@@ -111,6 +112,14 @@ pub(crate) fn table_of_json(columns: &[(&str, &str)], rows: &[Value]) -> Result<
             .collect()
     };
     table(&headings, rows.iter().map(cells))
+}
+
+/// Returns a number with its `noun`, such as `1 node` or `3 nodes`.
+pub(crate) fn counted(number: impl std::fmt::Display, noun: &str) -> String {
+    match number.to_string() {
+        one if one == "1" => format!("1 {noun}"),
+        several => format!("{several} {noun}s"),
+    }
 }
 
 /// Formats a boolean for a column.

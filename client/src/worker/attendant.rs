@@ -12,9 +12,10 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use super::effects::{EffectWriter, Fate, Handled, next_batch};
-use super::handler::{Delivery, Done, NotDone, handle};
+use super::handler::{Delivery, Done, HandlerError, NotDone, handle};
 use super::line::Line;
-use super::{Notice, Shared};
+use super::starts::{Start, Starts};
+use super::{Notice, Shared, Warning};
 use crate::backoff::Backoff;
 use crate::error::{CallError, Refusal};
 use crate::limits;
@@ -24,10 +25,11 @@ use crate::status::{is_transient, transport_refusal};
 struct Hand {
     receipt: v1::Receipt,
     task: AbortHandle,
+    is_started: bool,
 }
 
 /// A delivery's number, and its handler's result; `None` if the handler was not started.
-type Finished = (u64, Option<Result<Done, NotDone>>);
+type Finished = (u64, Option<Result<Done, HandlerError>>);
 
 pub(super) struct Attendant {
     shared: Arc<Shared>,
@@ -49,14 +51,16 @@ pub(super) struct Attendant {
     numbers: u64,
     hands: BTreeMap<u64, Hand>,
     handlers: JoinSet<Finished>,
+    starts: Starts,
     /// The settlements that are not confirmed, oldest first, and how many of them are not sent.
     unconfirmed: VecDeque<(v1::Settlement, IsRefused)>,
     unsent: usize,
     writer: Arc<EffectWriter>,
     effects: VecDeque<Handled>,
     appends: JoinSet<Vec<(u64, Fate)>>,
-    /// The length and the end of the last rest that an unavailable handler has caused.
-    rest: Option<(Duration, Instant)>,
+    /// The loss that was last warned of, which each new stream repeats.
+    loss: Option<v1::GroupLoss>,
+    is_disconnected: bool,
     has_asked_to_leave: bool,
 }
 
@@ -85,7 +89,9 @@ impl Attendant {
             writer: Arc::new(EffectWriter::new(client.at(partition), session)),
             effects: VecDeque::new(),
             appends: JoinSet::new(),
-            rest: None,
+            starts: Starts::new(),
+            loss: None,
+            is_disconnected: false,
             has_asked_to_leave: false,
             shared,
         }
@@ -114,14 +120,8 @@ impl Attendant {
             tokio::select! {
                 biased;
                 () = &mut timer => {}
-                Some(finished) = self.handlers.join_next() => {
-                    // Other handlers end at about this moment, and their settlements share a message.
-                    let mut finished = Some(finished);
-                    tokio::task::yield_now().await;
-                    while let Some(joined) = finished.take().or_else(|| self.handlers.try_join_next()) {
-                        joined.into_iter().for_each(|(number, result)| self.end_handler(number, result));
-                    }
-                }
+                Some(finished) = self.handlers.join_next() => self.take_progress(None, finished.ok()).await,
+                Some(start) = self.starts.received.recv() => self.take_progress(Some(start), None).await,
                 Some(fates) = self.appends.join_next() => {
                     fates.into_iter().flatten().for_each(|(number, fate)| self.end_append(number, fate));
                 }
@@ -141,12 +141,41 @@ impl Attendant {
         }
     }
 
+    /// Takes in the handlers that have started or ended.
+    async fn take_progress(&mut self, mut start: Option<Start>, finished: Option<Finished>) {
+        // Other handlers start and end at about this moment, and share a message.
+        tokio::task::yield_now().await;
+        let joined = std::iter::from_fn(|| self.handlers.try_join_next()).flatten();
+        let finished = Vec::from_iter(finished.into_iter().chain(joined));
+        while let Some(start) = start
+            .take()
+            .or_else(|| self.starts.received.try_recv().ok())
+        {
+            if let Some(hand) = self.hands.get_mut(&start.0) {
+                hand.is_started = true;
+                self.starts.add(start, self.numbers);
+            }
+        }
+        for (number, result) in finished {
+            self.end_handler(number, result);
+        }
+    }
+
+    /// Whether the worker stops, and every delivery in hand has been announced as started.
+    fn can_give_up_keys(&self) -> bool {
+        *self.shared.stopping.borrow() && self.hands.values().all(|hand| hand.is_started)
+    }
+
     fn is_leaving(&self) -> bool {
         *self.shared.stopping.borrow() && self.hands.is_empty()
     }
 
     fn notify(&self, notice: Notice<'_>) {
         (self.shared.observer)(self.partition, notice);
+    }
+
+    fn warn(&self, warning: Warning<'_>) {
+        (self.shared.warn)(self.partition, warning);
     }
 
     fn next_number(&mut self) -> u64 {
@@ -209,7 +238,9 @@ impl Attendant {
                 .values()
                 .map(|hand| hand.receipt.clone())
                 .collect(),
+            announces_starts: true,
         };
+        let started = self.hands.values().filter(|hand| hand.is_started);
         let first = v1::WorkRequest {
             attach: Some(attach),
             settlements: self
@@ -217,6 +248,8 @@ impl Attendant {
                 .iter()
                 .map(|(settlement, _)| settlement.clone())
                 .collect(),
+            started: started.map(|hand| hand.receipt.clone()).collect(),
+            stopping: self.can_give_up_keys(),
             alive: self.next_number(),
             leave: false,
         };
@@ -273,6 +306,9 @@ impl Attendant {
             });
         }
         tracing::debug!(node = %line.address, partition = self.partition, %refusal, "a worker attaches again");
+        if !line.is_attached && !std::mem::replace(&mut self.is_disconnected, true) {
+            self.warn(Warning::Disconnected(&refusal));
+        }
         // A node keeps a new stream waiting during an election, so the first attempt is made at once.
         self.attach_at =
             match line.is_attached && line.opened.elapsed() >= limits::UNAVAILABLE_BACKOFF_MAX {
@@ -312,12 +348,22 @@ impl Attendant {
             self.deadline.take_if(|_| !*self.shared.stopping.borrow());
             self.backoff.reset();
             self.notify(Notice::Attached(attached.epoch));
+            if std::mem::take(&mut self.is_disconnected) {
+                self.warn(Warning::Reconnected);
+            }
         }
-        if let Some(asked) = renewed {
-            self.lease_end.send_replace(Some(asked + self.lease));
+        if let Some(loss) = response
+            .loss
+            .filter(|it| self.loss.replace(*it) != Some(*it))
+        {
+            self.warn(Warning::Lost(loss));
         }
         for void in response.refused {
             self.drop_void(&void.receipt.unwrap_or_default(), &void.why);
+        }
+        if let Some((number, asked)) = renewed {
+            self.lease_end.send_replace(Some(asked + self.lease));
+            self.starts.note_renewal(number);
         }
         self.confirm(usize::try_from(confirmed).unwrap_or(usize::MAX));
         if !*self.shared.stopping.borrow() {
@@ -351,6 +397,7 @@ impl Attendant {
 
     fn start_handler(&mut self, delivery: v1::Delivery) {
         let (number, receipt) = (self.next_number(), delivery.receipt.unwrap_or_default());
+        let (announcer, announce_first) = (self.starts.announcer.clone(), delivery.announce_first);
         let delivery = Delivery {
             events: delivery.events,
             fence: receipt.fence,
@@ -365,16 +412,29 @@ impl Attendant {
         let task = self.handlers.spawn(async move {
             let _place = shared.places.acquire().await;
             // After a pause of this process, the attendant may not have seen the lease end yet.
-            let is_leased = lease_end.borrow().is_some_and(|end| Instant::now() < end);
-            match is_leased && !*shared.stopping.borrow() {
+            let is_leased = || lease_end.borrow().is_some_and(|end| Instant::now() < end);
+            let may_start = || is_leased() && !*shared.stopping.borrow();
+            if !may_start() {
+                return (number, None);
+            }
+            announcer.announce(number, announce_first).await;
+            match !announce_first || may_start() {
                 true => (number, Some(handle(&shared, partition, delivery).await)),
                 false => (number, None),
             }
         });
-        self.hands.insert(number, Hand { receipt, task });
+        let is_started = false;
+        self.hands.insert(
+            number,
+            Hand {
+                receipt,
+                task,
+                is_started,
+            },
+        );
     }
 
-    fn end_handler(&mut self, number: u64, result: Option<Result<Done, NotDone>>) {
+    fn end_handler(&mut self, number: u64, result: Option<Result<Done, HandlerError>>) {
         match result {
             Some(Ok(Done { effects })) if !effects.is_empty() => {
                 let receipt = self.hands.get(&number).map(|hand| hand.receipt.clone());
@@ -385,7 +445,10 @@ impl Attendant {
                 }));
             }
             Some(result) => self.settle(number, result.map(drop)),
-            // The delivery goes back when the worker leaves, or when it attaches again.
+            None if self.hands.get(&number).is_some_and(|hand| hand.is_started) => {
+                self.hand_back(number);
+            }
+            // The delivery goes back when the worker says that it stops, or attaches again.
             None => drop(self.hands.remove(&number)),
         }
     }
@@ -401,61 +464,51 @@ impl Attendant {
                     .for_each(|reason| self.notify(Notice::Rejected(receipt, reason)));
                 self.settle(number, Ok(()));
             }
-            Fate::Hindered(why, rest) => {
+            Fate::Hindered(why, delay) => {
                 self.notify(Notice::Hindered(receipt, &why));
-                self.settle(number, Err(NotDone::Unavailable(rest)));
+                let reason = format!("its effects may not have been appended: {why}");
+                self.settle(number, Err(HandlerError::Unavailable { reason, delay }));
             }
-            Fate::Failed(failure) => self.settle(number, Err(failure)),
+            Fate::Failed(failure) => self.settle(number, Err(failure.into())),
             Fate::Void(why) => {
                 self.notify(Notice::Refused(receipt, &why));
                 // The leader's state says whether anything of the delivery is left to do.
-                self.settle(number, Err(NotDone::Unavailable(Some(Duration::ZERO))));
+                self.hand_back(number);
             }
         }
     }
 
-    fn settle(&mut self, number: u64, result: Result<(), NotDone>) {
+    /// Settles a delivery so that it comes again at once, uncounted.
+    fn hand_back(&mut self, number: u64) {
+        self.settle(
+            number,
+            Err(NotDone::Unavailable(Some(Duration::ZERO)).into()),
+        );
+    }
+
+    fn settle(&mut self, number: u64, result: Result<(), HandlerError>) {
         let Some(hand) = self.hands.remove(&number) else {
             return;
         };
-        let (outcome, mut reason, delay) = match result {
-            Ok(()) => {
-                self.rest = None;
-                (SettlementOutcome::Done, String::new(), None)
-            }
-            Err(NotDone::Retry { reason, delay }) => (SettlementOutcome::Retry, reason, delay),
-            Err(NotDone::Park(reason)) => (SettlementOutcome::Park, reason, None),
-            Err(NotDone::Unavailable(delay)) => (
-                SettlementOutcome::Unavailable,
-                String::new(),
-                Some(delay.unwrap_or_else(|| self.next_rest())),
-            ),
+        let has_failed = result
+            .as_ref()
+            .is_err_and(|error| *error != NotDone::Unavailable(Some(Duration::ZERO)).into());
+        let mut settlement = match result {
+            Ok(()) => v1::Settlement {
+                outcome: SettlementOutcome::Done.into(),
+                ..Default::default()
+            },
+            Err(error) => error.into_settlement(&self.shared.name),
         };
-        reason.truncate(reason.floor_char_boundary(limits::REASON_BYTES));
-        let delay = delay.and_then(|delay| delay.min(limits::DELAY).try_into().ok());
-        let settlement = v1::Settlement {
-            receipt: Some(hand.receipt),
-            outcome: outcome.into(),
-            reason,
-            delay,
-        };
+        settlement.receipt = Some(hand.receipt);
+        if has_failed {
+            self.warn(Warning::Failed(&settlement));
+        }
         self.unconfirmed.push_back((settlement, false));
         self.unsent += 1;
     }
 
-    /// Returns the time to take nothing. It doubles with each rest, not with each delivery.
-    fn next_rest(&mut self) -> Duration {
-        let (now, (first, longest)) = (Instant::now(), limits::REST);
-        let length = match self.rest {
-            Some((_, end)) if now < end => return end - now,
-            Some((length, _)) => (length * 2).min(longest),
-            None => first,
-        };
-        self.rest = Some((length, now + length));
-        length
-    }
-
-    /// Sends the effects and the settlements that wait, and at last the wish to leave.
+    /// Sends the effects, settlements and starts that wait, and at last the wish to stop and to leave.
     fn flush(&mut self) {
         while !self.effects.is_empty() && self.appends.len() < limits::EFFECT_BATCHES_IN_FLIGHT {
             let (writer, batch) = (self.writer.clone(), next_batch(&mut self.effects));
@@ -467,16 +520,27 @@ impl Attendant {
             self.deadline
                 .get_or_insert(Instant::now() + self.shared.client.timeout());
         }
-        if let Some(line) = self.line.as_mut().filter(|_| self.unsent > 0 || leave) {
-            let unsent = self
-                .unconfirmed
-                .range(self.unconfirmed.len() - self.unsent..);
-            let settlements = unsent.map(|(settlement, _)| settlement.clone()).collect();
-            line.send(v1::WorkRequest {
-                settlements,
-                leave,
-                ..Default::default()
-            });
+        // Without a stream, the next one's first message says all of this.
+        let (started, needs_renewal) = self.starts.take_unsent();
+        let alive = if needs_renewal { self.next_number() } else { 0 };
+        let can_give_up_keys = self.can_give_up_keys();
+        let Some(line) = &mut self.line else {
+            return;
+        };
+        let unsent = self
+            .unconfirmed
+            .range(self.unconfirmed.len() - self.unsent..);
+        let started = started.iter().filter_map(|number| self.hands.get(number));
+        let request = v1::WorkRequest {
+            attach: None,
+            settlements: unsent.map(|(settlement, _)| settlement.clone()).collect(),
+            started: started.map(|hand| hand.receipt.clone()).collect(),
+            stopping: can_give_up_keys && !line.is_stopping,
+            alive,
+            leave,
+        };
+        if request != v1::WorkRequest::default() {
+            line.send(request);
             (self.unsent, self.has_asked_to_leave) = (0, self.has_asked_to_leave || leave);
         }
     }

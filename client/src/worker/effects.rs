@@ -109,7 +109,10 @@ impl EffectWriter {
                     it.metadata.get("why")?,
                 ))
             });
+            let rejected = refusal.and_then(|it| it.metadata.get("reject_reason"));
+            let stale = stale.filter(|_| rejected.is_none());
             let is_effects_fault = matches!(cause, Some(Cause::Invalid(_)))
+                || rejected.is_some()
                 || is(ErrorReason::Invalid)
                 || is(ErrorReason::Forbidden)
                 || is(ErrorReason::FeatureLevel);
@@ -120,7 +123,10 @@ impl EffectWriter {
                 // Halving finds the delivery at fault, and the others go through.
                 batches.extend([batch.split_off(batch.len() / 2), batch]);
             } else if let Some(cause) = cause.as_ref().filter(|_| is_effects_fault) {
-                let failure = NotDone::retry(format_args!("its effects were refused: {cause}"));
+                let failure = NotDone::retry(match rejected {
+                    Some(reason) => format!("an effect was rejected: {reason}"),
+                    None => format!("its effects were refused: {cause}"),
+                });
                 fates.push((batch[0].number, Fate::Failed(failure)));
             } else {
                 // The batch may be applied yet. The deliveries come again unless it is, and only one

@@ -10,10 +10,11 @@ use futures::future::BoxFuture;
 use huntlog_proto::v1;
 
 use super::Shared;
+use crate::limits;
 use crate::routing::partition_of;
 
 pub(super) type Handler =
-    Box<dyn Fn(Delivery) -> BoxFuture<'static, Result<Done, NotDone>> + Send + Sync>;
+    Box<dyn Fn(Delivery) -> BoxFuture<'static, Result<Done, HandlerError>> + Send + Sync>;
 
 /// Consecutive events of one key. No other handler has events of that key meanwhile.
 #[derive(Debug, Clone, PartialEq)]
@@ -35,7 +36,8 @@ pub struct Delivery {
 pub struct Done {
     /// Events to append together with the acknowledgement, so that they are in the log exactly
     /// once. Their hunts have to be in the delivery's partition. One that a rule of its hunt
-    /// rejects is reported as [`Notice::Rejected`](crate::Notice::Rejected).
+    /// rejects is reported as [`Notice::Rejected`](crate::Notice::Rejected), unless the group's
+    /// `on_rejected` makes that a failed attempt.
     pub effects: Vec<v1::Event>,
 }
 
@@ -60,8 +62,9 @@ pub enum NotDone {
         /// A delay in place of the group's backoff.
         delay: Option<Duration>,
     },
-    /// Something that the handler needs is down. The attempt is not counted, and the worker takes
-    /// nothing from the partition for this time: by default 1 s, doubling up to 1 min.
+    /// Something that the handler needs is down. The attempt is not counted, and the key waits for
+    /// this time: by default 1 s, doubling up to 1 min. Once three keys in a row are unavailable,
+    /// the worker takes nothing from the partition meanwhile.
     #[error("unavailable")]
     Unavailable(Option<Duration>),
     /// The event can never be handled, for this reason. It is parked, and its key goes on.
@@ -88,21 +91,75 @@ impl NotDone {
     }
 }
 
+/// A [`NotDone`], or an unavailable handler with its reason. See
+/// [`Worker::run_with_reasons`](crate::Worker::run_with_reasons).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HandlerError {
+    /// As the handler of [`Worker::run`](crate::Worker::run) returns it.
+    #[error(transparent)]
+    NotDone(#[from] NotDone),
+    /// As [`NotDone::Unavailable`].
+    #[error("unavailable: {reason}")]
+    Unavailable {
+        /// The cause, which operators see with the key.
+        reason: String,
+        /// The time to wait.
+        delay: Option<Duration>,
+    },
+}
+
+impl HandlerError {
+    /// Returns the settlement of a delivery by `worker` that has ended so, without its receipt.
+    pub(super) fn into_settlement(self, worker: &str) -> v1::Settlement {
+        use v1::SettlementOutcome::{Park, Retry, Unavailable};
+        let (outcome, reason, delay) = match self {
+            Self::NotDone(NotDone::Retry { reason, delay }) => (Retry, reason, delay),
+            Self::NotDone(NotDone::Park(reason)) => (Park, reason, None),
+            Self::NotDone(NotDone::Unavailable(delay)) => {
+                (Unavailable, format!("unavailable on {worker}"), delay)
+            }
+            Self::Unavailable { reason, delay } => (
+                Unavailable,
+                format!("unavailable on {worker}: {reason}"),
+                delay,
+            ),
+        };
+        v1::Settlement {
+            receipt: None,
+            outcome: outcome.into(),
+            reason: shorten_reason(reason),
+            delay: delay.and_then(|delay| delay.min(limits::DELAY).try_into().ok()),
+        }
+    }
+}
+
+/// Takes the middle out of a reason that is too long: its start says what failed, and its end why.
+fn shorten_reason(reason: String) -> String {
+    if reason.len() <= limits::REASON_BYTES {
+        return reason;
+    }
+    let head = &reason[..reason.floor_char_boundary(limits::REASON_BYTES / 2)];
+    let room = limits::REASON_BYTES - head.len() - "...".len();
+    let tail = &reason[reason.ceil_char_boundary(reason.len() - room)..];
+    format!("{head}...{tail}")
+}
+
 /// Runs the handler for a delivery of `partition`.
 pub(super) async fn handle(
     shared: &Shared,
     partition: u32,
     delivery: Delivery,
-) -> Result<Done, NotDone> {
+) -> Result<Done, HandlerError> {
     let handled = AssertUnwindSafe(async { (shared.handler)(delivery).await }).catch_unwind();
     let timeout = shared.handler_timeout;
     let done = match tokio::time::timeout(timeout, handled).await {
         Ok(Ok(result)) => result?,
-        Ok(Err(panic)) => return Err(NotDone::of_panic(&*panic)),
+        Ok(Err(panic)) => return Err(NotDone::of_panic(&*panic).into()),
         Err(_) => {
-            return Err(NotDone::retry(format_args!(
-                "the handler took longer than {timeout:?}"
-            )));
+            return Err(
+                NotDone::retry(format_args!("the handler took longer than {timeout:?}")).into(),
+            );
         }
     };
     let home = |effect: &v1::Event| partition_of(&effect.hunt, shared.partitions);
@@ -117,6 +174,26 @@ pub(super) async fn handle(
             v1::ErrorReason::SpansPartitions.name(),
             effect.hunt,
             home(effect)
-        ))),
+        ))
+        .into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_reason_keeps_both_ends_whatever_its_characters() {
+        for padding in 0..4 {
+            let reason = format!("START{}{}THE END", "x".repeat(padding), "🦆".repeat(100));
+            let short = shorten_reason(reason);
+            assert!(short.len() <= limits::REASON_BYTES, "{short}");
+            assert!(
+                short.starts_with("START")
+                    && short.contains("🦆...🦆")
+                    && short.ends_with("THE END")
+            );
+        }
     }
 }

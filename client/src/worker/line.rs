@@ -23,6 +23,8 @@ pub(super) struct Line {
     pub(super) responses: BoxStream<'static, Result<v1::WorkResponse, Refusal>>,
     pub(super) opened: Instant,
     pub(super) is_attached: bool,
+    /// Whether this stream has said that the worker stops.
+    pub(super) is_stopping: bool,
     /// The number of this stream's settlements that are confirmed.
     pub(super) confirmed: u64,
     /// The numbers of the renewals that are not granted yet, with the time of each request.
@@ -59,6 +61,7 @@ impl Line {
             responses: stream::once(opening).try_flatten().boxed(),
             opened: now,
             is_attached: false,
+            is_stopping: false,
             confirmed: 0,
             renewals: VecDeque::new(),
             last_renewal: now,
@@ -69,6 +72,7 @@ impl Line {
     }
 
     pub(super) fn send(&mut self, request: v1::WorkRequest) {
+        self.is_stopping |= request.stopping;
         if request.alive != 0 {
             self.last_renewal = Instant::now();
             self.renewals.push_back((request.alive, self.last_renewal));
@@ -77,8 +81,9 @@ impl Line {
         let _ = self.requests.send(request);
     }
 
-    /// Notes a response. If it renews the lease, returns the moment from which that counts.
-    pub(super) fn note_response(&mut self, response: &v1::WorkResponse) -> Option<Instant> {
+    /// Notes a response. If it renews the lease, returns the renewal's number, and the moment from
+    /// which the lease counts.
+    pub(super) fn note_response(&mut self, response: &v1::WorkResponse) -> Option<(u64, Instant)> {
         self.last_heard = Instant::now();
         let mut granted = self.renewals.pop_front_if(|_| response.attached.is_some());
         while let Some(renewal) = self
@@ -87,7 +92,7 @@ impl Line {
         {
             granted = Some(renewal);
         }
-        granted.map(|(_, asked)| asked)
+        granted
     }
 
     /// Returns the time of the next renewal.

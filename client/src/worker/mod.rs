@@ -8,13 +8,17 @@
 //! |---|---|
 //! | `handler` | what a handler gets and returns, and running one |
 //! | `attendant` | the task of one partition |
+//! | `starts` | announcing the handlers that start |
 //! | `line` | one stream, and the lease that it renews |
 //! | `effects` | appending the handlers' events together with their acknowledgements |
+//! | `warning` | what an operator should hear of |
 
 mod attendant;
 mod effects;
 mod handler;
 mod line;
+mod starts;
+mod warning;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -22,12 +26,13 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use huntlog_proto::v1;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-pub use handler::{Delivery, Done, NotDone};
+pub use handler::{Delivery, Done, HandlerError, NotDone};
+pub use warning::Warning;
 
 use crate::Client;
 use crate::error::CallError;
@@ -79,6 +84,7 @@ pub enum Notice<'a> {
 }
 
 type Observer = Box<dyn Fn(u32, Notice<'_>) + Send + Sync>;
+type WarningSink = Box<dyn Fn(u32, Warning<'_>) + Send + Sync>;
 
 /// A worker of a group, before it runs.
 ///
@@ -102,6 +108,7 @@ pub struct Worker {
     group: String,
     options: WorkerOptions,
     observer: Observer,
+    warn: WarningSink,
     stop: futures::future::BoxFuture<'static, ()>,
 }
 
@@ -124,6 +131,7 @@ struct Shared {
     /// One permit for each handler that may run.
     places: Semaphore,
     observer: Observer,
+    warn: WarningSink,
     stopping: watch::Sender<bool>,
     /// Whether the worker has attached in any partition.
     has_attached: AtomicBool,
@@ -137,14 +145,15 @@ impl Client {
             group: group.to_owned(),
             options,
             observer: Box::new(|_, _| {}),
+            warn: Box::new(warning::log_warning),
             stop: std::future::pending().boxed(),
         }
     }
 }
 
 impl Worker {
-    /// Makes the worker stop once `stop` is ready. It then starts no further handler, waits for
-    /// those that run, and leaves the group, so that other workers get its keys at once.
+    /// Makes the worker stop once `stop` is ready. It then starts no further handler, and gives up
+    /// every key whose handler does not run. It leaves the group once the last handler has ended.
     pub fn until(self, stop: impl Future<Output = ()> + Send + 'static) -> Self {
         Self {
             stop: stop.boxed(),
@@ -156,6 +165,14 @@ impl Worker {
     pub fn observe(self, observer: impl Fn(u32, Notice<'_>) + Send + Sync + 'static) -> Self {
         Self {
             observer: Box::new(observer),
+            ..self
+        }
+    }
+
+    /// Calls `warn` with the partition of each [`Warning`], instead of logging it. It must not block.
+    pub fn on_warning(self, warn: impl Fn(u32, Warning<'_>) + Send + Sync + 'static) -> Self {
+        Self {
+            warn: Box::new(warn),
             ..self
         }
     }
@@ -175,11 +192,27 @@ impl Worker {
     where
         F: Future<Output = Result<Done, NotDone>> + Send + 'static,
     {
+        self.run_with_reasons(move |delivery| handler(delivery).err_into())
+            .await
+    }
+
+    /// Runs a `handler` that can say why it is unavailable.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub async fn run_with_reasons<F>(
+        self,
+        handler: impl Fn(Delivery) -> F + Send + Sync + 'static,
+    ) -> Result<(), CallError>
+    where
+        F: Future<Output = Result<Done, HandlerError>> + Send + 'static,
+    {
         let Self {
             client,
             group,
             options,
             observer,
+            warn,
             stop,
         } = self;
         let (partitions, cluster) = (client.partitions().await?, client.cluster());
@@ -199,6 +232,7 @@ impl Worker {
             handler_timeout: options.handler_timeout,
             places: Semaphore::new(options.concurrency.clamp(1, Semaphore::MAX_PERMITS)),
             observer,
+            warn,
             stopping: watch::Sender::new(false),
             has_attached: AtomicBool::new(false),
             client,
@@ -215,7 +249,11 @@ impl Worker {
         let mut stop = stop.fuse();
         loop {
             tokio::select! {
-                () = &mut stop => shared.stopping.send_modify(|stopping| *stopping = true),
+                () = &mut stop => {
+                    shared.stopping.send_modify(|stopping| *stopping = true);
+                    // This ends the tasks that wait for a place.
+                    shared.places.close();
+                }
                 ended = attendants.join_next() => match ended.map(|it| it.map_err(|error| error.try_into_panic())) {
                     None => return Ok(()),
                     Some(Ok(ended)) => ended?,

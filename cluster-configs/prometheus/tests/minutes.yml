@@ -972,6 +972,22 @@ tests:
       - expr: group(max_over_time(ALERTS{alertname="HuntlogAccessReloadFailed", alertstate="firing"}[15m]))
         eval_time: 15m
         exp_samples: []
+  - name: token_ignored fires when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="token_ignored"}', values: 1+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogTokenIgnored", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: token_ignored is quiet when the file is corrected within minutes
+    interval: 15s
+    input_series:
+      - {series: 'huntlog_health{job="huntlog", instance="n1", code="token_ignored"}', values: 1+0x12 0+0x60}
+    promql_expr_test:
+      - expr: group(max_over_time(ALERTS{alertname="HuntlogTokenIgnored", alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples: []
   - name: access_differs fires when it lasts
     interval: 15s
     input_series:

@@ -112,11 +112,13 @@ pub enum Bug {
     RejectedLeftOutOfWhatIf,
     /// A credit breaks ties by its own offset, not by the attempt's.
     CreditAtOwnOffset,
+    /// A stopping worker loses the keys whose handlers still run, with all its others.
+    RunningKeysGivenUp,
 }
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 47] = [
+    pub const ALL: [Self; 48] = [
         Self::AcknowledgeBeforeSync,
         Self::NoDedup,
         Self::SnapshotWithoutSessions,
@@ -164,6 +166,7 @@ impl Bug {
         Self::CheckpointOneEntryEarly,
         Self::RejectedLeftOutOfWhatIf,
         Self::CreditAtOwnOffset,
+        Self::RunningKeysGivenUp,
     ];
 
     /// Returns the bug's name on a command line.
@@ -217,6 +220,7 @@ impl Bug {
             Self::CheckpointOneEntryEarly => "checkpoint-one-entry-early",
             Self::RejectedLeftOutOfWhatIf => "rejected-left-out-of-what-if",
             Self::CreditAtOwnOffset => "credit-at-own-offset",
+            Self::RunningKeysGivenUp => "running-keys-given-up",
         }
     }
 }

@@ -237,3 +237,11 @@ pub fn credit_at_own_offset(offset: &mut u64, own: u64) {
         *offset = own;
     }
 }
+
+/// Drops the keys that a stopping worker retains.
+#[inline]
+pub fn running_keys_given_up<T>(retained: &mut Vec<T>) {
+    if is_planted(Bug::RunningKeysGivenUp) {
+        retained.clear();
+    }
+}

@@ -9,6 +9,7 @@ mod disk_faults;
 mod documents;
 mod expansive;
 mod failover;
+mod forks;
 mod groups;
 mod held_links;
 mod hostile;

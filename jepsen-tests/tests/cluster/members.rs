@@ -37,6 +37,19 @@ impl Answer {
         &self.json
     }
 
+    /// Expects success, and `words` on standard error.
+    #[track_caller]
+    pub(crate) fn done_saying(self, words: &str) -> Value {
+        assert!(self.error.contains(words), "no `{words}` in {}", self.error);
+        self.done()
+    }
+
+    #[track_caller]
+    pub(crate) fn done_quietly(self) -> Value {
+        assert_eq!(self.error, "");
+        self.done()
+    }
+
     #[track_caller]
     pub(crate) fn refused(self, reason: &str) -> String {
         assert_eq!(self.status, 3, "{}\n{:#}", self.error, self.json);

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::disk_faults::is_possible;
 use crate::security::startup::{check_says, prepare_with_files};
-use crate::support::succeed;
+use crate::support::{huntctl, succeed};
 
 /// A script that replaces the certificates of a secured cluster by those that a company might
 /// have: RSA keys, an intermediate CA, and a client with only a common name. The arguments are
@@ -36,6 +36,15 @@ for ip; do
     cp ca.pem ../node$id
 done
 "#;
+const VERSION_1: &str = "-----BEGIN CERTIFICATE-----
+MIIBGDCBvwIUbngikO0Azdc9e+LiXL7QJhJ0dE8wCgYIKoZIzj0EAwIwDjEMMAoG
+A1UEAwwDb2xkMCAXDTI2MTIyNjIwMjIzM1oYDzIxMjYxMjAyMjAyMjMzWjAOMQww
+CgYDVQQDDANvbGQwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAARFkBoG8eJpz7Qo
+HDtEjeeKpnLiKzQqiffPxH5xm7ePX9kL2/gqPfygEwiWYXMViPT+SRYYV5ZckCQV
+hWcM1DtQMAoGCCqGSM49BAMCA0gAMEUCIQC7f7dgufnZNxin9KFgPkBuhwA7f7OT
+3MJ4LIFMHQEfWAIgczwNPMvGlCPYaAj9IcYbSeNBIFiEa9GrwB6hIYnXFiw=
+-----END CERTIFICATE-----
+";
 const AS_ROOT: &str = "-cert root.pem -key root.key -cert_chain middle.pem";
 /// A whole HTTP/2 connection: the preface, SETTINGS, a PING that the server echoes, and GOAWAY.
 const PING: &str = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\
@@ -91,6 +100,75 @@ async fn a_ca_with_an_unsupported_key_is_named_as_the_cause() {
         )
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clients_certificate_works_or_its_fault_is_named_in_plain_words() {
+    const CERTIFY: &str = r#"
+        req() { file=$1; shift; openssl req -config /dev/null -x509 -days 9 -nodes -newkey ec \
+            -pkeyopt ec_paramgen_curve:P-256 -keyout $file.key -out $file.pem "$@"; }
+        leaf() { req "$@" -addext basicConstraints=CA:false; }
+        by='-CA ca.pem -CAkey ca.key'
+        leaf spiffe -subj /O=SPIRE $by -addext subjectAltName=URI:spiffe://example.org/game
+        leaf both -subj /CN=host $by -addext subjectAltName=URI:spiffe://example.org/game
+        leaf named -subj /CN=root $by -addext subjectAltName=URI:spiffe://example.org/other
+        leaf posing -subj '/CN=spiffe:\/\/example.org\/game' $by
+        leaf wild -subj /CN=wild $by -addext 'subjectAltName=DNS:*.example'
+        leaf long -subj /CN=root $by -sha512
+        req own -subj /CN=root -addext basicConstraints=critical,CA:true
+        req middle -subj /CN=middle $by -addext basicConstraints=critical,CA:true
+        leaf alone -subj /CN=root -CA middle.pem -CAkey middle.key
+        cat ca.pem middle.pem alone.pem > reversed.pem; cp alone.key reversed.key
+        openssl pkey -in alone.key -aes256 -passout pass:secret -out locked.key; cp alone.pem locked.pem"#;
+    if !has_openssl().await {
+        return;
+    }
+    let mut cluster = Cluster::prepare(1, "").expect("files");
+    let secrets = cluster.secure("[[identity]]\nname = 'spiffe://example.org/game'\nroles = []");
+    let mut certify = Command::new("sh");
+    certify
+        .args(["-ec", CERTIFY])
+        .current_dir(secrets.file("."));
+    succeed(certify).await;
+    // An X.509 version 1 certificate, which newer releases of OpenSSL do not make.
+    fs::write(secrets.file("old.pem"), VERSION_1).expect("written");
+    fs::copy(secrets.file("alone.key"), secrets.file("old.key")).expect("copied");
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+
+    for (name, status, words) in [
+        ("spiffe", 0, "as `spiffe://example.org/game`"),
+        ("both", 0, "as `spiffe://example.org/game`"),
+        ("named", 0, "as `root`"),
+        ("reversed", 0, "as `root`"),
+        ("posing", 3, "no identity can have the certificate's name"),
+        (
+            "wild",
+            3,
+            "no identity can have the certificate's name `*.example`",
+        ),
+        ("long", 3, "ECDSA with SHA-512"),
+        ("own", 3, "is self-signed"),
+        ("alone", 3, "followed by its intermediate CAs"),
+        ("locked", 2, "the key is encrypted"),
+        ("old", 2, "X.509 version 1"),
+    ] {
+        let mut command = huntctl(&cluster.endpoints());
+        command
+            .args(secrets.flags(name))
+            .args(["cert", "check", &cluster.endpoints()[0]]);
+        let output = command.output().await.expect("huntctl starts");
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(
+            output.status.code() == Some(status) && said.contains(words),
+            "{name}: {said}"
+        );
+    }
+    let log = cluster.node(1).log();
+    assert!(
+        !log.contains("OtherError") && !log.contains("AlgorithmContext"),
+        "{log}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

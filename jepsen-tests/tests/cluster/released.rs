@@ -162,7 +162,8 @@ fn flags_and_configuration_keys_are_kept() {
 fn add_fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
-            for (name, value) in fields {
+            // The keys of a map by release are data, and change with each release.
+            for (name, value) in fields.iter().filter(|it| it.0 != env!("CARGO_PKG_VERSION")) {
                 found.insert(format!("{path}.{name}"));
                 add_fields(&format!("{path}.{name}"), value, found);
             }

@@ -106,6 +106,17 @@ async fn write_the_fixture() {
     }
     create_hunt(&cluster).await;
     assert!(announce(&cluster).await.status.success());
+    for words in [
+        "create g --beginning --on-rejected park",
+        "hold g told",
+        "release g --all",
+        // A new leader would record the group's progress, with a time that changes the digest.
+        "delete g",
+    ] {
+        let mut command = huntctl(&cluster.endpoints());
+        command.arg("group").args(words.split(' '));
+        succeed(command).await;
+    }
     cluster.node(1).stop().await.expect("stopped");
     let dir = cluster.node(1).spec().dir.clone();
     fs::create_dir_all(fixture(LATEST_LEVEL, "")).expect("made");

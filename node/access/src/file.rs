@@ -16,6 +16,7 @@ use toml::value::Datetime;
 
 use crate::identity::{Identity, Quota, Scope};
 use crate::methods::Role;
+use crate::tokens::{TOKEN_PREFIX, TokenHash, intended_holder};
 
 /// Maximum number of identities in a file.
 pub const IDENTITIES_MAX: usize = 10_000;
@@ -26,18 +27,26 @@ const PATTERNS_MAX: usize = 256;
 /// Maximum number of faults that an error lists.
 const FAULTS_MAX: usize = 16;
 /// Maximum length of a fault's text, which can quote the file.
-const FAULT_BYTES_MAX: usize = 256;
+const FAULT_BYTES_MAX: usize = 512;
 
-/// The beginning of every token, by which secret scanners find one.
-pub const TOKEN_PREFIX: &str = "hlt_";
+/// The beginning of a name that a certificate proves by its SPIFFE ID.
+pub const SPIFFE_PREFIX: &str = "spiffe://";
+const SPIFFE_BYTES_MAX: usize = 255;
 
-/// The SHA-256 of a token.
-pub type TokenHash = [u8; 32];
-
-/// Hashes a token. Tokens are 32 random bytes and cannot be guessed, so a fast hash suffices.
-#[must_use]
-pub fn hash_token(token: &str) -> TokenHash {
-    Sha256::digest(token).into()
+/// Checks that `name` can name an identity in the file: as [`check_name`] does, or as a SPIFFE ID.
+///
+/// # Errors
+/// When the name is invalid. The error states the rule.
+pub fn check_identity_name(name: &str) -> Result<(), &'static str> {
+    let Some(id) = name.strip_prefix(SPIFFE_PREFIX) else {
+        return check_name(name);
+    };
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let is_segment = |segment: &str| !segment.is_empty() && segment.bytes().all(allowed);
+    let rule =
+        "a SPIFFE ID has up to 255 bytes, and letters, digits, '.', '_' or '-' between its slashes";
+    let sound = name.len() <= SPIFFE_BYTES_MAX && id.split('/').all(is_segment);
+    sound.then_some(()).ok_or(rule)
 }
 
 /// Checks that `name` can name an identity, in certificates, headers and file names.
@@ -65,24 +74,24 @@ pub struct Access {
     tokens: BTreeMap<TokenHash, Arc<Identity>>,
     digests: BTreeMap<String, u64>,
     hash: String,
+    warnings: Vec<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+pub(crate) struct Written {
     #[serde(default)]
-    identity: Vec<WrittenIdentity>,
+    pub(crate) identity: Vec<WrittenIdentity>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WrittenIdentity {
-    name: Spanned<String>,
-    #[serde(default)]
-    token_sha256: Vec<Spanned<String>>,
+pub(crate) struct WrittenIdentity {
+    pub(crate) name: Spanned<String>,
+    pub(crate) token_sha256: Option<Strings>,
     roles: BTreeSet<Role>,
-    hunts: Option<Patterns>,
-    sessions: Option<Patterns>,
+    hunts: Option<Strings>,
+    sessions: Option<Strings>,
     #[serde(default)]
     lifecycle: bool,
     #[serde(default)]
@@ -92,7 +101,7 @@ struct WrittenIdentity {
     expires: Option<Spanned<Datetime>>,
 }
 
-type Patterns = Spanned<Vec<Spanned<String>>>;
+type Strings = Spanned<Vec<Spanned<String>>>;
 
 /// Faults, each with its bytes in the file.
 type Faults = Vec<(Range<usize>, String)>;
@@ -103,10 +112,17 @@ impl Access {
     /// # Errors
     /// When it cannot be read, or has faults.
     pub fn read(path: &Path) -> Result<Self, AccessError> {
+        Self::parse(path, &Self::read_text(path)?)
+    }
+
+    pub(crate) fn read_text(path: &Path) -> Result<String, AccessError> {
         let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)));
         let fault = match text {
-            Ok(text) if (text.len() as u64) < FILE_BYTES_MAX => return Self::parse(path, &text),
+            Ok(text) if (text.len() as u64) < FILE_BYTES_MAX => return Ok(text),
             Ok(_) => format!("it has {FILE_BYTES_MAX} bytes or more; check the path"),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                "it is not UTF-8, perhaps UTF-16; save it as UTF-8".to_owned()
+            }
             Err(error) => {
                 format!("it cannot be read ({error}); check the path and its permissions")
             }
@@ -115,10 +131,12 @@ impl Access {
     }
 
     pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, AccessError> {
-        let (mut access, mut faults) = (Self::default(), Faults::new());
+        let (mut access, mut faults, mut warnings) =
+            (Self::default(), Faults::new(), Faults::new());
         match toml::from_str::<Written>(text).map(|written| written.identity) {
             Ok(identities) if (1..=IDENTITIES_MAX).contains(&identities.len()) => {
-                for identity in identities {
+                for mut identity in identities {
+                    identity.drop_misplaced_tokens(text, &mut warnings);
                     access.add_identity(identity, &mut faults);
                 }
             }
@@ -136,14 +154,10 @@ impl Access {
                 "{:016x}",
                 digest_of(access.digests.values().map(u64::to_string))
             );
+            access.warnings = locate(path, text, &warnings);
             return Ok(access);
         }
-        let located = faults.iter().take(FAULTS_MAX).map(|(span, fault)| {
-            let (line, column) = line_and_column(text, span.start);
-            let fault = &fault[..fault.floor_char_boundary(FAULT_BYTES_MAX)];
-            format!("{}:{line}:{column}: {fault}", path.display())
-        });
-        Err(AccessError(located.collect()))
+        Err(AccessError(locate(path, text, &faults)))
     }
 
     fn add_identity(&mut self, written: WrittenIdentity, faults: &mut Faults) {
@@ -158,7 +172,7 @@ impl Access {
             expires: written.expires.and_then(|time| read_time(&time, faults)),
         });
         let mut refuse = |span, fault: &str| faults.push((span, fault.to_owned()));
-        if let Err(rule) = check_name(&identity.name) {
+        if let Err(rule) = check_identity_name(&identity.name) {
             refuse(written.name.span(), rule);
         }
         if self
@@ -178,7 +192,11 @@ impl Access {
             );
         }
         let mut tokens = BTreeSet::new();
-        for token in written.token_sha256 {
+        for token in written
+            .token_sha256
+            .into_iter()
+            .flat_map(Spanned::into_inner)
+        {
             let mut hash = TokenHash::default();
             if hex::decode_to_slice(token.get_ref(), &mut hash).is_err() {
                 refuse(token.span(), NOT_A_HASH);
@@ -206,6 +224,18 @@ impl Access {
         self.tokens.get(token)
     }
 
+    /// Returns the hash of every token, with its identity.
+    #[must_use]
+    pub fn tokens(&self) -> &BTreeMap<TokenHash, Arc<Identity>> {
+        &self.tokens
+    }
+
+    /// Returns a message for each token that is ignored, in the form of an [`AccessError`].
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
     /// Returns a digest of each identity's rights and tokens, by its name.
     #[must_use]
     pub fn digests(&self) -> &BTreeMap<String, u64> {
@@ -224,6 +254,35 @@ impl Access {
     }
 }
 
+impl WrittenIdentity {
+    /// Drops the tokens that were made for another identity. A line that is appended to the file
+    /// lands in its last table, whatever its comment says.
+    fn drop_misplaced_tokens(&mut self, text: &str, warnings: &mut Faults) {
+        let (name, Some(tokens)) = (self.name.get_ref(), &mut self.token_sha256) else {
+            return;
+        };
+        let of_list = intended_holder(text, tokens.span().start);
+        tokens.get_mut().retain(|token| {
+            let intended = intended_holder(text, token.span().start).or(of_list);
+            let other = intended.filter(|intended| intended != name);
+            warnings.extend(other.map(|other| (token.span(), format!(
+                "this token was made for `{other}`, but stands under `{name}`, so nodes ignore it; move it, or use `huntctl token new --access`"
+            ))));
+            other.is_none()
+        });
+    }
+}
+
+/// Puts the file, the line and the column before each of the first faults.
+fn locate(path: &Path, text: &str, faults: &Faults) -> Vec<String> {
+    let located = faults.iter().take(FAULTS_MAX).map(|(span, fault)| {
+        let (line, column) = line_and_column(text, span.start);
+        let fault = &fault[..fault.floor_char_boundary(FAULT_BYTES_MAX)];
+        format!("{}:{line}:{column}: {fault}", path.display())
+    });
+    located.collect()
+}
+
 const NOT_A_HASH: &str = "`token_sha256` is a list of hashes of 64 hex digits, never of tokens; copy the line that `huntctl token new` prints";
 
 /// Rewords a serde error in the access file's terms. A message that quotes a token is replaced, so
@@ -237,7 +296,7 @@ fn reword(message: &str) -> String {
     }
 }
 
-fn read_scope(key: &str, written: Option<Patterns>, faults: &mut Faults) -> Scope {
+fn read_scope(key: &str, written: Option<Strings>, faults: &mut Faults) -> Scope {
     let Some(written) = written else {
         return Scope(None);
     };

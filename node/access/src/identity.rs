@@ -1,4 +1,4 @@
-//! An identity, and the checks of its rights.
+//! An identity, and the one function that decides on its requests.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use huntlog_ids::{ID_BYTES_MAX, composed};
 use serde::Deserialize;
 
-use crate::methods::{Permission, Role};
+use crate::methods::{Permission, Role, Rule, Scopes};
 
 /// The name of callers that use neither TLS nor a token, where a node admits them. They have
 /// every right, unless the access file has an identity of this name.
@@ -17,7 +17,7 @@ pub const LOCAL: &str = "local";
 /// A named caller with its rights.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// The name, as in the certificate `huntlog:client/NAME`.
+    /// The name, as in the certificate `huntlog:client/NAME`, or a SPIFFE ID.
     pub name: String,
     /// The roles, which determine the RPCs that the identity may call.
     pub roles: BTreeSet<Role>,
@@ -119,6 +119,35 @@ impl fmt::Display for Scope {
     }
 }
 
+/// A part of a request that needs a right.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject<'a> {
+    /// The method itself.
+    Method,
+    /// A hunt that the request names; [`ALL_HUNTS`] for a group without a filter on hunts.
+    Hunt(&'a str),
+    /// A session that the request names.
+    Session(&'a str),
+    /// An event that only organisers send.
+    OrganiserEvent,
+    /// A past moment, at which players may not have been hidden yet.
+    Past,
+}
+
+/// The id that stands for every hunt. No pattern of a limited scope matches it.
+pub const ALL_HUNTS: &str = "*";
+
+/// The reason why a [`Subject`] is allowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Allowed {
+    /// The identity has this role.
+    Role(Role),
+    /// The identity's scope or key covers it.
+    Covered,
+    /// The method needs no right for it.
+    NotLimited,
+}
+
 /// A right that an identity lacks. The error text is worded to follow the identity's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Forbidden {
@@ -131,6 +160,9 @@ pub enum Forbidden {
     /// The session is outside its scope.
     #[error("has nothing in `sessions` that matches `{0}`")]
     Session(String),
+    /// The method or the group is about all hunts or all sessions, and this key limits them.
+    #[error("is limited by `{0}`, and this concerns all {0}")]
+    Limited(&'static str),
     /// The event is one that only organisers send.
     #[error("needs `lifecycle = true` for this kind of event")]
     Lifecycle,
@@ -147,6 +179,7 @@ impl Forbidden {
             Self::Method(needed) => needed.roles().first().map_or("node", |role| role.name()),
             Self::Hunt(_) => "hunts",
             Self::Session(_) => "sessions",
+            Self::Limited(key) => key,
             Self::Lifecycle => "lifecycle",
             Self::Answers => "answers",
         }
@@ -157,6 +190,7 @@ impl Forbidden {
     pub fn scope(&self) -> Option<&str> {
         match self {
             Self::Hunt(id) | Self::Session(id) => Some(id),
+            Self::Limited(_) => Some(ALL_HUNTS),
             Self::Method(_) | Self::Lifecycle | Self::Answers => None,
         }
     }
@@ -182,22 +216,54 @@ impl Identity {
         }
     }
 
-    /// Checks that a role grants `permission`, and returns that role. [`Permission::Connect`]
-    /// needs none.
+    /// Decides on one part of a request to a method with this `rule`. Nodes enforce the decision,
+    /// and `huntctl access check` prints it.
     ///
     /// # Errors
-    /// When no role grants it.
-    pub fn check_permission(&self, permission: Permission) -> Result<Option<Role>, Forbidden> {
-        if permission == Permission::Connect {
-            return Ok(None);
+    /// The right that the identity lacks.
+    pub fn decide(&self, rule: Rule, subject: Subject<'_>) -> Result<Allowed, Forbidden> {
+        let Rule(permission, scopes) = rule;
+        let covered = |is_covered: bool, lack: &dyn Fn() -> Forbidden| {
+            is_covered.then_some(Allowed::Covered).ok_or_else(lack)
+        };
+        match (subject, scopes) {
+            (Subject::Method, _) => {
+                let allowed = self.find_role(permission)?;
+                match permission {
+                    Permission::Work => _ = self.find_role(Permission::Read)?,
+                    Permission::ReadAnswers if !self.answers => return Err(Forbidden::Answers),
+                    _ => {}
+                }
+                let limited = [("hunts", &self.hunts), ("sessions", &self.sessions)]
+                    .into_iter()
+                    .find(|(_, scope)| scopes == Scopes::OnlyUnlimited && !scope.is_everything());
+                limited.map_or(Ok(allowed), |(key, _)| Err(Forbidden::Limited(key)))
+            }
+            (Subject::Hunt(ALL_HUNTS), Scopes::Hunts | Scopes::Both) => {
+                covered(self.hunts.is_everything(), &|| Forbidden::Limited("hunts"))
+            }
+            (Subject::Hunt(id), Scopes::Hunts | Scopes::Both) => {
+                covered(self.reaches_hunt(id), &|| {
+                    Forbidden::Hunt(cut_id(id).into())
+                })
+            }
+            (Subject::Session(id), Scopes::Sessions | Scopes::Both) => {
+                let is_covered = self.sessions.pattern_for(id).is_some();
+                covered(is_covered, &|| Forbidden::Session(cut_id(id).into()))
+            }
+            (Subject::Hunt(_) | Subject::Session(_), _) => Ok(Allowed::NotLimited),
+            (Subject::OrganiserEvent, _) => covered(self.lifecycle, &|| Forbidden::Lifecycle),
+            (Subject::Past, _) => self.find_role(Permission::Read),
         }
-        let granting = permission
-            .roles()
-            .iter()
-            .find(|role| self.roles.contains(role));
-        granting
-            .map(|role| Some(*role))
-            .ok_or(Forbidden::Method(permission))
+    }
+
+    fn find_role(&self, permission: Permission) -> Result<Allowed, Forbidden> {
+        if permission == Permission::Connect {
+            return Ok(Allowed::NotLimited);
+        }
+        let mut granting = permission.roles().iter().copied();
+        let role = granting.find(|role| self.roles.contains(role));
+        role.map(Allowed::Role).ok_or(Forbidden::Method(permission))
     }
 
     /// Whether `hunt` is in scope. An id can stand for its composed form (NFC), so both forms
@@ -207,28 +273,6 @@ impl Identity {
         let matches = |id: &str| self.hunts.pattern_for(id).is_some();
         self.hunts.is_everything()
             || matches(hunt) && (hunt.is_ascii() || matches(&composed(cut_id(hunt))))
-    }
-
-    /// Checks [`Self::reaches_hunt`].
-    ///
-    /// # Errors
-    /// When the hunt is out of scope.
-    pub fn check_hunt(&self, hunt: &str) -> Result<(), Forbidden> {
-        match self.reaches_hunt(hunt) {
-            true => Ok(()),
-            false => Err(Forbidden::Hunt(cut_id(hunt).to_owned())),
-        }
-    }
-
-    /// Checks that `session` is in scope.
-    ///
-    /// # Errors
-    /// When it is not.
-    pub fn check_session(&self, session: &str) -> Result<(), Forbidden> {
-        match self.sessions.pattern_for(session) {
-            Some(_) => Ok(()),
-            None => Err(Forbidden::Session(cut_id(session).to_owned())),
-        }
     }
 }
 

@@ -6,10 +6,12 @@ mod identity;
 mod methods;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 pub use file::{
-    Access, AccessError, IDENTITIES_MAX, TOKEN_PREFIX, TokenHash, check_name, hash_token,
+    Access, AccessError, IDENTITIES_MAX, SPIFFE_PREFIX, check_identity_name, check_name,
     line_and_column,
 };
-pub use identity::{Forbidden, Identity, LOCAL, Quota, Scope};
-pub use methods::{METHODS, Permission, Role};
+pub use identity::{ALL_HUNTS, Allowed, Forbidden, Identity, LOCAL, Quota, Scope, Subject};
+pub use methods::{METHODS, Permission, Role, Rule, Scopes};
+pub use tokens::{TOKEN_PREFIX, TokenHash, add_token, hash_token, token_lines};

@@ -1,69 +1,90 @@
-//! The one table of methods, with the permission that each needs.
+//! The one table of methods, with the permission that each needs and the scopes that limit it.
 
 use serde::Deserialize;
 
-use Permission::{Administer, Connect, Operate, Peer, Produce, Read, Watch};
+use Permission::{Administer, Connect, Operate, Peer, Produce, Read, ReadAnswers, Watch, Work};
+use Scopes::{Both, Hunts, Neither, OnlyUnlimited, Sessions};
 
 /// Every gRPC method that a node serves, sorted. A method that is missing here is refused.
 #[rustfmt::skip]
-pub const METHODS: &[(&str, Permission)] = &[
-    ("grpc.health.v1.Health/Check", Connect),
-    ("grpc.health.v1.Health/List", Connect),
-    ("grpc.health.v1.Health/Watch", Connect),
-    ("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Connect),
-    ("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Connect),
-    ("huntlog.peer.v1.PeerService/Adopt", Peer),
-    ("huntlog.peer.v1.PeerService/AppendEntries", Peer),
-    ("huntlog.peer.v1.PeerService/AppendStream", Peer),
-    ("huntlog.peer.v1.PeerService/Beats", Peer),
-    ("huntlog.peer.v1.PeerService/CompareAccess", Peer),
-    ("huntlog.peer.v1.PeerService/CompareDigest", Peer),
-    ("huntlog.peer.v1.PeerService/Hello", Peer),
-    ("huntlog.peer.v1.PeerService/InstallSnapshot", Peer),
-    ("huntlog.peer.v1.PeerService/PreVote", Peer),
-    ("huntlog.peer.v1.PeerService/ReadIndex", Peer),
-    ("huntlog.peer.v1.PeerService/TransferLeader", Peer),
-    ("huntlog.peer.v1.PeerService/Vote", Peer),
-    ("huntlog.v1.AdminService/AcceptTime", Administer),
-    ("huntlog.v1.AdminService/AddMember", Administer),
-    ("huntlog.v1.AdminService/DrainNode", Operate),
-    ("huntlog.v1.AdminService/FinalizeUpgrade", Administer),
-    ("huntlog.v1.AdminService/GetStatus", Connect),
-    ("huntlog.v1.AdminService/InitCluster", Administer),
-    ("huntlog.v1.AdminService/ListMembers", Connect),
-    ("huntlog.v1.AdminService/ListSessions", Operate),
-    ("huntlog.v1.AdminService/PromoteMember", Administer),
-    ("huntlog.v1.AdminService/ReloadNode", Operate),
-    ("huntlog.v1.AdminService/RemoveMember", Administer),
-    ("huntlog.v1.AdminService/TakeSnapshot", Operate),
-    ("huntlog.v1.AdminService/TransferLeader", Operate),
-    ("huntlog.v1.AdminService/WatchCluster", Connect),
-    ("huntlog.v1.DebugService/DescribeHost", Operate),
-    ("huntlog.v1.DebugService/GetDiagnostics", Operate),
-    ("huntlog.v1.DebugService/ListAuditLines", Operate),
-    ("huntlog.v1.DebugService/ListLogLines", Operate),
-    ("huntlog.v1.EventService/Append", Produce),
-    ("huntlog.v1.EventService/AppendStream", Produce),
-    ("huntlog.v1.EventService/OpenSession", Produce),
-    ("huntlog.v1.EventService/Read", Read),
-    ("huntlog.v1.EventService/Subscribe", Watch),
-    ("huntlog.v1.GroupService/ControlGroup", Operate),
-    ("huntlog.v1.GroupService/CreateGroup", Operate),
-    ("huntlog.v1.GroupService/DeleteGroup", Operate),
-    ("huntlog.v1.GroupService/GetGroup", Operate),
-    ("huntlog.v1.GroupService/ListGroups", Operate),
-    ("huntlog.v1.GroupService/ListKeys", Operate),
-    ("huntlog.v1.GroupService/ListParked", Operate),
-    ("huntlog.v1.GroupService/UpdateGroup", Operate),
-    ("huntlog.v1.GroupService/Work", Produce),
-    ("huntlog.v1.HuntService/GetHunt", Watch),
-    ("huntlog.v1.HuntService/GetPlayer", Read),
-    ("huntlog.v1.HuntService/GetScoreboard", Watch),
-    ("huntlog.v1.HuntService/GetScoreboardHistory", Read),
-    ("huntlog.v1.HuntService/ListHunts", Read),
-    ("huntlog.v1.HuntService/LocateHunt", Connect),
-    ("huntlog.v1.HuntService/WhatIf", Read),
+pub const METHODS: &[(&str, Rule)] = &[
+    ("grpc.health.v1.Health/Check", Rule(Connect, Neither)),
+    ("grpc.health.v1.Health/List", Rule(Connect, Neither)),
+    ("grpc.health.v1.Health/Watch", Rule(Connect, Neither)),
+    ("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Rule(Connect, Neither)),
+    ("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Rule(Connect, Neither)),
+    ("huntlog.peer.v1.PeerService/Adopt", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/AppendEntries", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/AppendStream", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/Beats", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/CompareAccess", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/CompareDigest", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/CompareLog", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/Hello", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/InstallSnapshot", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/PreVote", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/ReadIndex", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/TransferLeader", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/Vote", Rule(Peer, Neither)),
+    ("huntlog.v1.AdminService/AcceptTime", Rule(Administer, Neither)),
+    ("huntlog.v1.AdminService/AddMember", Rule(Administer, Neither)),
+    ("huntlog.v1.AdminService/DrainNode", Rule(Operate, Neither)),
+    ("huntlog.v1.AdminService/FinalizeUpgrade", Rule(Administer, Neither)),
+    ("huntlog.v1.AdminService/GetStatus", Rule(Connect, Neither)),
+    ("huntlog.v1.AdminService/InitCluster", Rule(Administer, Neither)),
+    ("huntlog.v1.AdminService/ListMembers", Rule(Connect, Neither)),
+    ("huntlog.v1.AdminService/ListSessions", Rule(Operate, Sessions)),
+    ("huntlog.v1.AdminService/PromoteMember", Rule(Administer, Neither)),
+    ("huntlog.v1.AdminService/ReloadNode", Rule(Operate, Neither)),
+    ("huntlog.v1.AdminService/RemoveMember", Rule(Administer, Neither)),
+    ("huntlog.v1.AdminService/TakeSnapshot", Rule(Operate, Neither)),
+    ("huntlog.v1.AdminService/TransferLeader", Rule(Operate, Neither)),
+    ("huntlog.v1.AdminService/WatchCluster", Rule(Connect, Neither)),
+    ("huntlog.v1.DebugService/DescribeHost", Rule(Operate, Neither)),
+    ("huntlog.v1.DebugService/GetDiagnostics", Rule(Operate, Neither)),
+    ("huntlog.v1.DebugService/ListAuditLines", Rule(Operate, OnlyUnlimited)),
+    ("huntlog.v1.DebugService/ListLogLines", Rule(Operate, OnlyUnlimited)),
+    ("huntlog.v1.EventService/Append", Rule(Produce, Both)),
+    ("huntlog.v1.EventService/AppendStream", Rule(Produce, Both)),
+    ("huntlog.v1.EventService/OpenSession", Rule(Produce, Sessions)),
+    ("huntlog.v1.EventService/Read", Rule(Read, Hunts)),
+    ("huntlog.v1.EventService/Subscribe", Rule(Watch, Hunts)),
+    ("huntlog.v1.GroupService/ControlGroup", Rule(Operate, Hunts)),
+    ("huntlog.v1.GroupService/CreateGroup", Rule(Operate, Hunts)),
+    ("huntlog.v1.GroupService/DeleteGroup", Rule(Operate, Hunts)),
+    ("huntlog.v1.GroupService/GetGroup", Rule(Operate, Hunts)),
+    ("huntlog.v1.GroupService/ListGroups", Rule(Operate, Hunts)),
+    ("huntlog.v1.GroupService/ListKeys", Rule(Operate, Hunts)),
+    ("huntlog.v1.GroupService/ListParked", Rule(Operate, Hunts)),
+    ("huntlog.v1.GroupService/UpdateGroup", Rule(Operate, Hunts)),
+    ("huntlog.v1.GroupService/Work", Rule(Work, Both)),
+    ("huntlog.v1.HuntService/GetHunt", Rule(Watch, Hunts)),
+    ("huntlog.v1.HuntService/GetPlayer", Rule(Read, Hunts)),
+    ("huntlog.v1.HuntService/GetScoreboard", Rule(Watch, Hunts)),
+    ("huntlog.v1.HuntService/GetScoreboardHistory", Rule(Read, Hunts)),
+    ("huntlog.v1.HuntService/ListHunts", Rule(Read, Hunts)),
+    ("huntlog.v1.HuntService/LocateHunt", Rule(Connect, Hunts)),
+    ("huntlog.v1.HuntService/WhatIf", Rule(ReadAnswers, Hunts)),
 ];
+
+/// The rule of one method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Rule(pub Permission, pub Scopes);
+
+/// The scopes of an identity that limit a method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Scopes {
+    /// The method concerns nodes, and no hunt or session.
+    Neither,
+    /// `hunts`. A group stands for all hunts of its filter.
+    Hunts,
+    /// `sessions`.
+    Sessions,
+    /// `hunts` and `sessions`.
+    Both,
+    /// The response can name any hunt or session, so an identity with a scope is refused.
+    OnlyUnlimited,
+}
 
 /// A role of an identity. An identity can have several, and `admin` implies no other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -115,6 +136,10 @@ pub enum Permission {
     Watch,
     /// Reading any part of a hunt.
     Read,
+    /// Reading, with the answers that players typed. It also needs `answers = true`.
+    ReadAnswers,
+    /// Working for a group, which is writing and reading. It also needs the role `reader`.
+    Work,
     /// Routine administration of nodes.
     Operate,
     /// Changing the cluster for good.
@@ -129,9 +154,9 @@ impl Permission {
     pub fn roles(self) -> &'static [Role] {
         match self {
             Connect => &Role::ALL,
-            Produce => &[Role::Producer],
+            Produce | Work => &[Role::Producer],
             Watch => &[Role::Reader, Role::Public],
-            Read => &[Role::Reader],
+            Read | ReadAnswers => &[Role::Reader],
             Operate => &[Role::Operator],
             Administer => &[Role::Admin],
             Peer => &[],

@@ -124,3 +124,33 @@ fn a_scope_selects_what_a_scan_finds_and_skips_the_rest() {
         assert!(visited.get() <= selected.len() + patterns.len());
     }
 }
+
+#[test]
+fn a_token_that_was_made_for_another_identity_is_ignored_with_its_place() {
+    let hash = hash_token("t");
+    for ending in ["\n", "\r\n\r\n  "] {
+        let lines = |name| token_lines(name, &hash).replace('\n', ending);
+        let own = parse("", &lines("a")).expect("sound");
+        assert!(own.holder_of(&hash).is_some() && own.warnings().is_empty());
+        let other = parse("", &lines("scoreboard")).expect("the other rules hold");
+        assert_eq!(other.holder_of(&hash), None);
+        let warning = &other.warnings()[0];
+        assert!(
+            warning.starts_with("f:")
+                && warning.contains("made for `scoreboard`, but stands under `a`"),
+            "{warning}"
+        );
+    }
+}
+
+#[test]
+fn a_spiffe_id_is_a_name() {
+    for (name, is_sound) in [
+        ("spiffe://example.org/ns/game_1", true),
+        ("spiffe://example.org/", false),
+        ("spiffe://example.org/*", false),
+        ("https://example.org/game", false),
+    ] {
+        assert_eq!(check_identity_name(name).is_ok(), is_sound, "{name}");
+    }
+}

@@ -386,14 +386,14 @@ conditions! {
     GroupStalled = "group_stalled", Critical {
         meaning: "A group has its limit of unfinished keys, and reads no further",
         impact: "Keys that do not fail get nothing either. No event is dropped.",
-        next_step: "Mend the handler, then release or skip the held keys, or reset the group.",
+        next_step: "Fix the handler, then run `huntctl group release GROUP --all`.",
         command: "huntctl group list",
     }
     GroupGap = "group_gap", Warning {
-        meaning: "Retention has deleted events that a group had not settled",
+        meaning: "Retention has deleted events that a group had not settled, or had parked",
         impact: "No handler will get them. The group goes on after them.",
-        next_step: "`huntctl group get` names the offsets. Keep history for longer than a \
-            group can lag. A reset of the group ends the warning.",
+        next_step: "`huntctl group get` names the loss. Keep history for longer than a \
+            group can lag. `huntctl group acknowledge-loss` ends the warning.",
         command: "huntctl group list",
     }
     GroupDiffers = "group_differs", Warning as Warning {
@@ -442,15 +442,16 @@ conditions! {
         command: "huntctl cert check {address}",
     }
     CertificateExpires = "certificate_expires", Warning as Warning {
-        meaning: "A node's certificate or CA expires within 14 days",
-        impact: "From then on neither clients nor peers connect to the node.",
+        meaning: "A node's certificate, or a CA in use, has less than 14 days and a \
+            sixth of its lifetime left",
+        impact: "From then on the node, or the callers of that CA, cannot connect.",
         next_step: "Issue a new one with `huntctl cert issue`, and put it in the \
             place of the old one. No restart is needed.",
         command: "huntctl cert check {address}",
     }
     CertificateExpiresSoon = "certificate_expires_soon", Critical as Warning {
-        meaning: "A node's certificate or CA expires within two days, or has \
-            expired",
+        meaning: "A node's certificate, or a CA in use, has less than two days and a \
+            24th of its lifetime left, or has expired",
         impact: "Certificates that were issued together expire together, and the \
             cluster stops.",
         next_step: "Issue a new one with `huntctl cert issue`, and put it in the \
@@ -470,6 +471,14 @@ conditions! {
             again.",
         next_step: "Correct the line that the message names. `huntctl access check` \
             finds such faults beforehand.",
+        command: "huntctl node reload --node {address}",
+    }
+    TokenIgnored = "token_ignored", Warning as Warning {
+        meaning: "A token in a node's access file stands under another identity than \
+            the one it was made for",
+        impact: "The node refuses that token.",
+        next_step: "Move the line that the message names, with its comment, to the right \
+            identity. `huntctl token new NAME --access FILE` puts it there.",
         command: "huntctl node reload --node {address}",
     }
     AccessDiffers = "access_differs", Warning as Warning {

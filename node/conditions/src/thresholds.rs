@@ -34,10 +34,11 @@ pub const DISK_FULL_SECONDS: f64 = 86_400.0;
 pub const SNAPSHOT_FACTOR: f64 = 4.0;
 /// Time without progress of the scrub, which rests for a day after each pass.
 pub const SCRUB_SECONDS: f64 = 3.0 * 86_400.0;
-/// Remaining validity of a certificate at which a node warns.
-pub const CERTIFICATE_WARNING_SECONDS: f64 = 14.0 * 86_400.0;
-/// Remaining validity of a certificate at which the warning is critical.
-pub const CERTIFICATE_CRITICAL_SECONDS: f64 = 2.0 * 86_400.0;
+/// Remaining validity of a certificate at which a node warns: in seconds, and as a share of its
+/// lifetime. The shorter one counts, so that a short-lived certificate has time to be renewed.
+pub const CERTIFICATE_WARNING: (f64, f64) = (14.0 * 86_400.0, 1.0 / 6.0);
+/// The same for the critical warning.
+pub const CERTIFICATE_CRITICAL: (f64, f64) = (2.0 * 86_400.0, 1.0 / 24.0);
 /// Refused handshakes, or denied requests, within the doctor's window. A lower count is put down to
 /// human error.
 pub const REFUSALS: f64 = 20.0;

@@ -13,6 +13,7 @@
 //! | 4 | 0.4.0 | the command that sets the number of partitions; after it, the refusal of batches that name a hunt of another partition |
 //! | 5 | 0.5.0 | consumer groups, and batches that acknowledge their deliveries; the indexes of topics and of each hunt's changes |
 //! | 6 | 0.6.0 | rulings (event types 16 to 25); lockouts, hidden players, the freeze, unlocking by time and by count; state revisions; records that repeat their entry's changes |
+//! | 7 | 0.7.0 | in groups: stopping workers, unavailable keys, releasing in bulk, the count and the acknowledgement of lost events, the count of rejected effects and the policy for them |
 //!
 //! Any change to the decisions, records or digests of apply needs a new level: the next
 //! number, a row here, and a release in [`RELEASES`].
@@ -20,13 +21,15 @@
 use std::fmt;
 
 /// The first release that reads each level, from level 1 on.
-const RELEASES: [&str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
+const RELEASES: [&str; 7] = [
+    "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0",
+];
 
 /// The level of an empty log.
 pub const FIRST_LEVEL: u32 = 1;
 
 /// The highest level that this release reads.
-pub const LATEST_LEVEL: u32 = 6;
+pub const LATEST_LEVEL: u32 = 7;
 
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 
@@ -44,6 +47,9 @@ pub const RELEASE_0_5: u32 = 5;
 
 /// The level that came with release 0.6.0.
 pub const RELEASE_0_6: u32 = 6;
+
+/// The level that came with release 0.7.0.
+pub const RELEASE_0_7: u32 = 7;
 
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.

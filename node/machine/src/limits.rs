@@ -125,6 +125,10 @@ const _: () = {
 /// The number of shares of a group, which is also its most workers.
 pub const SHARES: usize = 256;
 
+/// The most keys that the stopping workers of a group retain together. A worker whose running
+/// handlers do not fit keeps its shares until they do.
+pub const RETAINED_KEYS_MAX: usize = 1_024;
+
 /// The most clues of a hunt.
 pub const CLUES_MAX: usize = 4_096;
 /// The most treasures of a hunt.

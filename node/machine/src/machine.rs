@@ -79,7 +79,7 @@ pub enum ApplyError {
     },
     /// This replica's state differs from the leader's (I7).
     #[error(
-        "this node's state differs from the leader's at or before log index {index} (digest {ours} here, {theirs} there); entry {log_id} was not applied; see what the other nodes have at this index: if most have {theirs}, this node is wrong: add it again under a new node id; if most have {ours}, that leader was wrong, the log is not: start every node with raft.ignore_digests_through = {}", .log_id.index
+        "this node's state differs from the leader's at or before log index {index} (digest {ours} here, {theirs} there); entry {log_id} was not applied. Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise see what the other nodes have at this index: if most have {theirs}, this node's state is wrong, and a new node can take its place; if most have {ours}, that leader was wrong, the log is not: start every node with raft.ignore_digests_through = {}", .log_id.index
     )]
     DigestMismatch {
         /// The entry that carried the leader's digest.

@@ -281,10 +281,20 @@ pub(crate) enum Unauthenticated {
     TokensOff,
     #[error("no identity has this token: add its hash to the node's access file")]
     UnknownToken,
-    #[error("the certificate names no identity: issue one with the single URI huntlog:client/NAME")]
+    #[error(
+        "the certificate names no identity: issue one with the single URI huntlog:client/NAME, or a SPIFFE ID"
+    )]
     Nameless,
     #[error("the certificate's identity `{0}` is unknown: add it to the node's access file")]
     UnknownName(String),
+    #[error(
+        "no identity can have the certificate's name `{0}`: issue one with the URI huntlog:client/NAME"
+    )]
+    InvalidName(String),
+    #[error(
+        "identity `{0}` is unknown to the node that serves this request: give all nodes the same access file"
+    )]
+    UnknownToLeader(String),
     #[error("identity `{name}` expired on {time}: change `expires` in the node's access file")]
     Expired { name: String, time: String },
     #[error("the certificate is that of node {0}, and the request speaks for another node")]

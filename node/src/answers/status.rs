@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use huntlog_machine::groups::GroupRefusal;
+use huntlog_machine::groups::{GroupRefusal, Stale};
 use huntlog_machine::past::{PastError, Point};
 use huntlog_machine::{Refusal, SessionRefusal};
 use huntlog_proto::v1::Disposition;
@@ -176,8 +176,13 @@ pub(crate) fn partly_done<T>(
         info.metadata
             .insert(DISPOSITION.to_owned(), "UNKNOWN".to_owned());
     }
+    let can_finish = |status: &Status| status.get_details_retry_info().is_some();
+    let advice = match failures.iter().all(can_finish) {
+        true => "; the same request finishes the rest",
+        false => "",
+    };
     let message = format!(
-        "done in partitions [{}], not in [{}]; the same request finishes the rest. In partition {}: {}",
+        "done in partitions [{}], not in [{}]{advice}. In partition {}: {}",
         done.join(","),
         not_done.join(","),
         not_done[0],
@@ -450,9 +455,15 @@ impl Told {
                 partition,
                 partitions,
             } => Self::not_here(hunt, *partition, *partitions),
-            Refusal::AckStale { position, why } => table::ACK_STALE
-                .with("ack", position)
-                .with("why", stale_name(*why)),
+            Refusal::AckStale { position, why } => {
+                let stale = table::ACK_STALE
+                    .with("ack", position)
+                    .with("why", stale_name(*why));
+                match why {
+                    Stale::Rejected(reason) => stale.with("reject_reason", reason.name()),
+                    _ => stale,
+                }
+            }
             Refusal::SessionUnknown => table::SESSION_UNKNOWN.into(),
             Refusal::RevisionMismatch {
                 hunt,

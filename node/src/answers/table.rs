@@ -97,8 +97,8 @@ table! {
     WORKER_DETACHED: WorkerDetached, Unavailable, UNKNOWN, SOON, "attach again, with what is in hand and what is not confirmed";
 
     // Reads.
-    NO_READ_INDEX: Unreachable, Unavailable, NOT, SOON, "retry, or ask for a stale read";
-    NO_LEADER_TO_READ: NoLeader, Unavailable, NOT, SOON, "retry, or ask for a stale read";
+    NO_READ_INDEX: Unreachable, Unavailable, NOT, SOON, "retry, or ask for a stale read (--stale)";
+    NO_LEADER_TO_READ: NoLeader, Unavailable, NOT, SOON, "retry, or ask for a stale read (--stale)";
     BEHIND: Deadline, DeadlineExceeded, NOT, LATER, RETRY;
     KEPT_ELSEWHERE: NotReadableHere, Unavailable, NOT, LATER, "retry here, or use another node";
     NOT_READABLE: NotReadableHere, Unavailable, NOT, LATER, "use another node";

@@ -17,7 +17,7 @@ use crate::cluster::{MemberChanger, drain_partitions, transfer_leader};
 use crate::gate::{Call, ConnectionInfo, NodeContext, Route, forward_unary};
 use crate::partition::Partition;
 use crate::telemetry::{HealthState, Trouble};
-use crate::wire::{ReadLevel, fill_page, page, session_to_proto, timestamp_of_ms};
+use crate::wire::{consistency_from_proto, fill_page, page, session_to_proto, timestamp_of_ms};
 
 /// The `AdminService` of a node.
 pub(crate) struct AdminApi {
@@ -43,7 +43,12 @@ impl AdminApi {
     ) -> Result<v1::ListSessionsResponse, ApiError> {
         let partition = self.context.to_read(PartitionId(request.partition))?;
         let page = page(request.page_size, &request.page_token)?;
-        read_mark(&partition, ReadLevel::Linearizable, &call).await?;
+        read_mark(
+            &partition,
+            consistency_from_proto(request.consistency),
+            &call,
+        )
+        .await?;
         let view = partition.replica().machine().view().clone();
         let sessions = call.caller.identity.sessions.select_rows(
             page.after.as_deref(),
@@ -168,7 +173,7 @@ where
 impl AdminService for AdminApi {
     async fn get_status(
         &self,
-        _request: Request<v1::GetStatusRequest>,
+        request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
         let identity = self.context.peers().identity();
         let health = self.context.health().state();
@@ -187,6 +192,7 @@ impl AdminService for AdminApi {
                 reason,
             });
         Ok(Response::new(v1::GetStatusResponse {
+            caller: Call::of(&request).caller.identity.name.clone(),
             node_id: identity.node_id.0,
             node_uuid: identity.node_uuid,
             cluster_name: identity.cluster_name,

@@ -139,7 +139,7 @@ impl EventService for EventApi {
             refused(error)
         };
         if let Some(batch) = &request.batch {
-            call.caller.check_batch(batch).map_err(refused)?;
+            call.caller.admit_batch(batch).map_err(refused)?;
         }
         let _counted = connection
             .map(|connection| connection.count_append(&self.context, id, trace.bytes))

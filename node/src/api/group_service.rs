@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use huntlog_ids::partition_of;
 use huntlog_machine::groups::{ConsumerGroup, Control, GroupChange, GroupCommand, Key, KeyOrder};
+use huntlog_machine::history::Filter;
 use huntlog_machine::{CommandResult, RELEASE_0_5, View, encode_group_command};
 use huntlog_proto::encoded::group_service_server::GroupService;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
@@ -18,7 +20,8 @@ use super::work_stream::{WorkStream, start_work};
 use crate::answers::{ApiError, Operation, partly_done};
 use crate::gate::{Call, NodeContext, Route, forward_unary};
 use crate::groups::{
-    Hosts, differing_partitions, earliest_anywhere, measure_standing, offset_at_time,
+    Hosts, differing_partitions, earliest_anywhere, earliest_for_parked, may_have_events,
+    measure_standing, offset_at_time,
 };
 use crate::limits;
 use crate::partition::Partition;
@@ -55,6 +58,7 @@ impl GroupApi {
             self.context.check_started().map_err(refused)?;
             let order = check(asked.clone(), self.context.partitions().count());
             let order = order.map_err(|error| refused(error.into()))?;
+            self.check_scope(&order, &call).await.map_err(refused)?;
             let one = async |id: u32| {
                 let partition = self.context.to_write(PartitionId(id)).map_err(refused)?;
                 let Route::Forward(leader) =
@@ -63,7 +67,7 @@ impl GroupApi {
                     let changed = self.change_here(&partition, &order, &call).await;
                     return Ok(vec![changed.map_err(refused)?]);
                 };
-                let understood = partition.check_leaders_level(leader.id, RELEASE_0_5);
+                let understood = partition.check_leaders_level(leader.id, order.request.level());
                 understood.map_err(|error| refused(error.into()))?;
                 let send = async |channel, request| {
                     forward(GroupServiceClient::new(channel), request, vec![id])
@@ -89,13 +93,86 @@ impl GroupApi {
         call.caller.audit_call(format!("{asked:?}"), work).await
     }
 
+    /// Checks that the caller's hunts include those of the group, as it is and as it is to be.
+    async fn check_scope(&self, order: &GroupOrder, call: &Call) -> Result<(), ApiError> {
+        let caller = &call.caller;
+        if caller.identity.hunts.is_everything() {
+            return Ok(());
+        }
+        if let GroupRequest::Create(policy, _) | GroupRequest::Update(policy) = &order.request {
+            caller.check_group(policy, "policy.filter")?;
+        }
+        if let Some((hunt, _)) = order.request.target() {
+            caller.check_hunt(hunt, "hunt")?;
+        }
+        let views = order
+            .partitions
+            .iter()
+            .map(|id| self.view(PartitionId(*id), None, call));
+        for read in join_all(views).await {
+            if let Some(group) = read?.0.group(&order.group) {
+                caller.check_group(&group.policy, "group")?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a control whose hunt, player or offsets do not exist. Otherwise a misspelt one could
+    /// not be told from a repeated one.
+    async fn check_target(
+        &self,
+        partition: &Arc<Partition>,
+        order: &GroupOrder,
+        call: &Call,
+    ) -> Result<(), ApiError> {
+        let (view, group) = self
+            .group_at(partition.id(), &order.group, None, call)
+            .await?;
+        let end = view.end_offset();
+        if let GroupRequest::Control {
+            control: Control::Replay(chosen) | Control::Discard(chosen),
+            ..
+        } = &order.request
+            && let Some(&asked) = chosen.offsets.iter().find(|offset| **offset >= end)
+        {
+            return Err(ApiError::BeyondEnd { asked, end });
+        }
+        let is_here =
+            |(hunt, _): &(&str, &str)| partition_of(hunt, partition.count()) == partition.id();
+        let Some((hunt, player)) = order.request.target().filter(is_here) else {
+            return Ok(());
+        };
+        if group.policy.order == KeyOrder::Hunt && !player.is_empty() {
+            let fault = "the group's keys are hunts: leave it empty";
+            return Err(InvalidRequest::of_field("player", fault).into());
+        }
+        if group.key(&Key::new(hunt, player)).is_some() {
+            return Ok(());
+        }
+        let known = view.hunt(hunt);
+        let known = known.ok_or_else(|| ApiError::HuntUnknown(hunt.to_owned()))?;
+        // A custom event can name a player who is not registered.
+        let own = Filter {
+            hunts: vec![hunt.to_owned()],
+            players: vec![player.to_owned()],
+            ..Filter::default()
+        };
+        let exists = player.is_empty()
+            || known.player(player).is_some()
+            || may_have_events(&self.context, partition, &own, end).await;
+        exists.then_some(()).ok_or_else(|| ApiError::PlayerUnknown {
+            hunt: hunt.to_owned(),
+            player: player.to_owned(),
+        })
+    }
+
     async fn change_here(
         &self,
         partition: &Arc<Partition>,
         order: &GroupOrder,
         call: &Call,
     ) -> Result<v1::PartitionChange, ApiError> {
-        partition.check_level(RELEASE_0_5)?;
+        partition.check_level(order.request.level())?;
         let (id, group) = (partition.id(), order.group.clone());
         let change = match order.request.clone() {
             GroupRequest::Create(policy, start) => GroupChange::Create {
@@ -105,9 +182,13 @@ impl GroupApi {
             GroupRequest::Update(policy) => GroupChange::Update(policy),
             GroupRequest::Delete => GroupChange::Delete,
             GroupRequest::Control { request, control } => {
-                check_key(partition, &group, &control)?;
+                self.check_target(partition, order, call).await?;
                 GroupChange::Control { request, control }
             }
+            GroupRequest::AcknowledgeLoss { request } => GroupChange::Control {
+                request,
+                control: Control::AcknowledgeLoss(earliest_anywhere(partition).await?),
+            },
             GroupRequest::Reset {
                 request,
                 to,
@@ -115,7 +196,7 @@ impl GroupApi {
             } => {
                 let offset = self.look_up(partition, to, call).await?;
                 if dry_run {
-                    let (view, state) = self.group_at(id, &group, call).await?;
+                    let (view, state) = self.group_at(id, &group, None, call).await?;
                     let state = state.rewound(offset.unwrap_or(u64::MAX).min(view.end_offset()));
                     let standing =
                         measure_standing(&self.context, partition, &view, &state).await?;
@@ -192,14 +273,16 @@ impl GroupApi {
         &self,
         id: PartitionId,
         name: &str,
+        consistency: Option<v1::Consistency>,
         call: &Call,
     ) -> Result<(View, Arc<ConsumerGroup>), ApiError> {
         wire::group_name(name)?;
-        let (view, _) = self.view(id, None, call).await?;
+        let (view, _) = self.view(id, consistency, call).await?;
         let group = view
             .group(name)
             .cloned()
             .ok_or_else(|| ApiError::unknown_group(name))?;
+        call.caller.check_group(&group.policy, "group")?;
         Ok((view, group))
     }
 
@@ -242,6 +325,9 @@ impl GroupApi {
                 |(_, error)| error,
             ));
         };
+        for (_, group) in &states {
+            call.caller.check_group(&group.policy, "group")?;
+        }
         let mut answer = v1::GetGroupResponse {
             policy: Some(wire::policy_to_proto(&first.policy)),
             differing_partitions: differing_partitions(&states),
@@ -287,6 +373,8 @@ impl GroupApi {
             parked_events: u32::try_from(group.parked_count()).unwrap_or(u32::MAX),
             stalled: standing.stalled,
             gap: standing.gap.map(wire::gap_to_proto),
+            loss: Some(standing.loss).filter(|loss| *loss != v1::GroupLoss::default()),
+            rejected_effects: group.rejected_effects,
         })
     }
 
@@ -299,6 +387,7 @@ impl GroupApi {
         let names: BTreeSet<_> = views
             .iter()
             .flat_map(|(view, _)| view.groups())
+            .filter(|group| call.caller.decide_group(&group.policy).is_ok())
             .map(|group| group.name.to_string())
             .collect();
         Ok(v1::ListGroupsResponse {
@@ -318,7 +407,12 @@ impl GroupApi {
             None => return Err(foreign_token().into()),
         };
         let (_, group) = self
-            .group_at(PartitionId(request.partition), &request.group, &call)
+            .group_at(
+                PartitionId(request.partition),
+                &request.group,
+                request.consistency,
+                &call,
+            )
             .await?;
         let mut listed = group
             .keys(after)
@@ -343,14 +437,21 @@ impl GroupApi {
             token => token.parse().map_err(|_| foreign_token())?,
         };
         let (_, group) = self
-            .group_at(PartitionId(request.partition), &request.group, &call)
+            .group_at(
+                PartitionId(request.partition),
+                &request.group,
+                request.consistency,
+                &call,
+            )
             .await?;
+        let partition = self.context.to_read(PartitionId(request.partition))?;
+        let earliest = earliest_for_parked(&partition, &group).await;
         let mut parked = group.parked_from(from_offset);
         Ok(v1::ListParkedResponse {
             events: parked
                 .by_ref()
                 .take(size)
-                .map(wire::parked_to_proto)
+                .map(|parked| wire::parked_to_proto(parked, earliest))
                 .collect(),
             next_page_token: parked
                 .next()
@@ -364,26 +465,6 @@ fn foreign_token() -> InvalidRequest {
         "page_token",
         "it is not the `next_page_token` of a page before",
     )
-}
-
-/// Refuses a key that the group cannot have, on which a control would have no effect.
-fn check_key(partition: &Partition, group: &str, control: &Control) -> Result<(), InvalidRequest> {
-    let (Control::Hold(key, _) | Control::Release(key) | Control::Skip(key, _)) = control else {
-        return Ok(());
-    };
-    let order = partition
-        .replica()
-        .machine()
-        .view()
-        .group(group)
-        .map(|group| group.policy.order);
-    match order == Some(KeyOrder::Hunt) && !key.ids().1.is_empty() {
-        true => Err(InvalidRequest::of_field(
-            "player",
-            "the group's keys are hunts: leave it empty",
-        )),
-        false => Ok(()),
-    }
 }
 
 fn answer<A>(result: Result<A, ApiError>) -> Result<Response<A>, Status> {

@@ -42,9 +42,9 @@ impl HuntApi {
         Ok(partition_of(hunt, self.context.partitions().count()))
     }
 
-    /// Locates a hunt. No scope is checked, since the answer follows from the id alone.
-    fn location(&self, hunt: &str) -> Result<v1::LocateHuntResponse, ApiError> {
+    fn location(&self, hunt: &str, call: &Call) -> Result<v1::LocateHuntResponse, ApiError> {
         hunt_id(hunt)?;
+        call.caller.check_hunt(hunt, "hunt")?;
         // A node that has not joined its cluster may be configured with the wrong partition count.
         self.context.check_started()?;
         let partition_count = self.context.partitions().count();
@@ -265,7 +265,7 @@ impl HuntService for HuntApi {
         &self,
         request: Request<v1::LocateHuntRequest>,
     ) -> Result<Response<v1::LocateHuntResponse>, Status> {
-        answer(self.location(&request.get_ref().hunt))
+        answer(self.location(&request.get_ref().hunt, &Call::of(&request)))
     }
 
     async fn get_player(

@@ -122,7 +122,6 @@ pub(super) async fn what_if(
     request: v1::WhatIfRequest,
     call: &Call,
 ) -> Answered<v1::WhatIfResponse> {
-    call.caller.check_answers()?;
     let at = at_from_proto(request.at, "at")?;
     let outcomes_max = match request.outcomes_max as usize {
         0 => limits::PAGE_ITEMS_DEFAULT,

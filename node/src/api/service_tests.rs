@@ -798,6 +798,7 @@ async fn an_operator_sees_the_node_and_its_sessions() {
         let page = cluster
             .admin()
             .list_sessions(v1::ListSessionsRequest {
+                consistency: None,
                 partition: 0,
                 page_size: 3,
                 page_token,

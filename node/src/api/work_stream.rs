@@ -21,7 +21,7 @@ use crate::gate::{
 use crate::groups::{Host, Hosts, Link};
 use crate::limits;
 use crate::partition::Partition;
-use crate::wire::{InvalidRequest, Sight, attach_from_proto, settlements_from_proto};
+use crate::wire::{InvalidRequest, Sight, attach_from_proto, worker_message};
 
 pub(super) type WorkStream = ReceiverStream<Result<WorkPage, Status>>;
 type Pages = mpsc::Sender<Result<WorkPage, Status>>;
@@ -172,11 +172,7 @@ async fn attach_here(
     )
     .await;
     let host = host.map_err(|_| ApiError::WorkerDetached)?;
-    let link = host.attach(
-        attach_from_proto(first)?,
-        first.alive,
-        settlements_from_proto(&first.settlements)?,
-    )?;
+    let link = host.attach(attach_from_proto(first)?, worker_message(first)?)?;
     let attached = Attached { host, link };
     attached.host.confirm_leadership().await?;
     Ok(Upstream::Here(attached))
@@ -200,7 +196,7 @@ async fn check_group(
                 .ok_or_else(|| ApiError::unknown_group(name))?
         }
     };
-    call.caller.check_group_hunts(&group.policy.filter.hunts)
+    call.caller.check_group(&group.policy, "attach.group")
 }
 
 /// Opens the stream to the leader. The inner error is the leader's own refusal.
@@ -294,8 +290,7 @@ async fn serve_here(
                     return Err(failed(fault));
                 }
                 Some(request) => {
-                    let settlements = settlements_from_proto(&request.settlements).map_err(failed)?;
-                    host.receive(link, settlements, request.alive, request.leave).map_err(failed)?;
+                    host.receive(link, worker_message(&request).map_err(failed)?).map_err(failed)?;
                     (asked, may_send) = (asked.max(request.alive), true);
                     is_leaving |= request.leave;
                 }

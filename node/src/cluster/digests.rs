@@ -11,22 +11,29 @@ use huntlog_proto::peer;
 use huntlog_raft::{Leadership, NodeId, PartitionId, Peers, Purpose};
 use tonic::Status;
 
+use super::fork::{Forked, compare_log};
 use super::state::ClusterState;
 use crate::limits;
 use crate::partition::{Contradiction, Partition};
 
-/// Error of a node whose state differs from its leader's.
+/// Error of a node that has come to another result than its leader.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error(
-    "this node's state of partition {partition} differs from that of its leader, node {leader}, at or before log index {index} (digest {ours} here, {theirs} there); see what the other nodes have at this index: if they have {theirs}, this node is wrong: add it again under a new node id; if they have {ours}, the leader is wrong, and stops once a quorum has told it", index = .at.log_index, ours = .at.ours, theirs = .at.theirs
-)]
-pub struct DiffersFromLeader {
-    /// The partition.
-    pub partition: PartitionId,
-    /// The leader.
-    pub leader: NodeId,
-    /// The log index and both digests.
-    pub at: Contradiction,
+pub enum Disagreement {
+    /// The logs differ.
+    #[error(transparent)]
+    Log(#[from] Forked),
+    /// The states differ, and the logs are not known to.
+    #[error(
+        "this node's state of partition {partition} differs from that of its leader, node {leader}, at or before log index {index} (digest {ours} here, {theirs} there). Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise see what the other nodes have at this index: if they have {theirs}, this node's state is wrong, and a new node can take its place; if they have {ours}, the leader is wrong, and stops once a quorum has told it", index = .at.log_index, ours = .at.ours, theirs = .at.theirs
+    )]
+    State {
+        /// The partition.
+        partition: PartitionId,
+        /// The leader.
+        leader: NodeId,
+        /// The log index and both digests.
+        at: Contradiction,
+    },
 }
 
 /// Compares this node's digest with the leader's periodically, while another node leads.
@@ -34,7 +41,7 @@ pub struct DiffersFromLeader {
 pub async fn compare_digests(
     cluster: Arc<ClusterState>,
     partition: Arc<Partition>,
-) -> DiffersFromLeader {
+) -> Disagreement {
     let mut told = None;
     let mut rounds = tokio::time::interval(limits::DIGEST_COMPARISON_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -50,7 +57,7 @@ pub async fn compare_digests(
         {
             continue;
         }
-        match compare_with_leader(cluster.peers(), &partition).await {
+        match compare_with_leader(cluster.peers(), &partition, told != leader).await {
             Ok(None) => told = leader,
             Ok(Some(differs)) => return differs,
             // The next round tries again.
@@ -62,20 +69,26 @@ pub async fn compare_digests(
 }
 
 /// Compares this node's digest with the leader's, if another node leads. Returns the mismatch,
-/// if there is one.
+/// if there is one. `with_log` compares the logs first: a leader that was told a digest of another
+/// log would take its own state for wrong.
 ///
 /// # Errors
 /// When the leader does not answer.
 pub async fn compare_with_leader(
     peers: &Peers,
     partition: &Partition,
-) -> Result<Option<DiffersFromLeader>, Status> {
+    with_log: bool,
+) -> Result<Option<Disagreement>, Status> {
     let Leadership::Remote { id, node } = partition.group().leadership() else {
         return Ok(None);
     };
     let Some(DigestCheck { index, digest }) = partition.replica().digest_check() else {
         return Ok(None);
     };
+    let compare_logs = || compare_log(peers, (id, &node), partition.replica().log(), index);
+    if with_log && let Some(forked) = compare_logs().await? {
+        return Ok(Some(forked.into()));
+    }
     let mut client = peers
         .client(id, &node.peer_address, Purpose::Control)
         .map_err(|error| Status::unavailable(error.to_string()))?;
@@ -90,18 +103,41 @@ pub async fn compare_with_leader(
         .map_err(|_| Status::deadline_exceeded("no answer"))??;
     let theirs = response.into_inner().digest;
     let Ok(theirs) = <[u8; 16]>::try_from(&*theirs) else {
-        // The leader has no digest for this index.
-        return Ok(None);
+        // The leader has no digest for this index. If it has only not applied it yet, a read index
+        // that its quorum confirms covers it.
+        let request = peer::ReadIndexRequest {
+            header: Some(peers.header(id, &node)),
+            partition: partition.id().0,
+        };
+        let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.read_index(request));
+        let response = response
+            .await
+            .map_err(|_| Status::deadline_exceeded("no answer"))??;
+        let is_behind = response
+            .get_ref()
+            .read_log_id
+            .is_some_and(|it| it.index < index);
+        return Ok(is_behind.then_some(Disagreement::Log(Forked {
+            partition: partition.id(),
+            peer: id,
+            log_index: index,
+        })));
     };
     let at = Contradiction {
         log_index: index,
         ours: digest,
         theirs: Digest(theirs),
     };
-    Ok((at.ours != at.theirs).then(|| DiffersFromLeader {
-        partition: partition.id(),
-        leader: id,
-        at,
+    if at.ours == at.theirs {
+        return Ok(None);
+    }
+    Ok(Some(match compare_logs().await {
+        Ok(Some(forked)) => forked.into(),
+        _ => Disagreement::State {
+            partition: partition.id(),
+            leader: id,
+            at,
+        },
     }))
 }
 

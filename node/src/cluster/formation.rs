@@ -89,7 +89,7 @@ pub enum FormationError {
     },
     /// An existing cluster has a different data directory on record for this node's id.
     #[error(
-        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied or is another's. Reusing the id could lose acknowledged events: restore the directory, or join under an id never used before"
+        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied or is another's. Reusing the id could lose acknowledged events: start the node on its own directory, never on an older copy, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
     )]
     Replaced {
         /// The cluster.

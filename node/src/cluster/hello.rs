@@ -12,6 +12,7 @@ use huntlog_raft::{
 use huntlog_storage::Storage;
 
 use super::follow_members::RemovedFromCluster;
+use super::fork::{Forked, compare_log};
 use super::formation::{FormationError, check_membership};
 use super::identity::{IdentityFault, NodeIdentity};
 use crate::limits;
@@ -114,7 +115,7 @@ pub(super) async fn greet_member(
 pub enum StaleDirectory {
     /// Entries that this node has acknowledged are missing.
     #[error(
-        "node {peer} remembers that this node had acknowledged the log of partition {partition} up to index {remembered}, the data directory ends at {found}: it is an older copy. Starting it could lose acknowledged events: restore the newest copy, or join under an id never used before"
+        "node {peer} remembers that this node had acknowledged the log of partition {partition} up to index {remembered}, the data directory ends at {found}: it is an older copy. Starting it could lose acknowledged events: start the node on the directory that it used last, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
     )]
     Log {
         /// The peer that remembers the entries.
@@ -128,7 +129,7 @@ pub enum StaleDirectory {
     },
     /// A vote that this node has given is missing.
     #[error(
-        "node {peer} remembers that this node had voted in term {remembered} of partition {partition}, the data directory says {found}: it is an older copy. Starting it could elect two leaders: restore the newest copy, or join under an id never used before"
+        "node {peer} remembers that this node had voted in term {remembered} of partition {partition}, the data directory says {found}: it is an older copy. Starting it could elect two leaders: start the node on the directory that it used last, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
     )]
     Vote {
         /// The peer that remembers the vote.
@@ -140,6 +141,9 @@ pub enum StaleDirectory {
         /// The term found, 0 for none.
         found: u64,
     },
+    /// The directory has committed entries that a peer lacks.
+    #[error(transparent)]
+    Forked(#[from] Forked),
     /// The cluster does not list this node, or has a different data directory on record for it.
     #[error(transparent)]
     Membership(#[from] FormationError),
@@ -158,8 +162,8 @@ pub enum StaleDirectory {
 /// because a directory from another cluster lists the wrong members.
 ///
 /// # Errors
-/// When a peer remembers more than the data directory has, or has a different directory on
-/// record for this node.
+/// When a peer remembers more than the data directory has, has committed other entries, or has a
+/// different directory on record for this node.
 pub async fn refuse_stale_directory(
     identity: &NodeIdentity,
     peers: &Peers,
@@ -179,6 +183,7 @@ pub async fn refuse_stale_directory(
         .filter(|(id, node, _)| **id != own.node_id && asked.insert(&node.peer_address))
         .map(|(_, node, whom)| say_hello(&own, peers, &node.peer_address, whom));
     let answers = future::join_all(questions).await;
+    let mut answering = Vec::new();
     for answer in answers.into_iter().flatten() {
         if answer.cluster_id != own.cluster_id {
             tracing::warn!(
@@ -216,8 +221,27 @@ pub async fn refuse_stale_directory(
         for remembered in &answer.remembered {
             check_remembered(storage, NodeId(answer.node_id), remembered)?;
         }
+        answering.extend(members.get_key_value(&NodeId(answer.node_id)));
     }
-    Ok(())
+
+    // Raft would append the entries of a forked leader to this node's log.
+    let logs = Vec::from_iter(
+        storage
+            .partitions()
+            .into_iter()
+            .map(|id| storage.partition(id)),
+    );
+    let comparisons = answering.into_iter().flat_map(|(id, node)| {
+        logs.iter()
+            .map(move |log| compare_log(peers, (*id, node), log, u64::MAX))
+    });
+    let forked = future::join_all(comparisons)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .next();
+    forked.map_or(Ok(()), |forked| Err(forked.into()))
 }
 
 fn check_remembered(

@@ -11,6 +11,7 @@ mod balance;
 mod client_port;
 mod digests;
 mod follow_members;
+mod fork;
 mod formation;
 mod hello;
 mod identity;
@@ -27,8 +28,9 @@ mod state;
 mod transfer;
 
 pub use balance::balance_leaders;
-pub use digests::{DiffersFromLeader, answer_comparison, compare_digests, compare_with_leader};
+pub use digests::{Disagreement, answer_comparison, compare_digests, compare_with_leader};
 pub use follow_members::{FollowMembersError, RemovedFromCluster, follow_members};
+pub use fork::{Forked, answer_log_comparison};
 pub use formation::{FormationError, KnownOtherwise, finish_forming, form, take_adoption};
 pub use hello::{StaleDirectory, refuse_stale_directory};
 pub use identity::{IdentityFault, NodeIdentity, load_or_mint};

@@ -7,14 +7,14 @@ use std::task::{Context, Poll};
 
 use futures::future::Either;
 use http::{HeaderMap, Request, Response};
-use huntlog_access::{Identity, LOCAL, Permission, Role};
+use huntlog_access::{Identity, LOCAL, Permission, Role, Subject};
 use huntlog_raft::NodeId;
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
 use super::audit::AuditLine;
-use super::call::{FORWARDED_BY, FORWARDED_FOR, FORWARDED_PUBLIC, FORWARDED_TO};
+use super::call::{FORWARDED_BY, FORWARDED_FOR, FORWARDED_PUBLIC, FORWARDED_TO, GROUPS_READER};
 use super::caller::Caller;
 use super::context::NodeContext;
 use super::info::ConnectionInfo;
@@ -49,9 +49,9 @@ impl AccessLayer {
                 Err(Status::unimplemented("this port has no such method"))
             }
             (RpcPort::Peer, _) => Ok(caller),
-            (RpcPort::Client, Some(needed)) => match caller.identity.check_permission(needed) {
-                Ok(_) => Ok(caller),
-                Err(lack) => Err(refused(caller.forbid(lack, None), method)),
+            (RpcPort::Client, Some(_)) => match caller.check(Subject::Method, None) {
+                Ok(()) => Ok(caller),
+                Err(error) => Err(refused(error, method)),
             },
         }
     }
@@ -120,6 +120,15 @@ impl AccessLayer {
         if let Some(id) = pass.node().filter(|id| !partitions.has_member(*id)) {
             return Err(refused(caller.refuse(ApiError::NotAMember(id)), method));
         }
+        // The forwarder has judged the caller's rights, but an unknown caller would have no quota here.
+        let name = caller.identity.name.as_str();
+        let is_of_node = match method.permission() {
+            Some(Permission::Connect) | None => true,
+            needed => needed == Some(Permission::Read) && name == GROUPS_READER,
+        };
+        if !is_of_node && let Err(why) = self.security.policy().find_forwarded(name) {
+            return Err(refused(caller.refuse(why.into()), method));
+        }
         pass.note_forwarding();
         Ok(caller)
     }
@@ -127,7 +136,9 @@ impl AccessLayer {
 
 fn refused(error: ApiError, method: Method) -> Status {
     error.into_status(match method.permission() {
-        Some(Permission::Connect | Permission::Watch | Permission::Read) => Operation::Read,
+        Some(
+            Permission::Connect | Permission::Watch | Permission::Read | Permission::ReadAnswers,
+        ) => Operation::Read,
         _ => Operation::Write,
     })
 }

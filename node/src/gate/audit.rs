@@ -1,4 +1,5 @@
-//! The audit log: a line of JSON for each administrative call, refusal and reload.
+//! The audit log: a line of JSON for each administrative call, organiser's event, refusal and
+//! reload.
 //!
 //! One task writes the file. Only administrative calls wait for it, so a full or hung disk
 //! holds up nothing else.
@@ -26,7 +27,7 @@ use crate::telemetry::{Condition, Health, LineRate, SecurityMetrics};
 /// missing before it.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct AuditLine {
-    /// `start`, `call`, `result`, `refused`, `closed`, `reload` or `resumed`.
+    /// `start`, `call`, `result`, `append`, `refused`, `outsider`, `closed`, `reload` or `resumed`.
     pub(crate) event: &'static str,
     pub(crate) identity: Option<String>,
     pub(crate) remote: Option<SocketAddr>,
@@ -115,6 +116,15 @@ impl Audit {
         }
     }
 
+    /// Queues the line of an append without waiting. A burst of them leaves room in the queue, so that
+    /// administration is not refused.
+    pub(crate) fn note_append(&self, line: &AuditLine) {
+        match self.jobs.capacity() > limits::AUDIT_QUEUE_LINES_MAX / 16 {
+            true => self.note_line(line),
+            false => self.count_dropped(),
+        }
+    }
+
     /// Queues a line that callers can trigger at any rate. Drops it if the rate limit is exceeded.
     pub(crate) fn note_refusal(&self, line: &AuditLine) {
         let mut sources = self.refusals.lock();
@@ -169,7 +179,7 @@ impl Audit {
     /// Runs the jobs of `queue`, and warns while the file cannot be written.
     pub(crate) async fn write_queue(&self, mut queue: mpsc::Receiver<AuditJob>, health: &Health) {
         let Some(path) = &self.path else { return };
-        let (mut failing, mut reported) = (false, 0);
+        let (mut failing, mut reported, mut is_sync_due) = (false, 0, false);
         loop {
             let job = tokio::select! {
                 Some(job) = queue.recv() => Some(job),
@@ -181,6 +191,9 @@ impl Audit {
             let (mut line, reply) = match job {
                 Some(AuditJob::Write(line, reply)) => (line, reply),
                 Some(AuditJob::Tail(count, reply)) => {
+                    if std::mem::take(&mut is_sync_due) {
+                        let _ = on_disk(path, |path| append_lines(path, "", true)).await;
+                    }
                     let _ = reply.send(on_disk(path, move |path| last_lines(path, count)).await);
                     continue;
                 }
@@ -197,7 +210,11 @@ impl Audit {
                 line["dropped"] = (dropped - reported).into();
             }
             // Refusals are not synced, or an unauthenticated caller could keep the disk busy.
-            let sync = line["event"] != "refused" && line["event"] != "closed";
+            is_sync_due |= !["refused", "outsider", "closed"]
+                .iter()
+                .any(|it| line["event"] == *it);
+            // Lines that nobody waits for share one sync.
+            let sync = (reply.is_some() || queue.is_empty()) && std::mem::take(&mut is_sync_due);
             let line = format!("{line}\n");
             let mut writing =
                 std::pin::pin!(on_disk(path, move |path| append_lines(path, &line, sync)));

@@ -15,6 +15,8 @@ pub(crate) const FORWARDED_BY: &str = "huntlog-forwarded-by";
 pub(crate) const FORWARDED_TO: &str = "huntlog-to-node-uuid";
 /// The header with the name of the identity for which a request is forwarded.
 pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
+/// The name for which a node reads a group's events from another node.
+pub(crate) const GROUPS_READER: &str = "groups";
 /// The header that asks for only the public view in the answer to a forwarded read.
 pub(crate) const FORWARDED_PUBLIC: &str = "huntlog-public-view";
 /// The header with the leader's client address, in the answer to a forwarded request.

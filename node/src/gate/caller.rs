@@ -5,7 +5,8 @@ use std::fmt::{self, Debug};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use huntlog_access::{Forbidden, Identity, Permission};
+use huntlog_access::{ALL_HUNTS, Forbidden, Identity, Subject};
+use huntlog_machine::groups::Policy;
 use huntlog_proto::v1;
 use huntlog_raft::NodeId;
 use tonic::{Request, Status};
@@ -17,7 +18,7 @@ use super::security::Security;
 use crate::answers::{ApiError, Operation, Unauthenticated};
 use crate::partitions::Partitions;
 use crate::telemetry::Method;
-use crate::wire::check_scopes;
+use crate::wire::{check_scopes, describe_organiser_events};
 
 /// An admitted caller. It is in the extensions of every request that reaches a handler.
 #[derive(Clone)]
@@ -65,7 +66,7 @@ impl Caller {
         error
     }
 
-    pub(super) fn forbid(&self, lack: Forbidden, field: Option<String>) -> ApiError {
+    fn forbid(&self, lack: Forbidden, field: Option<String>) -> ApiError {
         let identity = self.identity.name.clone();
         self.refuse(ApiError::Forbidden {
             identity,
@@ -86,11 +87,19 @@ impl Caller {
         }
     }
 
+    /// Checks the part of the request that is in `field`, or the method itself.
+    pub(super) fn check(
+        &self,
+        subject: Subject<'_>,
+        field: Option<&dyn fmt::Display>,
+    ) -> Result<(), ApiError> {
+        let decided = self.identity.decide(self.method.rule(), subject).map(drop);
+        decided.map_err(|lack| self.forbid(lack, field.map(ToString::to_string)))
+    }
+
     /// Checks that the hunt in `field` is in scope.
     pub(crate) fn check_hunt(&self, hunt: &str, field: impl fmt::Display) -> Result<(), ApiError> {
-        self.identity
-            .check_hunt(hunt)
-            .map_err(|lack| self.forbid(lack, Some(field.to_string())))
+        self.check(Subject::Hunt(hunt), Some(&field))
     }
 
     /// Checks that the hunts which a filter names are in scope.
@@ -101,53 +110,82 @@ impl Caller {
 
     /// Checks that a session to be opened is in scope.
     pub(crate) fn check_session(&self, session: &str) -> Result<(), ApiError> {
-        let checked = self.identity.check_session(session);
-        checked.map_err(|lack| self.forbid(lack, Some("session".to_owned())))
+        self.check(Subject::Session(session), Some(&"session"))
     }
 
-    /// Checks that the caller may work for a group under this name. A worker both reads and writes,
-    /// and the scope of its sessions says for which groups.
+    /// Checks that the caller may work for a group under this name. The scope of its sessions says
+    /// for which groups.
     pub(crate) fn check_worker(&self, group: &str, worker: &str) -> Result<(), ApiError> {
-        let may_read = self.identity.check_permission(Permission::Read);
-        may_read.map_err(|lack| self.forbid(lack, None))?;
-        let in_scope = self
-            .identity
-            .check_session(&format!("group/{group}/{worker}"));
-        in_scope.map_err(|lack| self.forbid(lack, Some("attach.worker".to_owned())))
+        let session = format!("group/{group}/{worker}");
+        self.check(Subject::Session(&session), Some(&"attach.worker"))
     }
 
-    /// Checks that the hunts of a group's filter are in scope. An empty list stands for all hunts.
-    pub(crate) fn check_group_hunts(&self, hunts: &[String]) -> Result<(), ApiError> {
-        if hunts.is_empty() && !self.identity.hunts.is_everything() {
-            return Err(self.forbid(
-                Forbidden::Hunt("*".to_owned()),
-                Some("attach.group".to_owned()),
-            ));
-        }
-        hunts
-            .iter()
-            .try_for_each(|hunt| self.check_hunt(hunt, "attach.group"))
+    /// Decides whether all hunts of a group are in scope, without recording a refusal.
+    pub(crate) fn decide_group(&self, policy: &Policy) -> Result<(), Forbidden> {
+        let named = &policy.filter.hunts;
+        let all = named.is_empty().then_some(ALL_HUNTS);
+        let decide = |hunt| {
+            self.identity
+                .decide(self.method.rule(), Subject::Hunt(hunt))
+        };
+        let mut hunts = named.iter().map(String::as_str).chain(all);
+        hunts.try_for_each(|hunt| decide(hunt).map(drop))
     }
 
-    /// Checks that the caller may ask about the past, in which players were not yet hidden.
+    /// Checks that all hunts of the group in `field` are in scope.
+    pub(crate) fn check_group(&self, policy: &Policy, field: &str) -> Result<(), ApiError> {
+        let decided = self.decide_group(policy);
+        decided.map_err(|lack| self.forbid(lack, Some(field.to_owned())))
+    }
+
+    /// Checks that the caller may ask about the past.
     pub(crate) fn check_past(&self) -> Result<(), ApiError> {
-        let may_read = self.identity.check_permission(Permission::Read);
-        may_read
-            .map(drop)
-            .map_err(|lack| self.forbid(lack, Some("at".to_owned())))
+        self.check(Subject::Past, Some(&"at"))
     }
 
-    /// Checks that the caller may see answers.
-    pub(crate) fn check_answers(&self) -> Result<(), ApiError> {
-        match self.identity.answers {
-            true => Ok(()),
-            false => Err(self.forbid(Forbidden::Answers, None)),
+    /// Checks that the caller may append all of `batch`, and audits its organisers' events.
+    pub(crate) fn admit_batch(&self, batch: &v1::Batch) -> Result<(), ApiError> {
+        let checked = check_scopes(&self.identity, self.method.rule(), batch);
+        checked.map_err(|(lack, field)| self.forbid(lack, Some(field)))?;
+        if self.identity.lifecycle
+            && let Some(events) = describe_organiser_events(batch)
+        {
+            self.security.audit.note_append(&AuditLine {
+                event: "append",
+                arguments: Some(events),
+                ..self.audit_line()
+            });
+        }
+        Ok(())
+    }
+
+    /// Audits that this node has taken a message from `node`, which is no member that it knows.
+    pub(crate) fn note_outsider(&self, node: NodeId) {
+        // Without a certificate the id is only a claim, and any number of them can be made.
+        let subject = self.certified.map(|id| id.to_string()).unwrap_or_default();
+        if self
+            .security
+            .is_line_due("outsider", &format!("{subject} {}", self.method.name()))
+        {
+            self.security.audit.note_refusal(&AuditLine {
+                event: "outsider",
+                reason: Some(format!(
+                    "a message was taken from node {node}, which is not a known member"
+                )),
+                ..self.audit_line()
+            });
         }
     }
 
-    /// Checks that the caller may append all of `batch`.
-    pub(crate) fn check_batch(&self, batch: &v1::Batch) -> Result<(), ApiError> {
-        check_scopes(&self.identity, batch).map_err(|(lack, field)| self.forbid(lack, Some(field)))
+    /// Audits, and warns, that `node` takes part in Raft here although it is no known member.
+    pub(crate) fn warn_of_outsider(&self, node: NodeId) {
+        self.note_outsider(node);
+        if self.certified.is_some() && self.security.is_line_due("outsider", &node.to_string()) {
+            tracing::warn!(
+                node = node.0,
+                "a node that is not a known member leads or asks for votes; unless it was just added, its certificate is misused"
+            );
+        }
     }
 
     /// Charges a write to the caller's quota. Only the partition's leader calls this.

@@ -1,11 +1,10 @@
 //! A node's certificates: read from their files, and validated together before use.
 
 use std::path::Path;
-use std::time::SystemTime;
 
 use huntlog_tls::{
-    Authorities, Chain, ClientCertificates, Connector, FileError, Holder, Keys, Side, TlsAcceptor,
-    acceptor,
+    Authorities, Certificate, Chain, ClientCertificates, Connector, FileError, Holder, Keys, Side,
+    TlsAcceptor, acceptor,
 };
 
 use crate::config::{ClientProof, Config, Member, is_set};
@@ -122,9 +121,9 @@ impl Certificates {
         [&self.client, &self.peer].map(|end| (&end.keys.chain, &end.authorities.bundle))
     }
 
-    /// Returns the time at which each certificate expires, with the name of its `[tls]` setting and
-    /// its file.
-    pub(super) fn expiries(&self) -> impl Iterator<Item = (SystemTime, &'static str, &Path)> {
+    /// Returns the certificate that expires first in each of this node's chains, and each chain's
+    /// CA, with the name of its `[tls]` setting and its file.
+    pub(super) fn expiries(&self) -> impl Iterator<Item = (&Certificate, &'static str, &Path)> {
         let ends = [
             (&self.client, "cert", "ca"),
             (&self.peer, "peer_cert", "peer_ca"),
@@ -137,11 +136,13 @@ impl Certificates {
                 cert,
                 ca,
             )| {
-                let issuer = authorities.not_after(&keys.chain);
-                let issuer = issuer.map(|time| (time, ca, authorities.path.as_path()));
-                issuer
-                    .into_iter()
-                    .chain([(keys.chain.not_after(), cert, keys.path.as_path())])
+                let issuer = authorities.issuer_of(&keys.chain);
+                let issuer = issuer.map(|issuer| (issuer, ca, authorities.path.as_path()));
+                issuer.into_iter().chain([(
+                    keys.chain.first_to_expire(),
+                    cert,
+                    keys.path.as_path(),
+                )])
             },
         )
     }

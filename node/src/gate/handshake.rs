@@ -24,15 +24,16 @@ fn completed(port: Port, chain: Option<Chain>, certificates: &Arc<Certificates>)
     }
 }
 
-/// Secures an accepted connection, whose `first` bytes have been read. After a refusal, the
-/// connection can only be closed.
+/// Secures an accepted connection, whose `first` bytes have been read. After an error, the connection
+/// can only be closed. The error is `None` if the caller has gone away, which is no refusal.
 pub(super) async fn accept_tls(
     connection: &mut Connection,
     mut first: &[u8],
     port: Port,
     certificates: &Arc<Certificates>,
     deadline: Instant,
-) -> Result<(), (Refused, String)> {
+) -> Result<(), Option<(Refused, String)>> {
+    let authorities = &certificates.end(port).authorities;
     let accepting = certificates
         .acceptor(port)
         .accept_with(connection.take_stream(), |tls| {
@@ -44,14 +45,14 @@ pub(super) async fn accept_tls(
         () = connection.unwanted() => None,
     };
     let late = || {
-        (
+        Some((
             Refused::Timeout,
             "the client did not finish in time".to_owned(),
-        )
+        ))
     };
     let stream = accepted.ok_or_else(late)?.map_err(|(error, stream)| {
         connection.set_stream(stream, None);
-        (Refused::of(&error), error.to_string())
+        Some((Refused::of(&error)?, authorities.explain_refusal(&error)))
     })?;
     let chain = stream
         .get_ref()
@@ -60,13 +61,13 @@ pub(super) async fn accept_tls(
         .and_then(Chain::parse);
     connection.set_stream(Box::new(stream), Some(completed(port, chain, certificates)));
     if let Some(chain) = connection.pass.chain()
-        && let Err(fault) = certificates.end(port).authorities.check_expiry(chain)
+        && let Err(fault) = authorities.check_expiry(chain)
     {
         let holder = chain.leaf().holder_in_words();
-        return Err((
+        return Err(Some((
             Refused::Expired,
             format!("the certificate of {holder} {fault}"),
-        ));
+        )));
     }
     if port == Port::Peer && connection.pass.node().is_none() {
         let holder = connection
@@ -74,10 +75,10 @@ pub(super) async fn accept_tls(
             .chain()
             .map(|chain| chain.leaf().holder_in_words());
         let holder = holder.as_deref().unwrap_or("nobody");
-        return Err((
+        return Err(Some((
             Refused::WrongIdentity,
             format!("the certificate of {holder} is not a node's"),
-        ));
+        )));
     }
     Ok(())
 }

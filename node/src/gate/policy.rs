@@ -3,7 +3,9 @@
 use std::sync::{Arc, LazyLock};
 use std::time::SystemTime;
 
-use huntlog_access::{Access, AccessError, Identity, LOCAL, TokenHash};
+use huntlog_access::{
+    Access, AccessError, Identity, LOCAL, SPIFFE_PREFIX, TokenHash, check_identity_name,
+};
 use huntlog_tls::{FileError, Holder, in_utc};
 
 use super::certificates::Certificates;
@@ -35,8 +37,8 @@ pub(crate) struct Policy {
 pub(super) enum Proof {
     /// A plain connection, on a node that takes them.
     Plain,
-    /// A verified certificate.
-    Certificate(Holder),
+    /// A verified certificate, with its SPIFFE ID if it has one.
+    Certificate(Holder, Option<String>),
     Token(TokenHash),
 }
 
@@ -57,7 +59,11 @@ impl Policy {
 
     /// Returns the time at which the first of the certificates expires.
     pub(crate) fn expiry(&self) -> Option<SystemTime> {
-        Some(self.certificates.as_ref()?.expiries().min()?.0)
+        self.certificates
+            .as_ref()?
+            .expiries()
+            .map(|(it, ..)| it.not_after)
+            .min()
     }
 
     /// Returns the identity that `proof` stands for now.
@@ -71,23 +77,49 @@ impl Policy {
                 .access
                 .holder_of(hash)
                 .ok_or(Unauthenticated::UnknownToken)?,
-            Proof::Certificate(Holder::Client(name)) => {
-                named(name).ok_or_else(|| Unauthenticated::UnknownName(name.clone()))?
+            Proof::Certificate(Holder::Client(name), spiffe_id) => {
+                // A CA that vouches for SPIFFE IDs may let its clients choose their common names.
+                let other = Some(name).filter(|name| !name.starts_with(SPIFFE_PREFIX));
+                let known = spiffe_id.iter().chain(other).find_map(|name| named(name));
+                known.ok_or_else(|| match spiffe_id.as_ref().or(other) {
+                    Some(name) if check_identity_name(name).is_ok() => {
+                        Unauthenticated::UnknownName(name.clone())
+                    }
+                    _ => Unauthenticated::InvalidName(name.clone()),
+                })?
             }
             // A node's certificate grants no access role. A leader uses it on the client port only
             // to ask a joining node for its status.
-            Proof::Certificate(node @ Holder::Node(_)) => &Arc::new(Identity {
+            Proof::Certificate(node @ Holder::Node(_), _) => &Arc::new(Identity {
                 name: node.to_string(),
                 ..Identity::default()
             }),
         };
-        match identity.expires.filter(|time| *time <= SystemTime::now()) {
-            None => Ok(identity.clone()),
-            Some(time) => Err(Unauthenticated::Expired {
-                name: identity.name.clone(),
-                time: in_utc(time),
-            }),
+        check_expiry(identity).map(|()| identity.clone())
+    }
+
+    /// Returns the identity of a caller that another node may have admitted. Returns `None` if this
+    /// node has no access file, or if the caller is `local` and the file does not limit that.
+    pub(super) fn find_forwarded(
+        &self,
+        name: &str,
+    ) -> Result<Option<&Arc<Identity>>, Unauthenticated> {
+        let identities = self.access.identities();
+        match identities.get(name) {
+            Some(identity) => check_expiry(identity).map(|()| Some(identity)),
+            None if identities.is_empty() || name == LOCAL => Ok(None),
+            None => Err(Unauthenticated::UnknownToLeader(name.to_owned())),
         }
+    }
+}
+
+fn check_expiry(identity: &Identity) -> Result<(), Unauthenticated> {
+    match identity.expires.filter(|time| *time <= SystemTime::now()) {
+        None => Ok(()),
+        Some(time) => Err(Unauthenticated::Expired {
+            name: identity.name.clone(),
+            time: in_utc(time),
+        }),
     }
 }
 

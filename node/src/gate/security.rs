@@ -4,12 +4,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use huntlog_access::{Identity, hash_token};
-use huntlog_conditions::thresholds::{CERTIFICATE_CRITICAL_SECONDS, CERTIFICATE_WARNING_SECONDS};
 use huntlog_raft::NodeId;
 use huntlog_raft::blocking::spawn_blocking;
 use huntlog_tls::{Refused, in_utc};
@@ -17,6 +16,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::Warned;
 use super::audit::{Audit, AuditLine};
+use super::expiry::CasInUse;
 use super::passes::{Pass, Passes};
 use super::policy::{Policy, Proof, read_certificates, reread_access};
 use super::quota::{LIMITS, Quotas};
@@ -31,6 +31,7 @@ pub(crate) struct Security {
     pub(crate) audit: Audit,
     pub(super) passes: Passes,
     pub(super) quotas: Quotas,
+    pub(super) cas_in_use: CasInUse,
     policy: RwLock<Policy>,
     /// This node's addresses in the cluster, which a new certificate has to cover.
     member: Mutex<Option<Member>>,
@@ -55,6 +56,7 @@ impl Security {
             audit,
             passes: Passes::default(),
             quotas: Quotas::default(),
+            cas_in_use: CasInUse::default(),
             policy: RwLock::new(policy),
             member: Mutex::default(),
             faults: Arc::default(),
@@ -132,9 +134,11 @@ impl Security {
         let is_plain = pass.handshake.is_none();
         let mut values = headers.get_all(AUTHORIZATION).iter();
         let Some(value) = values.next() else {
-            return match pass.chain().map(|chain| chain.leaf().holder.clone()) {
-                Some(holder) => holder
-                    .map(Proof::Certificate)
+            return match pass.chain().map(|chain| chain.leaf()) {
+                Some(leaf) => leaf
+                    .holder
+                    .clone()
+                    .map(|holder| Proof::Certificate(holder, leaf.spiffe_id.clone()))
                     .ok_or(Unauthenticated::Nameless),
                 None if is_plain && self.takes_plain() => Ok(Proof::Plain),
                 None => Err(Unauthenticated::NoProof),
@@ -165,7 +169,7 @@ impl Security {
         bytes: usize,
         count_leaders: impl FnOnce() -> u64,
     ) -> Result<(), ApiError> {
-        match self.policy.read().access.identities().get(name) {
+        match self.policy.read().find_forwarded(name)? {
             Some(identity) => self
                 .quotas
                 .charge_batch(identity, events, bytes, count_leaders),
@@ -314,7 +318,8 @@ impl Security {
             .access_hash
             .get_or_create(&[("hash", policy.access.hash().to_owned())])
             .set(1);
-        for (time, which, _) in policy.certificates.iter().flat_map(|it| it.expiries()) {
+        for (certificate, which, _) in policy.certificates.iter().flat_map(|it| it.expiries()) {
+            let time = certificate.not_after;
             let seconds = time
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
@@ -326,6 +331,8 @@ impl Security {
             arguments += &format!(" {which}_expires={}", in_utc(time));
         }
         self.warn_of_expiry(&policy);
+        let ignored = policy.access.warnings().first().cloned();
+        self.health.set_warning(Condition::TokenIgnored, ignored);
         self.audit.note_line(&AuditLine {
             event,
             arguments: Some(arguments),
@@ -335,35 +342,15 @@ impl Security {
     }
 
     fn warn_of_expiry(&self, policy: &Policy) {
-        let Some((time, _, file)) = policy
-            .certificates
-            .as_ref()
-            .and_then(|it| it.expiries().min())
-        else {
-            return;
-        };
-        let left = time
-            .duration_since(SystemTime::now())
-            .unwrap_or_default()
-            .as_secs_f64();
-        for (condition, seconds) in [
-            (
-                Condition::CertificateExpiresSoon,
-                0.0..CERTIFICATE_CRITICAL_SECONDS,
-            ),
-            (
-                Condition::CertificateExpires,
-                CERTIFICATE_CRITICAL_SECONDS..CERTIFICATE_WARNING_SECONDS,
-            ),
-        ] {
-            let message = || format!("{} is valid until {}", file.display(), in_utc(time));
-            self.health
-                .set_warning(condition, seconds.contains(&left).then(message));
+        if let Some(certificates) = &policy.certificates {
+            for (condition, message) in self.cas_in_use.expiry_warnings(certificates) {
+                self.health.set_warning(condition, message);
+            }
         }
     }
 
-    /// Closes the connections that would no longer be admitted, and warns if this node's own
-    /// certificates expire soon. Blocks, since it can verify thousands of certificates.
+    /// Closes the connections that would no longer be admitted, and warns if certificates
+    /// expire soon. Blocks, since it can verify thousands of certificates.
     pub(crate) fn review_connections(&self, is_member: impl Fn(NodeId) -> bool) {
         let policy = self.policy();
         self.warn_of_expiry(&policy);

@@ -98,8 +98,19 @@ async fn begin(
                 &certificates,
                 deadline,
             ));
-            let refusal = accepting.await.err();
+            let refusal = match accepting.await {
+                Ok(()) => None,
+                Err(refusal) => Some(refusal?),
+            };
             let secured = refusal.is_none();
+            let authorities = &certificates.end(port).authorities;
+            if let Some(ca) = connection
+                .pass
+                .chain()
+                .and_then(|it| authorities.issuer_of(it))
+            {
+                security.cas_in_use.add(ca);
+            }
             security.record_handshake(port, remote, refusal);
             if secured {
                 // Do not wait for the preface: the client learns from the server's first bytes that

@@ -22,7 +22,7 @@ use crate::gate::NodeContext;
 use crate::limits;
 use crate::partition::{Partition, WriteError};
 use crate::telemetry::GroupMetrics;
-use crate::wire::{Attach, Outcome, Receipt};
+use crate::wire::{Attach, Outcome, WorkerMessage};
 
 /// One group's host, for one leadership and one incarnation of the group.
 pub(crate) struct Host {
@@ -123,13 +123,13 @@ impl Host {
             machine.view().group(&self.name).cloned(),
             machine.view().end_offset(),
         );
-        let log_ms = machine.view().time_ms();
+        let (level, log_ms) = (machine.view().level(), machine.view().time_ms());
         drop(machine);
         let state = state.ok_or_else(|| ApiError::unknown_group(&self.name))?;
         if state.incarnation != self.incarnation || self.ended.is_cancelled() {
             return Err(ApiError::WorkerDetached);
         }
-        dispatcher.observe(&state, end_offset, log_ms, replica.log_time_ms());
+        dispatcher.observe(&state, end_offset, level, log_ms, replica.log_time_ms());
         Ok(dispatcher)
     }
 
@@ -283,12 +283,17 @@ impl Host {
     }
 
     async fn sample_standing(&self) -> Result<Infallible, ApiError> {
+        // Earlier hosts have counted these.
+        let mut rejected_effects = self.dispatcher()?.state().rejected_effects;
         loop {
             let view = self.partition.replica().machine().view().clone();
             let group = view
                 .group(&self.name)
                 .ok_or_else(|| ApiError::unknown_group(&self.name))?
                 .clone();
+            let counted = std::mem::replace(&mut rejected_effects, group.rejected_effects);
+            let rejected = &self.metrics.effects_rejected;
+            rejected.inc_by(rejected_effects.saturating_sub(counted));
             let began = Instant::now();
             if let Ok(standing) =
                 measure_standing(&self.context, &self.partition, &view, &group).await
@@ -304,11 +309,11 @@ impl Host {
                 metrics.parked_events.set(group.parked_count() as u64);
                 metrics.paused.set(group.paused.is_some().into());
                 metrics.stalled.set(standing.stalled.into());
-                metrics.gap_offsets.set(
-                    standing
-                        .gap
-                        .map_or(0, |gap| gap.to_offset - gap.from_offset),
-                );
+                let loss = standing.loss;
+                metrics
+                    .gap_offsets
+                    .set(loss.offsets + u64::from(loss.parked_events));
+                self.dispatcher()?.note_loss(&group, loss);
             }
             // An old view keeps the state's memory from being reused.
             drop((view, group));
@@ -322,25 +327,15 @@ impl Host {
     }
 
     /// Attaches a worker's stream.
-    pub(crate) fn attach(
-        &self,
-        attach: Attach,
-        alive: u64,
-        settlements: Vec<(Receipt, Outcome)>,
-    ) -> Result<Link, ApiError> {
-        let link = self.dispatcher()?.attach(attach, alive, settlements);
+    pub(crate) fn attach(&self, attach: Attach, first: WorkerMessage) -> Result<Link, ApiError> {
+        let link = self.dispatcher()?.attach(attach, first);
         self.wake_all();
         link
     }
 
     /// Takes in a worker's later message.
-    pub(crate) fn receive(
-        &self,
-        link: &Link,
-        settlements: Vec<(Receipt, Outcome)>,
-        alive: u64,
-        leave: bool,
-    ) -> Result<(), ApiError> {
+    pub(crate) fn receive(&self, link: &Link, message: WorkerMessage) -> Result<(), ApiError> {
+        let settlements = &message.settlements;
         let failed = settlements
             .iter()
             .filter(|(_, outcome)| *outcome != Outcome::Done)
@@ -349,8 +344,7 @@ impl Host {
             .deliveries_done
             .inc_by((settlements.len() - failed) as u64);
         self.metrics.deliveries_failed.inc_by(failed as u64);
-        self.dispatcher()?
-            .receive(link, settlements, alive, leave)?;
+        self.dispatcher()?.receive(link, message)?;
         self.wakes[REPORTER].notify_one();
         if failed > 0 {
             self.wakes[TIMER].notify_one();

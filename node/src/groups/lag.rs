@@ -10,8 +10,9 @@ use std::sync::Arc;
 use huntlog_machine::View;
 use huntlog_machine::groups::{ConsumerGroup, Gap};
 use huntlog_machine::history::Filter;
+use huntlog_proto::v1;
 
-use super::source::{Source, SourceError};
+use super::source::{Source, SourceError, earliest_anywhere};
 use crate::answers::ApiError;
 use crate::gate::NodeContext;
 use crate::limits;
@@ -30,6 +31,8 @@ pub(crate) struct Standing {
     pub(crate) stalled: bool,
     /// The recorded gap, or one that the group has yet to pass.
     pub(crate) gap: Option<Gap>,
+    /// The loss, with a gap that the group has yet to pass.
+    pub(crate) loss: v1::GroupLoss,
 }
 
 /// Measures `group`, which is part of `view` or was derived from a part of it.
@@ -52,7 +55,7 @@ pub(crate) async fn measure_standing(
     let (mut highest, mut hunts_behind) = (group.floor, BTreeSet::new());
     for (key, state) in group.keys(None) {
         count.standing.held_keys += u32::from(state.held);
-        count.standing.retrying_keys += u32::from(!state.held && state.attempts > 0);
+        count.standing.retrying_keys += u32::from(!state.held && state.is_troubled());
         highest = highest.max(state.next_offset);
         if state.next_offset < group.floor && hunts_behind.len() <= limits::GROUP_NARROW_KEYS_MAX {
             hunts_behind.insert(key.ids().0);
@@ -88,7 +91,24 @@ pub(crate) async fn measure_standing(
         let rest = Box::pin(measure_standing(context, partition, view, &group)).await?;
         (standing.lag_events, standing.lag_ms) = (rest.lag_events, rest.lag_ms);
     }
+    let ahead = standing.gap.filter(|gap| Some(*gap) != group.gap);
+    let ahead = ahead.map_or(0, |gap| gap.to_offset.saturating_sub(gap.from_offset));
+    let earliest = earliest_for_parked(partition, group).await;
+    let deleted = group.parked_from(0).take_while(|(at, _)| *at < earliest);
+    standing.loss = v1::GroupLoss {
+        offsets: group.lost_offsets() + ahead,
+        parked_events: u32::try_from(deleted.count()).unwrap_or(u32::MAX),
+    };
     Ok(standing)
+}
+
+/// Returns the offset below which the parked events of `group` are known to be deleted. A node that
+/// does not answer may still have them.
+pub(crate) async fn earliest_for_parked(partition: &Partition, group: &ConsumerGroup) -> u64 {
+    match group.parked_count() {
+        0 => 0,
+        _ => earliest_anywhere(partition).await.unwrap_or(0),
+    }
 }
 
 struct Count<'a> {

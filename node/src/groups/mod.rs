@@ -27,5 +27,5 @@ mod source;
 pub(crate) use dispatch::Link;
 pub(crate) use host::Host;
 pub(crate) use hosts::{Hosts, differing_partitions, watch_groups};
-pub(crate) use lag::measure_standing;
-pub(crate) use source::{earliest_anywhere, offset_at_time};
+pub(crate) use lag::{earliest_for_parked, measure_standing};
+pub(crate) use source::{earliest_anywhere, may_have_events, offset_at_time};

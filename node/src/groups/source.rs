@@ -12,13 +12,10 @@ use huntlog_raft::Purpose;
 use prost::Message as _;
 
 use crate::answers::ApiError;
-use crate::gate::{NodeContext, RemoteNode, describe};
+use crate::gate::{GROUPS_READER, NodeContext, RemoteNode, describe};
 use crate::limits;
 use crate::partition::{EventReader, Flow, HistoryElsewhere, Partition, ReadEventsError};
 use crate::wire::{encode_committed, filter_to_proto};
-
-/// The name under which a node asks another for events.
-const READER_NAME: &str = "groups";
 
 /// An event that was read.
 #[derive(Debug)]
@@ -193,7 +190,7 @@ impl Source {
         };
         let mut client = EventServiceClient::new(holder.channel(peers, Purpose::Read)?);
         let pages = client
-            .read(holder.request_as(peers, READER_NAME, read))
+            .read(holder.request_as(peers, GROUPS_READER, read))
             .await;
         let page = pages
             .map_err(lost)?
@@ -266,4 +263,27 @@ pub(crate) async fn offset_at_time(
         }
     }
     Ok(low)
+}
+
+/// Returns false if the log below `end` is known to have no event that matches `filter`. The search
+/// is bounded, like the count of a lag.
+pub(crate) async fn may_have_events(
+    context: &Arc<NodeContext>,
+    partition: &Arc<Partition>,
+    filter: &Filter,
+    end: u64,
+) -> bool {
+    let mut source = Source::new(context.clone(), partition.clone(), false);
+    let (policy, mut next, mut read_bytes) = (Policy::default(), 0, 0);
+    while next < end && read_bytes < limits::LAG_READ_BYTES_MAX {
+        match source.fetch(&policy, filter, next..end).await {
+            Ok(chunk) if chunk.events.is_empty() => {
+                (next, read_bytes) = (chunk.end_offset, read_bytes + chunk.read_bytes);
+            }
+            Err(SourceError::Deleted { earliest }) => next = earliest,
+            Ok(_) | Err(SourceError::Failed(_)) => return true,
+        }
+        tokio::task::yield_now().await;
+    }
+    next < end
 }

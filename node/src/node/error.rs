@@ -5,7 +5,7 @@ use huntlog_raft::PartitionId;
 use huntlog_storage::{FatalError, OpenError};
 
 use crate::cluster::{
-    DiffersFromLeader, FollowMembersError, FormationError, IdentityFault, RemovedFromCluster,
+    Disagreement, FollowMembersError, FormationError, IdentityFault, RemovedFromCluster,
     StaleDirectory,
 };
 use crate::gate::{PolicyError, TooFewDescriptors};
@@ -64,9 +64,9 @@ pub enum NodeError {
         /// The cause.
         source: ApplyError,
     },
-    /// This node's state differs from its leader's.
+    /// This node's log or state differs from its leader's.
     #[error(transparent)]
-    Differs(#[from] DiffersFromLeader),
+    Differs(#[from] Disagreement),
     /// This node's state differs from the state that a quorum of voters reports.
     #[error(transparent)]
     Contradicted(#[from] QuorumContradicts),

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use huntlog_storage::{PartitionLog, Storage};
 
 use super::error::NodeError;
-use crate::cluster::{ClusterState, NodeIdentity, compare_digests, compare_with_leader};
+use crate::cluster::{
+    ClusterState, Disagreement, NodeIdentity, compare_digests, compare_with_leader,
+};
 use crate::host::Host;
 use crate::limits;
 use crate::partition::{AppendBudget, LogClock, Partition};
@@ -102,8 +104,10 @@ pub(super) async fn watch_raft(
     // This node may have stopped because its digest differs from the leader's. Report the
     // digest to the leader: if the leader's state is the wrong one, it learns that only
     // from its followers.
-    if let Ok(Some(differs)) = compare_with_leader(&peers, &partition).await {
-        tracing::error!("{differs}");
+    match compare_with_leader(&peers, &partition, true).await {
+        Ok(Some(forked @ Disagreement::Log(_))) => return Err(forked.into()),
+        Ok(Some(differs)) => tracing::error!("{differs}"),
+        _ => {}
     }
     Err(match partition.replica().failure() {
         Some(source) => NodeError::Apply {

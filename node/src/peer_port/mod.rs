@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::answers::{ApiError, Operation};
-use crate::cluster::{ClusterState, answer_comparison, take_adoption};
+use crate::cluster::{ClusterState, answer_comparison, answer_log_comparison, take_adoption};
 use crate::gate::{Caller, ConnectionInfo};
 use crate::limits;
 use crate::partition::{Partition, ReadIndexError, wall_clock_ms};
@@ -58,7 +58,27 @@ impl PeerServer {
         {
             return Err(refuse_outsider(caller, node));
         }
+        if let Some(node) = self.unknown_member(header.as_ref().map(|it| it.from_node_id)) {
+            caller.warn_of_outsider(node);
+        }
         Ok(raft)
+    }
+
+    /// Returns the `sender` if this node knows members, and it is none of them.
+    fn unknown_member(&self, sender: Option<u64>) -> Option<NodeId> {
+        let partitions = self.state.partitions();
+        let unknown = sender.map(NodeId).filter(|it| !partitions.has_member(*it));
+        unknown.filter(|_| !partitions.members().is_empty())
+    }
+
+    /// Checks the sender of a request that changes nothing. Any node may send one, since this node
+    /// may not know the newest members.
+    fn admit_question(&self, caller: &Caller, sender: Option<u64>) -> Result<(), Status> {
+        caller.check_sender(|node| sender.is_none_or(|named| named == node))?;
+        if let Some(node) = self.unknown_member(sender) {
+            caller.note_outsider(node);
+        }
+        Ok(())
     }
 }
 
@@ -242,7 +262,7 @@ impl PeerService for PeerServer {
         request: Request<peer::ReadIndexRequest>,
     ) -> Result<Response<peer::ReadIndexResponse>, Status> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
-        check_sender(&caller, &request.header, &None)?;
+        self.admit_question(&caller, request.header.as_ref().map(|it| it.from_node_id))?;
         let raft = self
             .state
             .raft(request.header.as_ref(), PartitionId(request.partition))?;
@@ -254,10 +274,27 @@ impl PeerService for PeerServer {
         request: Request<peer::CompareDigestRequest>,
     ) -> Result<Response<peer::CompareDigestResponse>, Status> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
-        check_sender(&caller, &request.header, &None)?;
+        self.admit_question(&caller, request.header.as_ref().map(|it| it.from_node_id))?;
         let partition = self.state.partition(PartitionId(request.partition))?;
         let header = self.state.check(request.header.as_ref(), &partition)?;
         answer_comparison(&partition, NodeId(header.from_node_id), &request).map(Response::new)
+    }
+
+    async fn compare_log(
+        &self,
+        request: Request<peer::CompareLogRequest>,
+    ) -> Result<Response<peer::CompareLogResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        self.admit_question(&caller, request.header.as_ref().map(|it| it.from_node_id))?;
+        let partition = self.state.partition(PartitionId(request.partition))?;
+        let from = NodeId(
+            self.state
+                .check(request.header.as_ref(), &partition)?
+                .from_node_id,
+        );
+        Ok(Response::new(
+            answer_log_comparison(partition.replica().log(), from, request).await,
+        ))
     }
 
     async fn compare_access(
@@ -265,7 +302,7 @@ impl PeerService for PeerServer {
         request: Request<peer::CompareAccessRequest>,
     ) -> Result<Response<peer::CompareAccessResponse>, Status> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
-        check_sender(&caller, &request.header, &None)?;
+        self.admit_question(&caller, request.header.as_ref().map(|it| it.from_node_id))?;
         let first = self.state.partitions().all().keys().next().copied();
         let first = self.state.partition(first.unwrap_or_default())?;
         self.state.check(request.header.as_ref(), &first)?;
@@ -289,7 +326,7 @@ impl PeerService for PeerServer {
         request: Request<peer::HelloRequest>,
     ) -> Result<Response<peer::HelloResponse>, Status> {
         let (caller, asker) = (Caller::of(&request), request.into_inner());
-        caller.check_sender(|node| node == asker.node_id)?;
+        self.admit_question(&caller, Some(asker.node_id))?;
         self.state.note_greeting(&asker);
         let own = self.state.identity().local();
         let known = match self.state.partitions().members() {

@@ -25,7 +25,8 @@ metric_set! {
         parked_events: Level = "group_parked_events", "Events that are parked";
         paused: Level = "group_paused", "1 while an operator has paused the group, else 0";
         stalled: Level = "group_stalled", "1 while the group has its limit of unfinished keys and reads no further, else 0";
-        gap_offsets: Level = "group_gap_offsets", "Offsets in the last range that retention deleted before the group had settled it";
+        gap_offsets: Level = "group_gap_offsets", "Offsets and parked events that retention deleted before the group had finished with them, until an operator acknowledges the loss";
+        effects_rejected: Counter = "group_effects_rejected", "Events of the group's handlers that the rules of their hunts rejected";
         deliveries_done: Counter = "group_deliveries_done", "Deliveries that workers settled as done";
         deliveries_failed: Counter = "group_deliveries_failed", "Deliveries that workers settled as retry, unavailable or park";
         leases_ended: Counter = "group_leases_ended", "Leases that ended because their worker was silent";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use huntlog_access::{METHODS, Permission};
+use huntlog_access::{METHODS, Permission, Rule, Scopes};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
@@ -14,15 +14,18 @@ use super::{labels::RpcPort, measures::Seconds, metric_set::Level};
 /// A gRPC method, as a metric label. Paths come from the network, so only known methods get
 /// a label of their own. All others share the label `other`.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
-pub struct Method(&'static str, Option<Permission>);
+pub struct Method(&'static str, Option<Rule>);
 
 impl Method {
     /// The unary append.
-    pub const APPEND: Self = Self("huntlog.v1.EventService/Append", Some(Permission::Produce));
+    pub const APPEND: Self = Self(
+        "huntlog.v1.EventService/Append",
+        Some(Rule(Permission::Produce, Scopes::Both)),
+    );
     /// The stream of appends.
     pub const APPEND_STREAM: Self = Self(
         "huntlog.v1.EventService/AppendStream",
-        Some(Permission::Produce),
+        Some(Rule(Permission::Produce, Scopes::Both)),
     );
 
     /// Whether the method streams its requests or answers. A stream's duration says nothing
@@ -54,7 +57,12 @@ impl Method {
 
     /// Returns the permission that the method needs; `None` for an unknown method.
     pub fn permission(self) -> Option<Permission> {
-        self.1
+        self.1.map(|rule| rule.0)
+    }
+
+    /// Returns the method's rule of access. That of an unknown method admits no identity.
+    pub fn rule(self) -> Rule {
+        self.1.unwrap_or(Rule(Permission::Peer, Scopes::Both))
     }
 
     /// Whether the method is for operators. Such calls can be slow by nature, for example

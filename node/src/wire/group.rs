@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use huntlog_machine::groups::{
-    Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, Parked, Policy,
-    Selection,
+    Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, OnRejected, Parked,
+    Policy, Selection,
 };
 use huntlog_machine::history::Filter;
-use huntlog_machine::{Timestamp, composed};
+use huntlog_machine::{RELEASE_0_5, RELEASE_0_7, Timestamp, composed};
 use huntlog_proto::v1;
 
 use super::faults::{Faults, InvalidRequest};
@@ -44,6 +44,37 @@ pub(crate) enum GroupRequest {
         request: u64,
         control: Control,
     },
+    AcknowledgeLoss {
+        request: u64,
+    },
+}
+
+impl GroupRequest {
+    /// Returns the feature level that the change needs.
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Self::Create(policy, _) | Self::Update(policy) => policy.level(),
+            Self::Delete | Self::Reset { .. } => RELEASE_0_5,
+            Self::Control { control, .. } => control.level(),
+            Self::AcknowledgeLoss { .. } => RELEASE_0_7,
+        }
+    }
+
+    /// Returns the hunt that a control names, with the player if it names one.
+    pub(crate) fn target(&self) -> Option<(&str, &str)> {
+        let Self::Control { control, .. } = self else {
+            return None;
+        };
+        match control {
+            Control::Hold(key, _) | Control::Release(key) | Control::Skip(key, _) => {
+                Some(key.ids())
+            }
+            Control::Replay(chosen) | Control::Discard(chosen) | Control::ReleaseHeld(chosen) => {
+                Some((&*chosen.hunt, "")).filter(|(hunt, _)| !hunt.is_empty())
+            }
+            _ => None,
+        }
+    }
 }
 
 /// A checked change of a group, with the partitions that it concerns.
@@ -150,6 +181,15 @@ fn policy_from_proto(policy: v1::GroupPolicy, faults: &mut Faults) -> Policy {
             default.on_exhausted
         }
     };
+    let on_rejected = match v1::OnRejected::try_from(policy.on_rejected) {
+        Ok(v1::OnRejected::Retry) => OnRejected::Retry,
+        Ok(v1::OnRejected::Park) => OnRejected::Park,
+        Ok(_) => OnRejected::Done,
+        Err(_) => {
+            faults.add("policy.on_rejected", "this node knows DONE, RETRY and PARK");
+            default.on_rejected
+        }
+    };
     let lease_ms = faults.duration_ms(policy.lease, 2_000..=300_000, "policy.lease");
     let initial_ms =
         faults.duration_ms(policy.backoff_initial, 1..=DAY_MS, "policy.backoff_initial");
@@ -158,6 +198,7 @@ fn policy_from_proto(policy: v1::GroupPolicy, faults: &mut Faults) -> Policy {
         filter: group_filter(policy.filter, faults),
         order,
         on_exhausted,
+        on_rejected,
         lease_ms: lease_ms.unwrap_or(default.lease_ms),
         max_deliveries: faults.within(
             policy.max_deliveries,
@@ -291,7 +332,7 @@ fn order(
     if names_offset && partitions.len() > 1 {
         faults.add(
             "partitions",
-            "an offset belongs to one partition: name that one",
+            "an offset belongs to one partition: name that one (--partition)",
         );
     }
     faults.finish(GroupOrder {
@@ -406,6 +447,18 @@ pub(crate) fn control_order(
         Some(Action::Discard(chosen)) => {
             Control::Discard(selection(chosen, "discard", &mut faults))
         }
+        Some(Action::ReleaseHeld(keys)) => {
+            let chosen = v1::ParkedSelection {
+                hunt: keys.hunt,
+                reason_contains: keys.reason_contains,
+                ..Default::default()
+            };
+            Control::ReleaseHeld(selection(chosen, "release_held", &mut faults))
+        }
+        Some(Action::AcknowledgeLoss(())) => {
+            let request = GroupRequest::AcknowledgeLoss { request };
+            return order(asked.group, asked.partitions, request, count, faults);
+        }
         None => {
             faults.add("action", "one of the actions is needed");
             Control::Resume
@@ -424,7 +477,13 @@ pub(crate) fn policy_to_proto(policy: &Policy) -> v1::GroupPolicy {
         OnExhausted::HoldKey => v1::OnExhausted::HoldKey,
         OnExhausted::ParkEvent => v1::OnExhausted::ParkEvent,
     };
+    let on_rejected = match policy.on_rejected {
+        OnRejected::Done => v1::OnRejected::Done,
+        OnRejected::Retry => v1::OnRejected::Retry,
+        OnRejected::Park => v1::OnRejected::Park,
+    };
     v1::GroupPolicy {
+        on_rejected: on_rejected.into(),
         filter: Some(filter_to_proto(&policy.filter)),
         ordering: ordering.into(),
         lease: Some(duration_to_proto(policy.lease_ms.into())),
@@ -478,7 +537,8 @@ pub(crate) fn key_status_to_proto((key, state): (&Key, &KeyState)) -> v1::KeySta
     }
 }
 
-pub(crate) fn parked_to_proto((offset, parked): (u64, &Parked)) -> v1::ParkedEvent {
+/// Converts a parked event. No node keeps the events below `earliest`.
+pub(crate) fn parked_to_proto((offset, parked): (u64, &Parked), earliest: u64) -> v1::ParkedEvent {
     v1::ParkedEvent {
         offset,
         key: key_to_proto(&parked.key),
@@ -486,5 +546,6 @@ pub(crate) fn parked_to_proto((offset, parked): (u64, &Parked)) -> v1::ParkedEve
         parked_at: Some(timestamp_of_ms(parked.parked_at_ms)),
         reason: parked.reason.to_string(),
         replaying: parked.replaying,
+        lost: offset < earliest,
     }
 }

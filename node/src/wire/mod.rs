@@ -47,7 +47,7 @@ pub(crate) use past::{
     At, Frames, HistoryRequest, as_of_point, at_from_proto, changed_definition, history_from_proto,
     what_if_to_proto,
 };
-pub(crate) use rights::{Sight, check_scopes};
+pub(crate) use rights::{Sight, check_scopes, describe_organiser_events};
 pub use session::{open_session_command, open_session_response, session_id};
 pub(crate) use time::duration_to_proto;
 pub use time::{time_to_accept, timestamp_of_ms};
@@ -56,6 +56,6 @@ pub use views::{
     session_to_proto, summary_to_proto,
 };
 pub(crate) use work::{
-    Attach, Outcome, Receipt, attach_from_proto, receipt_to_proto, settlements_from_proto,
-    stale_name,
+    Attach, Outcome, Receipt, WorkerMessage, attach_from_proto, receipt_to_proto, stale_name,
+    worker_message,
 };

@@ -1,6 +1,8 @@
 //! An identity's rights, applied to the messages that it sends and gets.
 
-use huntlog_access::{Forbidden, Identity, Role};
+use std::fmt;
+
+use huntlog_access::{Forbidden, Identity, Role, Rule, Subject};
 use huntlog_machine::history::CommittedEvent;
 use huntlog_machine::{DecodeError, Frozen, Hunt, KindRef, View};
 use huntlog_proto::encoded::{Events, WorkPage};
@@ -14,40 +16,91 @@ use crate::limits;
 /// Checks that `identity` may append all of `batch`. The error names the first offending field.
 pub(crate) fn check_scopes(
     identity: &Identity,
+    rule: Rule,
     batch: &v1::Batch,
 ) -> Result<(), (Forbidden, String)> {
-    let session = identity.check_session(&batch.session);
-    session.map_err(|lack| (lack, "batch.session".to_owned()))?;
+    let check = |subject: Subject<'_>, field: fmt::Arguments<'_>| {
+        let decided = identity.decide(rule, subject);
+        decided.map(drop).map_err(|lack| (lack, field.to_string()))
+    };
+    check(
+        Subject::Session(&batch.session),
+        format_args!("batch.session"),
+    )?;
     if identity.lifecycle && identity.hunts.is_everything() {
         return Ok(());
     }
     // Check the lists only up to their length limits, to bound the work. Validation refuses a batch
     // with longer lists anyway.
-    let expected = batch
-        .expected_revisions
-        .iter()
-        .take(limits::BATCH_EXPECTED_REVISIONS_MAX);
-    for (at, expected) in expected.enumerate() {
-        let hunt = identity.check_hunt(&expected.hunt);
-        hunt.map_err(|lack| (lack, format!("batch.expected_revisions[{at}].hunt")))?;
+    for (at, expected) in (0..limits::BATCH_EXPECTED_REVISIONS_MAX).zip(&batch.expected_revisions) {
+        check(
+            Subject::Hunt(&expected.hunt),
+            format_args!("batch.expected_revisions[{at}].hunt"),
+        )?;
     }
-    for (at, ack) in batch.acks.iter().take(limits::BATCH_ACKS_MAX).enumerate() {
-        let hunt = identity.check_hunt(&ack.hunt);
-        hunt.map_err(|lack| (lack, format!("batch.acks[{at}].hunt")))?;
+    for (at, ack) in (0..limits::BATCH_ACKS_MAX).zip(&batch.acks) {
+        check(
+            Subject::Hunt(&ack.hunt),
+            format_args!("batch.acks[{at}].hunt"),
+        )?;
     }
-    for (at, event) in batch
-        .events
-        .iter()
-        .take(limits::BATCH_EVENTS_MAX)
-        .enumerate()
-    {
-        let hunt = identity.check_hunt(&event.hunt);
-        hunt.map_err(|lack| (lack, format!("batch.events[{at}].hunt")))?;
-        if !identity.lifecycle && event.kind.as_ref().is_some_and(is_of_organisers) {
-            return Err((Forbidden::Lifecycle, format!("batch.events[{at}].kind")));
+    for (at, event) in (0..limits::BATCH_EVENTS_MAX).zip(&batch.events) {
+        check(
+            Subject::Hunt(&event.hunt),
+            format_args!("batch.events[{at}].hunt"),
+        )?;
+        if event.kind.as_ref().is_some_and(is_of_organisers) {
+            check(
+                Subject::OrganiserEvent,
+                format_args!("batch.events[{at}].kind"),
+            )?;
         }
     }
     Ok(())
+}
+
+/// Describes the organisers' events of `batch` for the audit log, without any answer of a clue.
+/// Returns `None` if it has none. The session and the sequence identify the batch in the log.
+pub(crate) fn describe_organiser_events(batch: &v1::Batch) -> Option<String> {
+    let events = batch.events.iter().take(limits::BATCH_EVENTS_MAX);
+    let mut events = events
+        .filter_map(|event| {
+            Some((
+                event,
+                event.kind.as_ref().filter(|it| is_of_organisers(it))?,
+            ))
+        })
+        .peekable();
+    events.peek()?;
+    let cut = |text: String| match text.floor_char_boundary(limits::AUDIT_EVENT_BYTES_MAX) {
+        end if end < text.len() => format!("{}...", &text[..end]),
+        _ => text,
+    };
+    let mut line = cut(format!(
+        "session={:?} sequence={}",
+        batch.session, batch.sequence
+    ));
+    while line.len() < limits::AUDIT_VALUE_BYTES_MAX - 2 * limits::AUDIT_EVENT_BYTES_MAX
+        && let Some((v1::Event { hunt, player, .. }, kind)) = events.next()
+    {
+        let content = match kind {
+            Kind::HuntCreated(_) => "HuntCreated".to_owned(),
+            Kind::AnswersChanged(it) => format!("AnswersChanged {{ clue: {:?} }}", it.clue),
+            // The name of the variant repeats that of its message.
+            _ => {
+                let whole = format!("{kind:?}");
+                let inner = whole
+                    .split_once('(')
+                    .and_then(|(_, it)| it.strip_suffix(')'));
+                inner.unwrap_or(&whole).to_owned()
+            }
+        };
+        line += &cut(format!("; hunt={hunt:?} player={player:?} {content}"));
+    }
+    Some(match events.count() {
+        0 => line,
+        more => format!("{line}; and {more} more"),
+    })
 }
 
 fn is_of_organisers(kind: &Kind) -> bool {

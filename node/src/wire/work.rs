@@ -31,8 +31,19 @@ pub(crate) enum Outcome {
         reason: String,
     },
     Unavailable {
-        delay_ms: u64,
+        delay_ms: Option<u64>,
+        reason: String,
     },
+}
+
+/// A checked `WorkRequest`, without its `Attach`.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct WorkerMessage {
+    pub(crate) settlements: Vec<(Receipt, Outcome)>,
+    pub(crate) started: Vec<Receipt>,
+    pub(crate) stopping: bool,
+    pub(crate) alive: u64,
+    pub(crate) leave: bool,
 }
 
 /// A checked `Attach`.
@@ -43,9 +54,17 @@ pub(crate) struct Attach {
     pub(crate) epoch: u64,
     pub(crate) credit: u32,
     pub(crate) in_hand: Vec<Receipt>,
+    pub(crate) announces_starts: bool,
 }
 
 impl Faults {
+    /// Checks a list of deliveries that a worker has in hand.
+    fn receipts(&mut self, receipts: &[v1::Receipt], path: &str) -> Vec<Receipt> {
+        let receipts = self.at_most(receipts, limits::WORKER_CREDIT_MAX as usize, path);
+        let check = |(at, receipt)| self.receipt(receipt, format_args!("{path}[{at}]"));
+        receipts.iter().enumerate().map(check).collect()
+    }
+
     fn receipt(&mut self, receipt: &v1::Receipt, path: fmt::Arguments<'_>) -> Receipt {
         if receipt.attempt == 0 || receipt.first_offset > receipt.last_offset {
             self.add(
@@ -91,31 +110,22 @@ pub(crate) fn attach_from_proto(request: &v1::WorkRequest) -> Result<Attach, Inv
         1..=limits::WORKER_CREDIT_MAX,
         "attach.credit",
     );
-    let in_hand = faults.at_most(
-        &attach.in_hand,
-        limits::WORKER_CREDIT_MAX as usize,
-        "attach.in_hand",
-    );
-    let in_hand = (0..)
-        .zip(in_hand)
-        .map(|(at, it)| faults.receipt(it, format_args!("attach.in_hand[{at}]")));
     let attach = Attach {
         worker: attach.worker.clone(),
         nonce: xxh3_64(&attach.nonce),
         epoch: attach.epoch,
         credit,
-        in_hand: in_hand.collect(),
+        in_hand: faults.receipts(&attach.in_hand, "attach.in_hand"),
+        announces_starts: attach.announces_starts,
     };
     faults.finish(attach)
 }
 
-/// Checks the settlements of a worker's message.
-pub(crate) fn settlements_from_proto(
-    settlements: &[v1::Settlement],
-) -> Result<Vec<(Receipt, Outcome)>, InvalidRequest> {
+/// Checks a worker's message.
+pub(crate) fn worker_message(request: &v1::WorkRequest) -> Result<WorkerMessage, InvalidRequest> {
     use v1::SettlementOutcome as Said;
     let mut faults = Faults::default();
-    let settlements = faults.at_most(settlements, limits::SETTLEMENTS_MAX, "settlements");
+    let settlements = faults.at_most(&request.settlements, limits::SETTLEMENTS_MAX, "settlements");
     let mut checked = Vec::with_capacity(settlements.len());
     let missing = v1::Receipt::default();
     for (at, settlement) in settlements.iter().enumerate() {
@@ -127,22 +137,18 @@ pub(crate) fn settlements_from_proto(
             format_args!("settlements[{at}].delay"),
         );
         let delay_ms = delay_ms.map(u64::from);
+        let end = settlement
+            .reason
+            .floor_char_boundary(limits::GROUP_REASON_BYTES_MAX);
+        let reason = settlement.reason[..end].to_owned();
         let outcome = match settlement.outcome() {
             Said::Done => Outcome::Done,
-            Said::Unavailable => Outcome::Unavailable {
-                delay_ms: delay_ms.unwrap_or(1_000),
+            Said::Unavailable => Outcome::Unavailable { delay_ms, reason },
+            said @ (Said::Retry | Said::Park) => Outcome::Failed {
+                park: said == Said::Park,
+                delay_ms,
+                reason,
             },
-            said @ (Said::Retry | Said::Park) => {
-                let end = settlement
-                    .reason
-                    .floor_char_boundary(limits::GROUP_REASON_BYTES_MAX);
-                let reason = settlement.reason[..end].to_owned();
-                Outcome::Failed {
-                    park: said == Said::Park,
-                    delay_ms,
-                    reason,
-                }
-            }
             Said::Unspecified => {
                 faults.add(
                     format_args!("settlements[{at}].outcome"),
@@ -153,7 +159,14 @@ pub(crate) fn settlements_from_proto(
         };
         checked.push((receipt, outcome));
     }
-    faults.finish(checked)
+    let message = WorkerMessage {
+        settlements: checked,
+        started: faults.receipts(&request.started, "started"),
+        stopping: request.stopping,
+        alive: request.alive,
+        leave: request.leave,
+    };
+    faults.finish(message)
 }
 
 /// Checks the acknowledgements of a batch. The session's name ties them to a worker, so that
@@ -201,6 +214,7 @@ pub(crate) fn stale_name(why: Stale) -> &'static str {
         Stale::Fenced => "fenced",
         Stale::Done => "done",
         Stale::NotDelivered => "not_delivered",
+        Stale::Rejected(_) => "rejected",
     }
 }
 

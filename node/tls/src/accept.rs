@@ -55,7 +55,7 @@ pub enum Refused {
     WrongName,
     /// The client's certificate is not meant for this port.
     WrongIdentity,
-    /// The client broke the protocol, or went away.
+    /// The client broke the protocol.
     Protocol,
     /// The client took too long.
     Timeout,
@@ -76,23 +76,32 @@ impl Refused {
         Self::Plain,
     ];
 
-    /// Classifies the error of a handshake.
+    /// Classifies the error of a handshake. Returns `None` if the client has only gone away, as
+    /// health checks do, and callers that gave up on a paused node.
     #[must_use]
-    pub fn of(error: &io::Error) -> Self {
-        match error.get_ref().and_then(|error| error.downcast_ref()) {
-            Some(Error::NoCertificatesPresented) => Self::NoCertificate,
-            Some(Error::InvalidCertificate(fault)) => match fault {
-                CertificateError::UnknownIssuer | CertificateError::BadSignature => Self::UnknownCa,
-                CertificateError::Expired
-                | CertificateError::ExpiredContext { .. }
-                | CertificateError::NotValidYetContext { .. } => Self::Expired,
-                _ => Self::WrongIdentity,
+    pub fn of(error: &io::Error) -> Option<Self> {
+        Some(
+            match error.get_ref().and_then(|error| error.downcast_ref()) {
+                None
+                | Some(Error::AlertReceived(
+                    AlertDescription::CloseNotify | AlertDescription::UserCanceled,
+                )) => return None,
+                Some(Error::NoCertificatesPresented) => Self::NoCertificate,
+                Some(Error::InvalidCertificate(fault)) => match fault {
+                    CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+                        Self::UnknownCa
+                    }
+                    CertificateError::Expired
+                    | CertificateError::ExpiredContext { .. }
+                    | CertificateError::NotValidYetContext { .. } => Self::Expired,
+                    _ => Self::WrongIdentity,
+                },
+                Some(Error::AlertReceived(AlertDescription::UnknownCA)) => Self::UnknownCa,
+                Some(Error::AlertReceived(AlertDescription::CertificateExpired)) => Self::Expired,
+                Some(Error::AlertReceived(AlertDescription::BadCertificate)) => Self::WrongName,
+                Some(_) => Self::Protocol,
             },
-            Some(Error::AlertReceived(AlertDescription::UnknownCA)) => Self::UnknownCa,
-            Some(Error::AlertReceived(AlertDescription::CertificateExpired)) => Self::Expired,
-            Some(Error::AlertReceived(AlertDescription::BadCertificate)) => Self::WrongName,
-            _ => Self::Protocol,
-        }
+        )
     }
 
     /// Returns the stable name, for metrics and the audit log.

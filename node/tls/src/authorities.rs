@@ -1,5 +1,6 @@
 //! The trusted certificate authorities, and verification under them.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,7 +10,7 @@ use rustls::pki_types::UnixTime;
 use rustls::server::{ClientCertVerifierBuilder, ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, RootCertStore};
 
-use crate::certificate::{Chain, in_utc};
+use crate::certificate::{Certificate, Chain, in_utc};
 use crate::files::{FileError, provider};
 
 /// The end of a connection at which a certificate is presented.
@@ -29,6 +30,8 @@ pub struct Authorities {
     /// The certificates of the CAs that had not expired when the file was read.
     pub bundle: Chain,
     pub(crate) roots: Arc<RootCertStore>,
+    /// The others, which only explain why their certificates are refused.
+    expired: Vec<Certificate>,
 }
 
 impl Authorities {
@@ -48,11 +51,12 @@ impl Authorities {
                 leaf.subject, leaf.issuer
             )));
         }
-        let valid = all
-            .certificates()
+        let (expired, valid): (Vec<_>, Vec<_>) = all
+            .0
             .iter()
-            .filter(|ca| ca.not_after >= SystemTime::now());
-        let valid: Vec<_> = valid.map(|ca| ca.der()).collect();
+            .cloned()
+            .partition(|ca| ca.not_after < SystemTime::now());
+        let valid: Vec<_> = valid.iter().map(Certificate::der).collect();
         let bundle = Chain::parse(&valid).ok_or_else(|| {
             let end = in_utc(all.not_after());
             refuse(format!(
@@ -71,6 +75,7 @@ impl Authorities {
             path: path.to_owned(),
             bundle,
             roots: Arc::new(roots),
+            expired,
         })
     }
 
@@ -104,8 +109,8 @@ impl Authorities {
                 )
             }),
         };
-        verified.map_err(|error| self.explain_fault(&error))?;
-        self.check_expiry(chain)
+        self.check_expiry(chain)?;
+        verified.map_err(|error| self.explain_fault(&error, Some(chain)))
     }
 
     /// Checks that the CA of `chain` has not expired since the file was read. rustls omits this
@@ -114,7 +119,7 @@ impl Authorities {
     /// # Errors
     /// As for [`Self::verify_chain`].
     pub fn check_expiry(&self, chain: &Chain) -> Result<(), String> {
-        match self.not_after(chain) {
+        match self.issuer_of(chain).map(|ca| ca.not_after) {
             Some(end) if end < SystemTime::now() => Err(format!(
                 "is of a CA that expired on {}; make a new one with `huntctl cert init`",
                 in_utc(end)
@@ -123,20 +128,41 @@ impl Authorities {
         }
     }
 
-    /// Returns the time at which the CA of `chain` expires.
+    /// Returns the CA with this subject, expired or not. Of several, it is the one that lasts longest.
     #[must_use]
-    pub fn not_after(&self, chain: &Chain) -> Option<SystemTime> {
-        let issued = |name: &String| chain.certificates().iter().any(|it| it.issuer == *name);
-        let issuers = self
-            .bundle
+    pub fn find(&self, subject: &str) -> Option<&Certificate> {
+        let all = self.bundle.certificates().iter().chain(&self.expired);
+        all.filter(|ca| ca.subject == subject)
+            .max_by_key(|ca| ca.not_after)
+    }
+
+    /// Returns the CA of `chain`, as [`Self::find`] does.
+    #[must_use]
+    pub fn issuer_of(&self, chain: &Chain) -> Option<&Certificate> {
+        let issuers = chain
             .certificates()
             .iter()
-            .filter(|ca| issued(&ca.subject));
-        issuers.map(|ca| ca.not_after).max()
+            .filter_map(|it| self.find(&it.issuer));
+        issuers.max_by_key(|ca| ca.not_after)
+    }
+
+    /// Explains the error of a handshake that this end has accepted, for its logs.
+    #[must_use]
+    pub fn explain_refusal(&self, error: &io::Error) -> String {
+        match error.get_ref().and_then(|error| error.downcast_ref()) {
+            Some(fault @ rustls::Error::InvalidCertificate(_)) => {
+                format!(
+                    "the caller's certificate {}",
+                    self.explain_fault(fault, None)
+                )
+            }
+            _ => error.to_string(),
+        }
     }
 
     /// Explains why a certificate does not verify, phrased to follow the words "the certificate".
-    pub(crate) fn explain_fault(&self, error: &rustls::Error) -> String {
+    /// A failed handshake does not hand out the `chain`.
+    pub(crate) fn explain_fault(&self, error: &rustls::Error, chain: Option<&Chain>) -> String {
         let rustls::Error::InvalidCertificate(error) = error else {
             return format!("cannot be verified ({error})");
         };
@@ -149,10 +175,20 @@ impl Authorities {
             CertificateError::NotValidYetContext { not_before, .. } => {
                 format!("is not valid before {}; check the clocks", date(not_before))
             }
-            CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
-                "was not issued by a CA in {}; name the right CA, or add its certificate to that file",
-                self.path.display()
-            ),
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+                let top = chain.and_then(|chain| chain.certificates().last());
+                if chain.is_some_and(|it| {
+                    it.leaf().subject == it.leaf().issuer && self.issuer_of(it).is_none()
+                }) {
+                    return SELF_SIGNED.to_owned();
+                }
+                format!(
+                    "was not issued by a CA in {}; name the right CA, add its certificate to that file, or append the intermediate CA to the certificate{}",
+                    self.path.display(),
+                    top.map(|top| format!(" (its issuer is {})", top.issuer))
+                        .unwrap_or_default()
+                )
+            }
             CertificateError::NotValidForNameContext {
                 expected,
                 presented,
@@ -170,13 +206,39 @@ impl Authorities {
                     expected.to_str()
                 )
             }
-            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-                "is signed with an algorithm that is not supported, such as ECDSA P-521 or an RSA-PSS key; \
-                 use a CA whose key is ECDSA P-256 or P-384, Ed25519, or RSA"
-                    .to_owned()
-            }
-            other => format!("cannot be used here ({other}); {issue}"),
+            other => explain_content(other),
         }
+    }
+}
+
+const SELF_SIGNED: &str =
+    "is self-signed, or is a CA's own; have a CA issue one, as `huntctl cert init` does";
+
+/// Explains a fault of a certificate itself, phrased to follow the words "the certificate".
+pub(crate) fn explain_content(error: &CertificateError) -> String {
+    let issue = "issue a new one with `huntctl cert issue`";
+    let cause = match error {
+        CertificateError::Other(other) => other.0.downcast_ref(),
+        _ => None,
+    };
+    match (error, cause) {
+        (CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }, _) => {
+            "is signed with an algorithm that is not supported, such as SHA-1, ECDSA with SHA-512, P-521 or an RSA-PSS key; \
+             use a CA whose key is ECDSA P-256 or P-384, Ed25519, or RSA, and sign with SHA-256 or SHA-384"
+                .to_owned()
+        }
+        (CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. }, _) => {
+            format!("cannot be used here: its extended key usage lacks serverAuth or clientAuth; {issue}")
+        }
+        (_, Some(webpki::Error::UnsupportedCertVersion)) => {
+            format!("is of X.509 version 1, which has no extensions; sign it with some (openssl -extfile), or {issue}")
+        }
+        (_, Some(webpki::Error::CaUsedAsEndEntity)) => SELF_SIGNED.to_owned(),
+        (_, Some(webpki::Error::EndEntityUsedAsCa)) => {
+            "was issued by a certificate that is not marked as a CA (basicConstraints); issue that one again".to_owned()
+        }
+        (_, Some(cause)) => format!("breaks a rule of X.509 ({cause}); {issue}"),
+        (other, None) => format!("cannot be used here ({other}); {issue}"),
     }
 }

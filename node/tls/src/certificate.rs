@@ -53,9 +53,11 @@ impl fmt::Display for Holder {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Certificate {
     /// The holder that the `huntlog:` URI names. Without such a URI, the holder is a client,
-    /// named by the first DNS name or else by the common name. `None` if there is no name, or
-    /// if the URI is malformed or one of several.
+    /// named by the first DNS name, the common name or the SPIFFE ID. `None` if there is no name,
+    /// or if the URI is malformed or one of several.
     pub holder: Option<Holder>,
+    /// The only `spiffe://` URI of a certificate that has no `huntlog:` URI.
+    pub spiffe_id: Option<String>,
     /// The DNS names and IP addresses at which the holder can serve.
     pub hosts: Vec<String>,
     /// The distinguished name of the subject (RFC 4514).
@@ -76,10 +78,12 @@ impl Certificate {
         let parsed = x509_cert::Certificate::from_der(der)?.tbs_certificate;
         let names = parsed.get::<SubjectAltName>()?.unwrap_or_default().1.0;
         let (mut uris, mut hosts, mut ips) = (Vec::new(), Vec::new(), Vec::new());
+        let mut spiffe_ids = Vec::new();
         for name in &names {
             match name {
                 GeneralName::UniformResourceIdentifier(uri) => {
                     uris.extend(uri.as_str().strip_prefix(SCHEME));
+                    spiffe_ids.extend(Some(uri.as_str()).filter(|it| it.starts_with("spiffe://")));
                 }
                 GeneralName::DnsName(host) => hosts.push(host.to_string()),
                 GeneralName::IpAddress(ip) => ips.extend(ip_of(ip.as_bytes())),
@@ -90,8 +94,17 @@ impl Certificate {
         let common_name = attributes
             .find(|attribute| attribute.oid == COMMON_NAME)
             .and_then(|name| String::from_utf8(name.value.value().to_vec()).ok());
+        let spiffe_id = match (&uris[..], &spiffe_ids[..]) {
+            ([], [id]) => Some((*id).to_owned()),
+            _ => None,
+        };
         let holder = match uris[..] {
-            [] => hosts.first().cloned().or(common_name).map(Holder::Client),
+            [] => hosts
+                .first()
+                .cloned()
+                .or(common_name)
+                .or(spiffe_id.clone())
+                .map(Holder::Client),
             [uri] => uri.parse().ok(),
             _ => None,
         };
@@ -101,6 +114,7 @@ impl Certificate {
         hosts.extend(ips.iter().map(IpAddr::to_string));
         Ok(Self {
             holder,
+            spiffe_id,
             hosts,
             subject: parsed.subject.to_string(),
             issuer: parsed.issuer.to_string(),
@@ -117,6 +131,18 @@ impl Certificate {
     #[must_use]
     pub fn der(&self) -> CertificateDer<'static> {
         self.der.clone().into()
+    }
+
+    /// Whether less validity is left than both `seconds` and this `share` of the lifetime.
+    #[must_use]
+    pub fn ends_within(&self, seconds: f64, share: f64) -> bool {
+        let since = |time| {
+            self.not_after
+                .duration_since(time)
+                .unwrap_or_default()
+                .as_secs_f64()
+        };
+        since(SystemTime::now()) <= seconds.min(since(self.not_before) * share)
     }
 
     /// Returns the holder for a message.
@@ -164,8 +190,23 @@ impl Chain {
     /// Returns the earliest expiry time among the certificates.
     #[must_use]
     pub fn not_after(&self) -> SystemTime {
-        let ends = self.0.iter().map(|certificate| certificate.not_after);
-        ends.fold(self.leaf().not_after, SystemTime::min)
+        self.first_to_expire().not_after
+    }
+
+    /// Returns the certificate that expires first.
+    #[must_use]
+    pub fn first_to_expire(&self) -> &Certificate {
+        let first = self.0.iter().min_by_key(|it| it.not_after);
+        first.unwrap_or(self.leaf())
+    }
+
+    /// Puts the leaf first, as TLS wants it. Many tools write a chain from its root.
+    pub(crate) fn put_leaf_first(&mut self) {
+        if self.leaf().is_ca && self.0.last().is_some_and(|last| !last.is_ca) {
+            self.0.reverse();
+        }
+        let leaf = self.0.iter().position(|it| !it.is_ca).unwrap_or(0);
+        self.0[..=leaf].rotate_right(1);
     }
 
     pub(crate) fn encoded(&self) -> Vec<CertificateDer<'static>> {

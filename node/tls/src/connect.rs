@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::authorities::Authorities;
+use crate::authorities::{Authorities, Side};
 use crate::certificate::{Chain, in_utc, server_name};
 use crate::files::{Keys, provider};
 
@@ -94,9 +94,9 @@ impl Connector {
         match tokio::time::timeout(VERDICT_TIMEOUT, stream.fill_buf()).await {
             Ok(Err(error)) => return Err(self.explain_error(error)),
             Ok(Ok([])) => {
-                return Err(refuse(
-                    "the node hung up after the handshake, as a peer port does, which takes only certificates of nodes; dial the client port",
-                ));
+                return Err(refuse(&self.own_fault().unwrap_or(
+                    "the node hung up after the handshake, and its audit log says why: either the CA of this certificate has expired, or this is a peer port, which takes only nodes; dial the client port".to_owned(),
+                )));
             }
             Ok(Ok(_)) | Err(_) => {}
         }
@@ -112,6 +112,20 @@ impl Connector {
         Ok((stream, chain))
     }
 
+    /// Returns the fault of this end's certificate, if it can be told here. The CA file need not
+    /// have that certificate's CA.
+    fn own_fault(&self) -> Option<String> {
+        let Keys { chain, path, .. } = self.keys.as_ref()?;
+        let is_self_signed = chain.leaf().subject == chain.leaf().issuer;
+        let can_tell = is_self_signed || self.authorities.issuer_of(chain).is_some();
+        let fault = self
+            .authorities
+            .verify_chain(chain, Side::Client)
+            .err()
+            .filter(|_| can_tell)?;
+        Some(format!("the certificate {} {fault}", path.display()))
+    }
+
     fn explain_error(&self, error: io::Error) -> io::Error {
         let Some(cause) = error.get_ref().and_then(|error| error.downcast_ref()) else {
             return error;
@@ -123,7 +137,7 @@ impl Connector {
             (Error::InvalidCertificate(_), _) => {
                 format!(
                     "the node's certificate {}",
-                    self.authorities.explain_fault(cause)
+                    self.authorities.explain_fault(cause, None)
                 )
             }
             (Error::AlertReceived(Alert::NoApplicationProtocol), _) => {
@@ -132,7 +146,12 @@ impl Connector {
             (Error::AlertReceived(Alert::CertificateRequired), _) => {
                 "this port wants a certificate: give --tls-cert and --tls-key".to_owned()
             }
-            (Error::AlertReceived(alert), Some(keys)) => explain_alert(*alert, keys),
+            (Error::AlertReceived(alert), Some(keys)) => {
+                let own = self
+                    .own_fault()
+                    .filter(|_| *alert != Alert::CertificateExpired);
+                own.unwrap_or_else(|| explain_alert(*alert, keys))
+            }
             _ => format!("the TLS handshake failed ({cause}); check the address"),
         };
         io::Error::other(TlsRefused::Handshake(why))
@@ -144,8 +163,8 @@ fn explain_alert(alert: Alert, keys: &Keys) -> String {
     let (file, leaf) = (keys.path.display(), keys.chain.leaf());
     match alert {
         Alert::UnknownCA | Alert::DecryptError => format!(
-            "the node does not know the CA of {file}, {}; use a certificate of the cluster's CA",
-            leaf.issuer
+            "the node does not know the CA of {file}, {}, or that CA has expired; use a certificate of the cluster's CA, followed by its intermediate CAs",
+            keys.chain.certificates().last().unwrap_or(leaf).issuer
         ),
         Alert::CertificateExpired if leaf.not_before.elapsed().is_err() => format!(
             "{file} is not valid before {}; check the clocks",

@@ -11,6 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use crate::authorities::explain_content;
 use crate::certificate::Chain;
 
 /// Maximum size of a file. A system's bundle of all public CAs takes a quarter of it.
@@ -50,23 +51,53 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     })
 }
 
-fn read_file(path: &Path) -> Result<Vec<u8>, FileError> {
+/// Reads a PEM file, without what editors and `cat` add to one: byte order marks, indentation,
+/// other line endings, and an END line that runs into the next BEGIN line.
+fn read_pem(path: &Path) -> Result<String, FileError> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    let fault = match read {
-        Ok(count) if (count as u64) < FILE_BYTES_MAX => return Ok(bytes),
-        Ok(_) => "it is too large for certificates or a key; check the path".to_owned(),
-        Err(error) => format!("it cannot be read ({error}); check the path and its permissions"),
+    let fault = match (read, &bytes[..]) {
+        (Err(error), _) => {
+            &format!("it cannot be read ({error}); check the path and its permissions")
+        }
+        (Ok(count), _) if count as u64 >= FILE_BYTES_MAX => {
+            "it is too large for certificates or a key; check the path"
+        }
+        (_, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => "it is UTF-16; save it as ASCII or UTF-8",
+        (_, [0x30, 0x81..=0x83, ..]) => "it is binary (DER or PKCS #12); convert it to PEM",
+        _ => {
+            let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
+            let text = text
+                .replace("\r\n", "\n")
+                .replace("----------BEGIN", "-----\n-----BEGIN");
+            return Ok(Vec::from_iter(text.split(['\n', '\r']).map(str::trim)).join("\n"));
+        }
     };
     Err(FileError::new(path, fault))
 }
 
 pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
+    let pem = read_pem(path)?;
+    // A key of the traditional format says so in a header, and would be decoded as if it were plain.
+    if pem.contains("Proc-Type: 4,ENCRYPTED") || pem.contains("BEGIN ENCRYPTED") {
+        let fault = "the key is encrypted; make an unencrypted copy with `openssl pkey`";
+        return Err(FileError::new(path, fault));
+    }
     // The parser's error is left out, since it can quote the key.
-    PrivateKeyDer::from_pem_slice(&read_file(path)?).map_err(|_| {
+    PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| {
         let fault = "it holds no whole private key; name a PEM file with an unencrypted key";
         FileError::new(path, fault)
     })
+}
+
+/// Whether `line` begins a certificate that the PEM parser would pass over, and is no comment.
+fn is_skipped_certificate(line: &str) -> bool {
+    let begins = line.split_once("-BEGIN ").map_or("", |(_, label)| label);
+    ["CERTIFICATE-", "PKCS7-"]
+        .iter()
+        .any(|it| begins.contains(it))
+        && line != "-----BEGIN CERTIFICATE-----"
+        && !line.starts_with('#')
 }
 
 impl Chain {
@@ -75,8 +106,19 @@ impl Chain {
     /// # Errors
     /// When the file cannot be read, holds no certificate, or holds a damaged one.
     pub fn read(path: &Path) -> Result<Self, FileError> {
-        let bytes = read_file(path)?;
-        let encoded: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
+        let pem = read_pem(path)?;
+        if let Some((number, _)) = (1..)
+            .zip(pem.lines())
+            .find(|(_, it)| is_skipped_certificate(it))
+        {
+            return Err(FileError::new(
+                path,
+                format!(
+                    "line {number} begins a certificate in a form that is not read; it has to be exactly -----BEGIN CERTIFICATE-----, as `openssl x509` writes it"
+                ),
+            ));
+        }
+        let encoded: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
         let fault = match encoded.as_deref() {
             Ok([]) => "it holds no certificate; name a PEM file that has BEGIN CERTIFICATE in it",
             _ => "a certificate in it is cut off or damaged; copy the whole file again",
@@ -102,16 +144,15 @@ impl Keys {
     /// # Errors
     /// When a file cannot be used, or the key belongs to another certificate.
     pub fn read(cert: &Path, key: &Path) -> Result<Self, FileError> {
-        let chain = Chain::read(cert)?;
+        let mut chain = Chain::read(cert)?;
+        chain.put_leaf_first();
         let certified = CertifiedKey::from_der(chain.encoded(), read_key(key)?, &provider());
         let certified = certified.map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => FileError::new(key, format!(
                 "this key does not fit the certificate {}; name the key that was made with it",
                 cert.display()
             )),
-            rustls::Error::InvalidCertificate(why) => FileError::new(cert, format!(
-                "it cannot be used ({why}); issue an X.509 v3 certificate, as `huntctl cert issue` does"
-            )),
+            rustls::Error::InvalidCertificate(why) => FileError::new(cert, format!("the certificate {}", explain_content(&why))),
             _ => FileError::new(key, "this kind of key is not supported; use ECDSA P-256 or P-384, Ed25519, or RSA of 2,048 to 4,096 bits"),
         })?;
         Ok(Self {

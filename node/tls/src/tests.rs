@@ -123,7 +123,11 @@ async fn both_ends_learn_why_a_handshake_fails() {
             Err(error) => TlsRefused::within(&error).expect("refused").to_string(),
         };
         assert!(words.contains(told), "{words}");
-        assert_eq!(served.as_ref().err().map(Refused::of), counted, "{words}");
+        assert_eq!(
+            served.as_ref().err().and_then(Refused::of),
+            counted,
+            "{words}"
+        );
     }
 }
 
@@ -223,4 +227,79 @@ async fn a_ca_that_expires_after_it_was_read_is_trusted_no_longer() {
     let connector = Connector::new(ca, None);
     let (_, dialled) = tokio::join!(serving, connector.connect("n3", near));
     assert!(dialled.is_err_and(|error| error.to_string().contains(&fault)));
+}
+
+#[test]
+fn files_as_people_save_them_are_read_whole_or_their_fault_is_named() {
+    let files = Files::new();
+    let text = |name: &str| fs::read_to_string(files.0.path().join(name)).expect("read");
+    let (one, other) = (text("ca.pem"), text("other-ca.pem"));
+    let read = |bytes: Vec<u8>| {
+        fs::write(files.0.path().join("bundle.pem"), bytes).expect("written");
+        let read = files.authorities("bundle.pem");
+        read.map(|it| it.bundle.certificates().len())
+            .map_err(|it| it.fault)
+    };
+    for bundle in [
+        format!("{}{other}", one.trim_end()),
+        format!("\u{feff}{one}\u{feff}{other}"),
+        format!("ca: |\n{one}{other}").replace('\n', "\n    "),
+        format!("{one}{other}").replace('\n', "\r"),
+        format!("{one}# {}\n{other}", one.replace('\n', "\n# ")),
+    ] {
+        assert_eq!(read(bundle.clone().into()), Ok(2), "{bundle}");
+    }
+    let der = Chain::read(&files.0.path().join("ca.pem"))
+        .expect("read")
+        .leaf()
+        .der();
+    let skipped = format!("line {}", one.lines().count() + 1);
+    for (bundle, told) in [
+        (
+            (one.clone() + &other.replace("CERT", "TRUSTED CERT")).into(),
+            skipped.as_str(),
+        ),
+        (format!("{one}{other:?}").into(), &skipped),
+        (
+            format!("\u{feff}{one}")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect(),
+            "UTF-16",
+        ),
+        (der.to_vec(), "DER"),
+    ] {
+        let fault = read(bundle).expect_err(told);
+        assert!(fault.contains(told), "{fault}");
+    }
+
+    fs::write(files.0.path().join("reversed.pem"), one + &text("node.pem")).expect("written");
+    let keys = files.keys("reversed", "node").expect("the leaf is found");
+    assert_eq!(keys.chain.leaf().holder, Some(Holder::Node(3)));
+}
+
+#[test]
+fn the_end_of_a_certificate_is_near_only_within_a_share_of_its_lifetime() {
+    let files = Files::new();
+    let mut leaf = files
+        .keys("node", "node")
+        .expect("keys")
+        .chain
+        .leaf()
+        .clone();
+    let (now, hours) = (SystemTime::now(), Duration::from_hours);
+    for (past, left, is_near) in [
+        (0, 24, false),
+        (19, 5, false),
+        (21, 3, true),
+        (8_000, 400, false),
+        (8_000, 300, true),
+    ] {
+        (leaf.not_before, leaf.not_after) = (now - hours(past), now + hours(left));
+        assert_eq!(
+            leaf.ends_within(14.0 * 86_400.0, 1.0 / 6.0),
+            is_near,
+            "{past}, {left}"
+        );
+    }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use huntlog_client::VectorCursor;
 
+use crate::args::stale;
 use crate::past::args::{AmendArguments, AtArgument, ChangeArguments, HistoryArguments};
 use crate::time::{parse_duration, parse_time};
 
@@ -27,6 +28,7 @@ pub(crate) enum EventCommand {
         atomic: bool,
     },
     /// Read committed events, one partition after the other.
+    #[command(arg = stale())]
     Read {
         /// The first offset to read, or one for each partition, such as 0:123,1:77; by default
         /// the earliest that the cluster still has.
@@ -37,11 +39,9 @@ pub(crate) enum EventCommand {
         limit: u64,
         #[command(flatten)]
         filter: FilterArguments,
-        /// Read a node's own copy, which can be out of date, without asking the leader.
-        #[arg(long)]
-        stale: bool,
     },
     /// Follow the log until interrupted.
+    #[command(arg = stale())]
     Tail {
         /// The first offset to read, or one for each partition, such as 0:123,1:77; by default
         /// the end of the log.
@@ -91,16 +91,20 @@ pub(crate) enum HuntCommand {
         file: PathBuf,
     },
     /// Show a hunt's state, clues and treasures.
+    #[command(arg = stale())]
     Get {
         hunt: String,
         #[command(flatten)]
         at: AtArgument,
     },
     /// List all hunts.
+    #[command(arg = stale())]
     List,
     /// Show a hunt's partition, whether the hunt exists yet or not.
+    #[command(arg = stale())]
     Locate { hunt: String },
     /// Show the scoreboard.
+    #[command(arg = stale())]
     Scoreboard {
         hunt: String,
         /// The maximum number of rows to show; 0 means all.
@@ -110,9 +114,11 @@ pub(crate) enum HuntCommand {
         at: AtArgument,
     },
     /// Show the scoreboard over time, or plot the ranks.
+    #[command(arg = stale())]
     History(HistoryArguments),
     /// Show what other answers, points, limits or times would have made of the hunt. Nothing is
     /// written.
+    #[command(arg = stale())]
     Whatif {
         #[command(flatten)]
         change: ChangeArguments,
@@ -148,6 +154,7 @@ pub(crate) enum HuntCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum PlayerCommand {
     /// Show a player's points, clues and treasures.
+    #[command(arg = stale())]
     Get {
         hunt: String,
         player: String,
@@ -225,6 +232,7 @@ pub(crate) enum PlayerCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionCommand {
     /// List all sessions, with their last sequence.
+    #[command(arg = stale())]
     List {
         /// Only this partition; by default all.
         #[arg(long)]
@@ -235,8 +243,10 @@ pub(crate) enum SessionCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Show the status of each node.
+    #[command(arg = stale())]
     Status,
     /// Show the leader and the progress of each partition.
+    #[command(arg = stale())]
     Partitions,
     /// Check that all nodes are reachable, ready, and agree on each partition's leader.
     Health,
@@ -283,6 +293,7 @@ pub(crate) struct NewNode {
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
     /// List the members, voters and learners.
+    #[command(arg = stale())]
     List,
     /// Add a running node that belongs to no cluster, as a learner: it receives the log and
     /// does not vote.

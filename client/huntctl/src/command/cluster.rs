@@ -373,6 +373,6 @@ fn health(format: Format, reports: &[NodeReport], meant: Option<&str>) -> Result
     if faults.is_empty() {
         Ok(())
     } else {
-        Err(Failure::Unavailable(format!("{} faults", faults.len())))
+        Err(Failure::Unavailable(output::counted(faults.len(), "fault")))
     }
 }

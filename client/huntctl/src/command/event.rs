@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use huntlog_client::proto::consistency::Level;
 use huntlog_client::{
     CallError, Client, Start, StartAll, VectorCursor, narrow_filter, partition_of, proto,
 };
@@ -42,17 +41,10 @@ pub(crate) async fn run(
             from,
             limit,
             filter,
-            stale,
         } => {
             let selection = Selection::resolve(client, filter, from).await?;
-            let level = if stale {
-                Level::Stale(proto::Stale { min_offset: 0 })
-            } else {
-                Level::Linearizable(())
-            };
             let request = proto::ReadRequest {
                 max_events: limit,
-                consistency: Some(proto::Consistency { level: Some(level) }),
                 ..Default::default()
             };
             read(client, format, request, &selection).await
@@ -62,10 +54,25 @@ pub(crate) async fn run(
             limit,
             filter,
         } => {
+            let from = match from {
+                None if client.is_stale() => Some(own_end(client).await?),
+                from => from,
+            };
             let selection = Selection::resolve(client, filter, from).await?;
             tail(client, format, selection, limit.unwrap_or(u64::MAX)).await
         }
     }
+}
+
+/// Returns the end of each partition on the node that answers.
+async fn own_end(client: &Client) -> Result<Position, Failure> {
+    let mut offsets = vec![0; client.partitions().await? as usize];
+    for status in client.status().await?.partitions {
+        if let Some(offset) = offsets.get_mut(status.partition as usize) {
+            *offset = status.end_offset;
+        }
+    }
+    Ok(Position::Cursor(offsets.into()))
 }
 
 /// The events to read or to follow.
@@ -116,8 +123,7 @@ impl Selection {
     }
 }
 
-/// Prints events as they are committed. When following several partitions, prints the cursor to
-/// resume from at the end.
+/// Prints events as they are committed. At the end, prints the position to continue from.
 async fn tail(
     client: &Client,
     format: Format,
@@ -132,8 +138,12 @@ async fn tail(
         let mut subscription = client
             .at(partition)
             .subscribe(start, narrow_filter(&selection.filter, partition, count));
-        for _ in 0..limit {
-            print(format, &subscription.next().await?, count)?;
+        for left in (0..limit).rev() {
+            let event = subscription.next().await?;
+            print(format, &event, count)?;
+            if left == 0 {
+                output::print_message(&format!("continue with --from {}", event.offset + 1));
+            }
         }
         return Ok(());
     }
@@ -170,8 +180,8 @@ async fn tail(
     ended
 }
 
-/// Prints the events of one partition after the other. If the limit ends a read of several
-/// partitions, it also prints their cursor.
+/// Prints the events of one partition after the other. If the limit ends the read before the end
+/// of the log, it says how to continue.
 async fn read(
     client: &Client,
     format: Format,
@@ -185,12 +195,18 @@ async fn read(
         request.from_offset = *offset;
         request.filter = narrow_filter(&selection.filter, partition, selection.count);
         let client = client.at(partition);
-        let (events, next) = read_partition(&client, format, request.clone(), selection).await?;
+        let (events, next, is_at_end) =
+            read_partition(&client, format, request.clone(), selection).await?;
         *offset = next;
         if (1..=events).contains(&request.max_events) {
-            if selection.partitions.len() > 1 {
-                let cursor = VectorCursor::from(offsets);
-                output::print_message(&format!("continue with --from {cursor}"));
+            let from = match selection.partitions.len() {
+                1 => next.to_string(),
+                _ => VectorCursor::from(offsets).to_string(),
+            };
+            if !is_at_end || selection.partitions.last() != Some(&partition) {
+                output::print_message(&format!(
+                    "stopped at the limit; read all with --limit 0, or continue with --from {from}"
+                ));
             }
             break;
         }
@@ -199,14 +215,14 @@ async fn read(
     Ok(())
 }
 
-/// Prints the events of the client's partition, and returns their number and the next offset.
-/// By default it starts at the earliest offset that is kept, with a notice if that is not 0.
+/// Prints the events of the client's partition, and returns their number, the next offset, and
+/// whether that is the end. By default it starts at the earliest offset that is kept, with a notice if that is not 0.
 async fn read_partition(
     client: &Client,
     format: Format,
     mut request: proto::ReadRequest,
     selection: &Selection,
-) -> Result<(u64, u64), Failure> {
+) -> Result<(u64, u64, bool), Failure> {
     // A cursor has offset 0 for each partition that the earlier read did not reach.
     let from_earliest =
         request.from_offset == 0 && !matches!(selection.from, Some(Position::Offset(_)));
@@ -226,7 +242,12 @@ async fn read_partition(
         events += 1;
         next = reader.next().await;
     }
-    Ok((events, reader.next_offset()))
+    let next = reader.next_offset();
+    Ok((
+        events,
+        next,
+        reader.end_offset().is_some_and(|end| end <= next),
+    ))
 }
 
 /// If `answer` refuses a read because `from` is before the earliest retained offset, prints a
@@ -300,20 +321,33 @@ fn read_events(path: &Path) -> Result<Vec<proto::Event>, Failure> {
     parse_events(&bytes)
 }
 
-/// Parses events, one JSON object per line.
+/// Parses events: JSON objects, one per line, or indented as `jq` prints them.
 pub(crate) fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, Failure> {
     let text = input::text(bytes).map_err(|fault| Failure::Usage(fault.to_string()))?;
-    text.lines()
-        .enumerate()
-        .filter(|(_, line)| !line.trim().is_empty())
-        .map(|(index, line)| {
-            parse(line).map_err(|fault| Failure::Usage(format!("line {}: {fault}", index + 1)))
-        })
-        .collect()
+    let mut documents = serde_json::Deserializer::from_str(text).into_iter::<document::Event>();
+    let mut events = Vec::new();
+    loop {
+        let start = text.len() - text[documents.byte_offset()..].trim_start().len();
+        let Some(document) = documents.next() else {
+            return Ok(events);
+        };
+        let event = document
+            .map_err(|fault| fault.to_string())
+            .and_then(convert);
+        events.push(event.map_err(|fault| {
+            Failure::Usage(format!(
+                "line {}: {fault}",
+                1 + input::line_ends(text, 0..start)
+            ))
+        })?);
+    }
 }
 
 fn parse(text: &str) -> Result<proto::Event, String> {
-    let document: document::Event = serde_json::from_str(text).map_err(|e| e.to_string())?;
+    convert(serde_json::from_str(text).map_err(|e| e.to_string())?)
+}
+
+fn convert(document: document::Event) -> Result<proto::Event, String> {
     document
         .try_into()
         .map_err(|e: document::DocumentError| e.to_string())
@@ -347,6 +381,12 @@ fn print(
     committed: &proto::CommittedEvent,
     partition_count: u32,
 ) -> Result<(), Failure> {
+    if committed.texts_cut {
+        let offset = committed.offset;
+        output::print_message(&format!(
+            "the texts of offset {offset} are too long, and are cut"
+        ));
+    }
     if format == Format::Json {
         return output::json_line(&document::committed(committed));
     }

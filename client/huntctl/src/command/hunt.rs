@@ -60,6 +60,10 @@ pub(crate) async fn run(
         HuntCommand::Scoreboard { hunt, limit, at } => {
             let at = past::resolve(client, &hunt, at.at).await?;
             let (rows, last) = scoreboard(client, &hunt, limit, at).await?;
+            if (rows.len() as u64) < last.total {
+                let (shown, total) = (rows.len(), last.total);
+                output::print_message(&format!("{shown} of {total} rows; show all with --limit 0"));
+            }
             return print_scoreboard(format, &hunt, &rows, &last);
         }
         HuntCommand::Open { hunt } => event::hunt_opened(&hunt),
@@ -114,6 +118,9 @@ async fn get(
     let answer = client.hunt(request).await?;
     let hunt = answer.hunt.unwrap_or_default();
     let state = document::hunt_state(hunt.state);
+    if hunt.titles_cut {
+        output::print_message("the hunt's titles are too long, and are cut");
+    }
     if format == Format::Json {
         let treasures = hunt.treasures.iter().map(|t| {
             json!({
@@ -138,8 +145,10 @@ async fn get(
     }
     note_moment(answer.as_of);
     output::line(&format!(
-        "{}: {state}, revision {}, {} players",
-        hunt.id, hunt.revision, hunt.players
+        "{}: {state}, revision {}, {}",
+        hunt.id,
+        hunt.revision,
+        output::counted(hunt.players, "player")
     ))?;
     let rows = hunt.clues.iter().map(|clue| {
         vec![

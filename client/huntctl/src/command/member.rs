@@ -138,7 +138,24 @@ fn failure(error: CallError) -> Failure {
 }
 
 async fn list(client: &Client, format: Format) -> Result<(), Failure> {
-    let list = client.members().await?;
+    let list = match client.is_stale() {
+        true => {
+            let own = client
+                .status()
+                .await?
+                .partitions
+                .into_iter()
+                .next()
+                .unwrap_or_default();
+            proto::ListMembersResponse {
+                leader_id: own.leader_id,
+                members: own.members,
+                last_log_index: own.last_log_index,
+                ..Default::default()
+            }
+        }
+        false => client.members().await?,
+    };
     if format == Format::Json {
         let behind = list.behind.iter();
         let behind = behind.map(|it| json!({"node_id": it.node_id, "partitions": it.partitions}));

@@ -32,7 +32,11 @@ async fn drain_node(
     node: &str,
     undo: bool,
 ) -> Result<(), Failure> {
+    let before = client.status().await?.draining;
     let answer = client.drain_node(undo).await?;
+    if answer.draining == before {
+        output::print_message("nothing changed");
+    }
     let state = match answer.draining {
         true => "drained",
         false => "in service",

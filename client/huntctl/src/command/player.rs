@@ -130,6 +130,9 @@ async fn get(
     };
     let answer = client.player(request).await?;
     let player = answer.player.unwrap_or_default();
+    if player.display_name_cut {
+        output::print_message("the player's name is too long, and is cut");
+    }
     let status = short_name(player.status().as_str_name(), "PLAYER_STATUS_");
     let row = player.row.unwrap_or_default();
     // Releases before 0.6.0 have the points in the row only.

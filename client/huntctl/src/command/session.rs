@@ -25,6 +25,7 @@ pub(crate) async fn run(
                 partition,
                 page_size: 1_000,
                 page_token,
+                consistency: None,
             };
             let page = client.at(partition).sessions(request).await?;
             sessions.extend(page.sessions.into_iter().map(|it| (partition, it)));

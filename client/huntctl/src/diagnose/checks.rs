@@ -90,6 +90,7 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         | CertificateExpiresSoon
         | CertificateReloadFailed
         | AccessReloadFailed
+        | TokenIgnored
         | AccessDiffers
         | AuditUnavailable => nodes(&|it| it.report_of(condition)),
         HandshakesRefused => nodes(&node::handshakes_refused),

@@ -241,9 +241,18 @@ pub(super) fn groups_above(
     above.retain(|(_, value)| *value > most);
     above.sort_by(|one, other| one.0.cmp(other.0).then(other.1.total_cmp(&one.1)));
     above.dedup_by_key(|(group, _)| *group);
-    let texts = above
-        .iter()
-        .map(|(group, value)| format!("{group}: {value:.0} {what}"));
+    let texts = above.iter().map(|(group, value)| {
+        let workers = node
+            .metrics
+            .with_label("group", group)
+            .sum("huntlog_group_workers");
+        let note = if workers == Some(0.0) {
+            ", no workers"
+        } else {
+            ""
+        };
+        format!("{group}: {value:.0} {what}{note}")
+    });
     texts.reduce(|all, next| format!("{all}; {next}"))
 }
 

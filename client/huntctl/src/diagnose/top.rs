@@ -34,7 +34,7 @@ const COLUMNS: [(&str, &str); 12] = [
     ("HEALTH", "health"),
 ];
 
-const GROUP_COLUMNS: [(&str, &str); 7] = [
+const GROUP_COLUMNS: [(&str, &str); 8] = [
     ("GROUP", "group"),
     ("LAG#", "lag_events"),
     ("OLDEST S#", "lag_seconds"),
@@ -42,6 +42,7 @@ const GROUP_COLUMNS: [(&str, &str); 7] = [
     ("WORKERS#", "workers"),
     ("HELD#", "held_keys"),
     ("PARKED#", "parked_events"),
+    ("LOST#", "lost"),
 ];
 
 /// Returns the figures of each group, over the partitions whose leaders have answered.
@@ -68,6 +69,7 @@ fn groups_of(sample: &Sample) -> Vec<Value> {
             "done_per_second": done.sum::<f64>(),
             "workers": whole(all("huntlog_group_workers").fold(0.0, f64::max)),
             "held_keys": whole(all("huntlog_group_held_keys").sum()),
+            "lost": whole(all("huntlog_group_gap_offsets").sum()),
             "parked_events": whole(all("huntlog_group_parked_events").sum()),
         })
     };

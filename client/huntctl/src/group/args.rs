@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::args::stale;
 use crate::command::args::FilterArguments;
 use crate::time::{parse_duration, parse_time};
 
@@ -31,16 +33,19 @@ pub(crate) enum GroupCommand {
         policy: PolicyArguments,
     },
     /// Show a group's settings, lag and workers. Exits with 3 if its partitions differ.
+    #[command(arg = stale())]
     Get { group: String },
     /// List all groups, with their lag.
+    #[command(arg = stale())]
     List,
     /// Show a group's lag until interrupted.
+    #[command(arg = stale())]
     Watch {
         group: String,
         /// The time between two lines.
         #[arg(long, value_parser = parse_duration, default_value = "1s")]
         interval: Duration,
-        /// Stop once nothing is left to do.
+        /// Stop once nothing is left to do. Exits with 3 then if retention has deleted events.
         #[arg(long)]
         until_done: bool,
     },
@@ -71,6 +76,7 @@ pub(crate) enum GroupCommand {
         request_id: Option<u64>,
     },
     /// List the keys that wait for a retry or are held.
+    #[command(arg = stale())]
     Keys {
         group: String,
         /// List the keys that are merely in work too.
@@ -84,8 +90,32 @@ pub(crate) enum GroupCommand {
         #[arg(long, default_value = "")]
         reason: String,
     },
-    /// End a key's hold or backoff, and forget its failed attempts.
-    Release(KeyArguments),
+    /// End a key's hold or backoff, and forget its failed attempts; or do so for many held keys.
+    #[command(group = clap::ArgGroup::new("which").required(true).multiple(true).args(["hunt", "all", "of_hunt", "reason_contains"]))]
+    Release {
+        group: String,
+        #[arg(conflicts_with_all = ["all", "of_hunt", "reason_contains"])]
+        hunt: Option<String>,
+        /// The player, if the group's ordering is by player.
+        player: Option<String>,
+        /// Every held key.
+        #[arg(long)]
+        all: bool,
+        /// The held keys of this hunt.
+        #[arg(long = "hunt", value_name = "HUNT", value_parser = NonEmptyStringValueParser::new())]
+        of_hunt: Option<String>,
+        /// The held keys whose reason contains this text.
+        #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+        reason_contains: Option<String>,
+    },
+    /// Accept that retention has deleted events, so that it is no longer reported. The group's
+    /// progress stays as it is. Safe to repeat.
+    AcknowledgeLoss {
+        group: String,
+        /// Why the events need no handler, for the audit log.
+        #[arg(long, default_value = "")]
+        reason: String,
+    },
     /// Settle a key's failing event without a handler, and release the key.
     Skip {
         #[command(flatten)]
@@ -104,14 +134,18 @@ pub(crate) enum GroupCommand {
 
 const WORK_HELP: &str = "\
 The command gets the delivery's events on standard input, one JSON object a line, and
-HUNTLOG_GROUP, HUNTLOG_OFFSET, HUNTLOG_ATTEMPT and HUNTLOG_FENCE in its environment.
+HUNTLOG_GROUP, HUNTLOG_PARTITION, HUNTLOG_OFFSET, HUNTLOG_ATTEMPT and HUNTLOG_FENCE in its
+environment.
 
 Its exit status:
   0   done
   75  retry, after the group's backoff
-  69  unavailable: the attempt is not counted, and the worker rests
+  69  unavailable: the attempt is not counted, and the key waits
   65  park the event
-Any other end is a retry. The last 200 bytes of standard error are kept as the reason.
+Any other end is a retry. The reason has the kind of end, and the end of standard error.
+
+Processes that the command leaves behind are killed once its output has ended, after 5 s at most.
+With --append, the attempt has failed if standard output is still open by then.
 
 --timeout limits each run [default: 1m]: its process group gets SIGTERM, and SIGKILL 5 s later.
 SIGTERM or Ctrl-C lets the running commands finish; a second one kills them.";
@@ -129,7 +163,7 @@ pub(crate) struct WorkArguments {
     /// once, without waiting for the lease to end.
     #[arg(long)]
     pub name: Option<String>,
-    /// Append the events that the command prints, one JSON object a line, exactly once.
+    /// Append the events that the command prints, as JSON objects, exactly once.
     #[arg(long)]
     pub append: bool,
 }
@@ -137,14 +171,16 @@ pub(crate) struct WorkArguments {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ParkedCommand {
     /// List the parked events.
+    #[command(arg = stale())]
     List { group: String },
     /// Show one parked event with its content.
+    #[command(arg = stale())]
     Show {
         group: String,
         offset: u64,
-        /// The event's partition.
-        #[arg(long, default_value_t = 0)]
-        partition: u32,
+        /// The event's partition, if several have an event parked at this offset.
+        #[arg(long)]
+        partition: Option<u32>,
     },
     /// Give parked events one more attempt. If it fails, they stay parked. Those of a held key wait
     /// for its release.
@@ -230,6 +266,9 @@ pub(crate) struct PolicyArguments {
     /// The fate of an event whose last attempt fails [new groups: hold].
     #[arg(long, value_enum)]
     pub on_exhausted: Option<OnExhausted>,
+    /// The fate of a delivery if a hunt's rules reject one of its effects [new groups: done].
+    #[arg(long, value_enum)]
+    pub on_rejected: Option<OnRejected>,
     /// The most deliveries that one worker has in hand [new groups: 256].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub max_in_flight: Option<u32>,
@@ -251,5 +290,15 @@ pub(crate) enum OnExhausted {
     /// The key waits for an operator, and its order is kept.
     Hold,
     /// The event is parked, and the key goes on.
+    Park,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum OnRejected {
+    /// The delivery is done, and its other effects are appended.
+    Done,
+    /// No effect is appended, and the attempt has failed.
+    Retry,
+    /// No effect is appended, and the event is parked.
     Park,
 }

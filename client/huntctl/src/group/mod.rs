@@ -1,23 +1,25 @@
 //! `huntctl group`: managing durable groups, and working for one.
 
 pub(crate) mod args;
+mod change;
+mod handler;
 mod show;
+pub(crate) mod watchdog;
 mod work;
 
 use std::time::Duration;
 
 use huntlog_client::proto::control_group_request::Action;
-use huntlog_client::{CallError, Client, proto};
-use serde_json::{Value, json};
+use huntlog_client::{Client, proto};
 
-use crate::command::event::parse_filter;
 use crate::failure::Failure;
-use crate::output::{self, Format};
+use crate::output::Format;
 use args::{
-    GroupCommand, KeyArguments, OnExhausted, Ordering, ParkedCommand, PolicyArguments,
+    GroupCommand, KeyArguments, OnExhausted, OnRejected, ParkedCommand, PolicyArguments,
     PositionArguments, SelectionArguments,
 };
-pub(crate) use work::VARIABLES;
+use change::{Report, control_request};
+pub(crate) use handler::VARIABLES;
 
 /// Runs a command. `timeout` is the value of --timeout, which `work` applies to its handlers.
 pub(crate) async fn run(
@@ -26,12 +28,7 @@ pub(crate) async fn run(
     command: GroupCommand,
     timeout: Option<Duration>,
 ) -> Result<(), Failure> {
-    let control = |group, action| proto::ControlGroupRequest {
-        group,
-        action: Some(action),
-        ..Default::default()
-    };
-    let (request, what) = match command {
+    let (request, report) = match command {
         GroupCommand::Create {
             group,
             filter,
@@ -39,55 +36,12 @@ pub(crate) async fn run(
             policy,
             start,
         } => {
-            let partitions = Vec::from_iter(filter.partition);
-            let ordering = match ordering {
-                Ordering::Hunt => proto::KeyOrdering::Hunt,
-                Ordering::Player => proto::KeyOrdering::Player,
-            };
-            let base = proto::GroupPolicy {
-                filter: Some(parse_filter(filter)?),
-                ordering: ordering.into(),
-                ..Default::default()
-            };
-            let request = proto::CreateGroupRequest {
-                group,
-                policy: Some(policy.over(base)),
-                start: Some(start.into()),
-                partitions,
-            };
-            return print_changes(
-                format,
-                "created in",
-                &client.create_group(request).await?.partitions,
-            );
+            return change::create(client, format, group, filter, ordering, policy, start).await;
         }
         GroupCommand::Update { group, policy } => {
-            let base = show::fetch(client, &group)
-                .await?
-                .policy
-                .unwrap_or_default();
-            let request = proto::UpdateGroupRequest {
-                group,
-                policy: Some(policy.over(base)),
-                partitions: Vec::new(),
-            };
-            return print_changes(
-                format,
-                "updated in",
-                &client.update_group(request).await?.partitions,
-            );
+            return change::update(client, format, group, policy).await;
         }
-        GroupCommand::Delete { group } => {
-            let request = proto::DeleteGroupRequest {
-                group,
-                partitions: Vec::new(),
-            };
-            return print_changes(
-                format,
-                "deleted in",
-                &client.delete_group(request).await?.partitions,
-            );
-        }
+        GroupCommand::Delete { group } => return change::delete(client, format, group).await,
         GroupCommand::Get { group } => return show::get(client, format, &group).await,
         GroupCommand::List => return show::list(client, format).await,
         GroupCommand::Watch {
@@ -106,13 +60,13 @@ pub(crate) async fn run(
         }) => return show::parked_event(client, &group, partition, offset).await,
         GroupCommand::Work(work) => return work::run(client, work, timeout).await,
         GroupCommand::Pause { group, reason } => (
-            proto::ControlGroupRequest {
-                reason,
-                ..control(group, Action::Pause(()))
-            },
-            "paused in",
+            control_request(group, Action::Pause(()), reason),
+            Report("paused in", "the group is paused already"),
         ),
-        GroupCommand::Resume { group } => (control(group, Action::Resume(())), "resumed in"),
+        GroupCommand::Resume { group } => (
+            control_request(group, Action::Resume(()), String::new()),
+            Report("resumed in", "the group is not paused"),
+        ),
         GroupCommand::Reset {
             group,
             to,
@@ -120,34 +74,64 @@ pub(crate) async fn run(
             dry_run,
             request_id,
         } => {
-            let (partitions, reset) = (
-                Vec::from_iter(partition),
-                control(group, Action::Reset(to.into())),
-            );
-            (
-                proto::ControlGroupRequest {
-                    partitions,
-                    dry_run,
-                    request_id: request_id.unwrap_or_else(rand::random),
-                    ..reset
-                },
-                if dry_run {
-                    "events to deliver"
-                } else {
-                    "reset in"
-                },
-            )
+            change::warn_of_future(&to);
+            let request = proto::ControlGroupRequest {
+                partitions: Vec::from_iter(partition),
+                dry_run,
+                request_id: request_id.unwrap_or_else(rand::random),
+                ..control_request(group, Action::Reset(to.into()), String::new())
+            };
+            return change::reset(client, format, request).await;
         }
         GroupCommand::Hold { key, reason } => {
             if key.player.is_none() {
-                warn_of_player_keys(client, &key.group).await;
+                change::warn_of_player_keys(client, &key.group, "holds", "`pause` the group").await;
             }
-            let hold = control(key.group.clone(), Action::Hold(key.into()));
-            (proto::ControlGroupRequest { reason, ..hold }, "keys held")
+            (
+                control_request(key.group.clone(), Action::Hold(key.into()), reason),
+                Report("keys held", "the key is held already"),
+            )
         }
-        GroupCommand::Release(key) => (
-            control(key.group.clone(), Action::Release(key.into())),
-            "keys released",
+        GroupCommand::Release {
+            group,
+            hunt: Some(hunt),
+            player,
+            ..
+        } => {
+            if player.is_none() {
+                change::warn_of_player_keys(client, &group, "releases", "give --hunt").await;
+            }
+            let player = player.unwrap_or_default();
+            (
+                control_request(
+                    group,
+                    Action::Release(proto::GroupKey { hunt, player }),
+                    String::new(),
+                ),
+                Report("keys released", "the key is neither held nor waiting"),
+            )
+        }
+        GroupCommand::Release {
+            group,
+            of_hunt,
+            reason_contains,
+            ..
+        } => {
+            let keys = proto::KeySelection {
+                hunt: of_hunt.unwrap_or_default(),
+                reason_contains: reason_contains.unwrap_or_default(),
+            };
+            (
+                control_request(group, Action::ReleaseHeld(keys), String::new()),
+                Report("keys released", "no held key matches"),
+            )
+        }
+        GroupCommand::AcknowledgeLoss { group, reason } => (
+            control_request(group, Action::AcknowledgeLoss(()), reason),
+            Report(
+                "lost offsets and parked events acknowledged",
+                "the group has no loss",
+            ),
         ),
         GroupCommand::Skip { key, through } => {
             let (group, key) = (key.group.clone(), key.into());
@@ -155,81 +139,31 @@ pub(crate) async fn run(
                 Some(offset) => offset,
                 None => show::failed_offset(client, &group, &key).await?,
             };
+            let skip = proto::SkipEvents {
+                key: Some(key),
+                through_offset,
+            };
             (
-                control(
-                    group,
-                    Action::Skip(proto::SkipEvents {
-                        key: Some(key),
-                        through_offset,
-                    }),
-                ),
-                "keys moved on",
+                control_request(group, Action::Skip(skip), String::new()),
+                Report("keys moved on", "those events are settled already"),
             )
         }
-        GroupCommand::Parked(ParkedCommand::Replay(selection)) => {
-            (selection.request(Action::Replay), "events to replay")
-        }
+        GroupCommand::Parked(ParkedCommand::Replay(selection)) => (
+            selection.request(Action::Replay),
+            Report(
+                "events to replay",
+                "no parked event matches, or its replay has been asked for",
+            ),
+        ),
         GroupCommand::Parked(ParkedCommand::Discard { selection, reason }) => (
             proto::ControlGroupRequest {
                 reason,
                 ..selection.request(Action::Discard)
             },
-            "events discarded",
+            Report("events discarded", "no parked event matches"),
         ),
     };
-    let id = request.request_id;
-    let changed = client.control_group(request).await.inspect_err(|error| {
-        let is_untouched = match error {
-            CallError::Refused(it) => it
-                .metadata
-                .get("partitions_done")
-                .is_none_or(String::is_empty),
-            _ => false,
-        };
-        if id != 0 && !is_untouched {
-            output::print_message(&format!(
-                "to finish this without repeating any of it, add --request-id {id}"
-            ));
-        }
-    });
-    print_changes(format, what, &changed?.partitions)
-}
-
-/// Warns that holding a hunt stops none of its players, if the group's keys are players.
-async fn warn_of_player_keys(client: &Client, group: &str) {
-    let policy = show::fetch(client, group)
-        .await
-        .ok()
-        .and_then(|it| it.policy);
-    if policy.is_some_and(|it| it.ordering() == proto::KeyOrdering::Player) {
-        output::warn(&["the group's keys are players, so this holds only the hunt's events without a player; name a player, or `pause` the group".to_owned()]);
-    }
-}
-
-/// Prints the effect of a change. If `what` ends in "in", the number counts partitions.
-fn print_changes(
-    format: Format,
-    what: &str,
-    changes: &[proto::PartitionChange],
-) -> Result<(), Failure> {
-    let total: u64 = changes.iter().map(|change| change.changed).sum();
-    let estimated = changes.iter().any(|change| change.estimated);
-    if format == Format::Json {
-        let each = changes
-            .iter()
-            .map(|it| json!({"partition": it.partition, "changed": it.changed}));
-        return output::json(
-            &json!({"changed": total, "estimated": estimated, "partitions": each.collect::<Value>()}),
-        );
-    }
-    let count = changes.len() as u64;
-    output::line(&match what.ends_with(" in") {
-        true if total < count => {
-            format!("{what} {total} of {count} partitions; nothing was left to do in the others")
-        }
-        true => format!("{what} {total} of {count} partitions"),
-        false => format!("{what}: {}{total}", if estimated { "about " } else { "" }),
-    })
+    change::control(client, format, request, report).await
 }
 
 impl PolicyArguments {
@@ -240,7 +174,13 @@ impl PolicyArguments {
             OnExhausted::Hold => proto::OnExhausted::HoldKey.into(),
             OnExhausted::Park => proto::OnExhausted::ParkEvent.into(),
         });
+        let on_rejected = self.on_rejected.map(|given| match given {
+            OnRejected::Done => proto::OnRejected::Done.into(),
+            OnRejected::Retry => proto::OnRejected::Retry.into(),
+            OnRejected::Park => proto::OnRejected::Park.into(),
+        });
         proto::GroupPolicy {
+            on_rejected: on_rejected.unwrap_or(base.on_rejected),
             lease: duration(self.lease).or(base.lease),
             max_deliveries: self.max_deliveries.or(base.max_deliveries),
             backoff_initial: duration(self.backoff).or(base.backoff_initial),

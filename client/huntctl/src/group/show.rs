@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use huntlog_client::{Client, proto};
+use huntlog_client::{Client, Warning, proto};
 use serde_json::{Value, json};
 
 use crate::command::hunt::as_of;
@@ -14,13 +14,15 @@ use crate::time::format_time_if;
 const PAGE: u32 = 1_000;
 
 /// Each column's heading, and its key in JSON.
-const FIGURES: [(&str, &str); 7] = [
+const FIGURES: [(&str, &str); 9] = [
     ("LAG#", "lag_events"),
     ("OLDEST S#", "lag_seconds"),
     ("WORKERS#", "workers"),
     ("RETRYING#", "retrying_keys"),
     ("HELD#", "held_keys"),
     ("PARKED#", "parked_events"),
+    ("REJECTED#", "rejected_effects"),
+    ("LOST#", "lost"),
     ("STATE", "state"),
 ];
 
@@ -34,6 +36,41 @@ pub(super) async fn fetch(
             consistency: None,
         })
         .await?)
+}
+
+/// Says what retention has deleted under `group` in one partition.
+pub(super) fn describe_loss(group: &str, partition: u32, loss: proto::GroupLoss) -> String {
+    let lost = Warning::Lost(loss);
+    format!(
+        "partition {partition}: {lost}; to accept that, run `huntctl group acknowledge-loss {group}`"
+    )
+}
+
+/// Returns a partition's loss. Releases before 0.7.0 only tell of the last gap.
+fn loss_of(state: &proto::GroupPartition) -> Option<proto::GroupLoss> {
+    state.loss.or(state.gap.map(|gap| proto::GroupLoss {
+        offsets: gap.to_offset - gap.from_offset,
+        parked_events: 0,
+    }))
+}
+
+fn partition_of(state: &proto::GroupPartition) -> u32 {
+    state.as_of.unwrap_or_default().partition
+}
+
+fn losses(name: &str, group: &proto::GetGroupResponse) -> Vec<String> {
+    let describe = |state| Some(describe_loss(name, partition_of(state), loss_of(state)?));
+    group.partitions.iter().filter_map(describe).collect()
+}
+
+/// Returns the partitions that may have the group, and warns of its loss and of the others.
+async fn partitions_with(client: &Client, name: &str) -> Result<Vec<u32>, Failure> {
+    let group = fetch(client, name).await?;
+    output::warn(&[losses(name, &group), differences(&group)].concat());
+    let all = 0..client.partitions().await?;
+    Ok(all
+        .filter(|it| !group.missing_partitions.contains(it))
+        .collect())
 }
 
 fn seconds(duration: Option<prost_types::Duration>) -> f64 {
@@ -61,7 +98,7 @@ fn figures(states: &[proto::GroupPartition]) -> Value {
             .then(|| "stalled".to_owned()),
         states
             .iter()
-            .any(|it| it.gap.is_some())
+            .any(|it| loss_of(it).is_some())
             .then(|| "gap".to_owned()),
         lags()
             .any(|lag| lag.estimated)
@@ -74,6 +111,8 @@ fn figures(states: &[proto::GroupPartition]) -> Value {
         "retrying_keys": sum(|it| it.retrying_keys),
         "held_keys": sum(|it| it.held_keys),
         "parked_events": sum(|it| it.parked_events),
+        "rejected_effects": states.iter().map(|it| it.rejected_effects).sum::<u64>(),
+        "lost": states.iter().filter_map(loss_of).map(|it| it.offsets + u64::from(it.parked_events)).sum::<u64>(),
         "state": marks.into_iter().flatten().collect::<Value>(),
     })
 }
@@ -93,6 +132,7 @@ fn policy_json(policy: &proto::GroupPolicy) -> Value {
         "backoff_factor_percent": policy.backoff_factor_percent,
         "jitter_percent": policy.backoff_jitter_percent,
         "on_exhausted": short_name(policy.on_exhausted().as_str_name(), "ON_EXHAUSTED_"),
+        "on_rejected": short_name(policy.on_rejected().as_str_name(), "ON_REJECTED_"),
         "max_in_flight": policy.max_in_flight,
         "key_batch": policy.key_batch,
     })
@@ -186,7 +226,13 @@ pub(super) async fn get(client: &Client, format: Format, name: &str) -> Result<(
                 "partition {partition}: retention deleted offsets {from} to {last} before they were settled"
             ))?;
         }
+        let workers = group.partitions.iter().flat_map(|state| &state.workers);
+        let names = std::collections::BTreeSet::from_iter(workers.map(|it| it.worker.as_str()));
+        if !names.is_empty() {
+            output::line(&format!("workers: {}", Vec::from_iter(names).join(", ")))?;
+        }
     }
+    output::warn(&losses(name, &group));
     match differences(&group) {
         found if found.is_empty() => Ok(()),
         found => Err(Failure::Refused(found.join("\n"))),
@@ -201,8 +247,9 @@ pub(super) async fn list(client: &Client, format: Format) -> Result<(), Failure>
         .groups
     {
         let group = fetch(client, &name).await?;
+        let warnings = [losses(&name, &group), differences(&group)].concat();
         output::warn(&Vec::from_iter(
-            differences(&group).iter().map(|it| format!("{name}: {it}")),
+            warnings.iter().map(|it| format!("{name}: {it}")),
         ));
         let mut row = figures(&group.partitions);
         row["group"] = name.into();
@@ -224,6 +271,7 @@ pub(super) async fn watch(
 ) -> Result<(), Failure> {
     let mut pace = tokio::time::interval(interval);
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut told = Vec::new();
     loop {
         pace.tick().await;
         let group = fetch(client, name).await?;
@@ -235,12 +283,22 @@ pub(super) async fn watch(
             )?,
         }
         output::warn(&differences);
+        let lost = losses(name, &group);
+        if lost != told {
+            output::warn(&lost);
+            told = lost;
+        }
         if until_done
             && row["lag_events"] == 0
             && differences.is_empty()
             && !is_replaying(client, name, &group).await?
         {
-            return Ok(());
+            return match told.is_empty() {
+                true => Ok(()),
+                false => Err(Failure::Refused(
+                    "nothing is left to deliver, but events were lost".to_owned(),
+                )),
+            };
         }
     }
 }
@@ -252,7 +310,7 @@ async fn is_replaying(
     group: &proto::GetGroupResponse,
 ) -> Result<bool, Failure> {
     for state in group.partitions.iter().filter(|it| it.parked_events > 0) {
-        let parked = parked_of(client, name, state.as_of.unwrap_or_default().partition).await?;
+        let parked = parked_of(client, name, partition_of(state)).await?;
         if parked.iter().any(|event| event["replaying"] == true) {
             return Ok(true);
         }
@@ -274,6 +332,7 @@ async fn keys_of(
             page_size: PAGE,
             page_token,
             all,
+            consistency: None,
         };
         let page = client.list_keys(request).await?;
         keys.extend(page.keys);
@@ -291,7 +350,7 @@ pub(super) async fn keys(
     all: bool,
 ) -> Result<(), Failure> {
     let mut rows = Vec::new();
-    for partition in 0..client.partitions().await? {
+    for partition in partitions_with(client, group).await? {
         rows.extend(keys_of(client, group, partition, all).await?.into_iter().map(|status| {
             let key = status.key.unwrap_or_default();
             json!({
@@ -321,9 +380,9 @@ pub(super) async fn failed_offset(
     key: &proto::GroupKey,
 ) -> Result<u64, Failure> {
     let keys = keys_of(client, group, client.locate(&key.hunt).await?, false).await?;
-    let failed = keys
-        .iter()
-        .find(|status| status.key.as_ref() == Some(key) && status.attempts > 0);
+    let failed = keys.iter().find(|status| {
+        status.key.as_ref() == Some(key) && (status.attempts > 0 || status.retry_at.is_some())
+    });
     let none = || {
         Failure::Usage("no event of this key has failed; to skip others, give --through".to_owned())
     };
@@ -338,6 +397,7 @@ async fn parked_of(client: &Client, group: &str, partition: u32) -> Result<Vec<V
             partition,
             page_size: PAGE,
             page_token,
+            consistency: None,
         };
         let page = client.list_parked(request).await?;
         rows.extend(page.events.into_iter().map(|parked| {
@@ -345,7 +405,7 @@ async fn parked_of(client: &Client, group: &str, partition: u32) -> Result<Vec<V
             json!({
                 "partition": partition, "offset": parked.offset, "hunt": key.hunt, "player": key.player,
                 "attempts": parked.attempts, "parked_at": format_time_if(parked.parked_at.as_ref()),
-                "replaying": parked.replaying, "reason": parked.reason,
+                "replaying": parked.replaying, "lost": parked.lost, "reason": parked.reason,
             })
         }));
         page_token = page.next_page_token;
@@ -357,7 +417,7 @@ async fn parked_of(client: &Client, group: &str, partition: u32) -> Result<Vec<V
 
 pub(super) async fn parked(client: &Client, format: Format, group: &str) -> Result<(), Failure> {
     let mut rows = Vec::new();
-    for partition in 0..client.partitions().await? {
+    for partition in partitions_with(client, group).await? {
         rows.extend(parked_of(client, group, partition).await?);
     }
     let columns = [
@@ -368,6 +428,7 @@ pub(super) async fn parked(client: &Client, format: Format, group: &str) -> Resu
         ("ATTEMPTS#", "attempts"),
         ("PARKED AT", "parked_at"),
         ("REPLAYING", "replaying"),
+        ("LOST", "lost"),
         ("REASON", "reason"),
     ];
     print_rows(format, &columns, rows)
@@ -376,19 +437,33 @@ pub(super) async fn parked(client: &Client, format: Format, group: &str) -> Resu
 pub(super) async fn parked_event(
     client: &Client,
     group: &str,
-    partition: u32,
+    chosen: Option<u32>,
     offset: u64,
 ) -> Result<(), Failure> {
-    let parked = parked_of(client, group, partition)
-        .await?
-        .into_iter()
-        .find(|it| it["offset"] == offset);
-    let none = || {
-        Failure::Refused(format!(
-            "nothing is parked at offset {offset} of partition {partition}"
-        ))
+    let mut found = Vec::new();
+    let all = partitions_with(client, group).await?;
+    for partition in chosen.map_or(all, |it| vec![it]) {
+        let parked = parked_of(client, group, partition).await?.into_iter();
+        found.extend(
+            parked
+                .filter(|it| it["offset"] == offset)
+                .map(|it| (partition, it)),
+        );
+    }
+    let Some((partition, mut parked)) = found.pop() else {
+        return Err(Failure::Refused(format!(
+            "nothing is parked at offset {offset}"
+        )));
     };
-    let mut parked = parked.ok_or_else(none)?;
+    if !found.is_empty() {
+        return Err(Failure::Usage(format!(
+            "several partitions have an event parked at offset {offset}; give --partition"
+        )));
+    }
+    if parked["lost"] == true {
+        parked["event"] = Value::Null;
+        return output::json(&parked);
+    }
     let request = proto::ReadRequest {
         from_offset: offset,
         max_events: 1,

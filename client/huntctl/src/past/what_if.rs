@@ -29,10 +29,37 @@ pub(crate) async fn what_if(
 ) -> Result<(), Failure> {
     let mut request = request_of(change)?;
     request.at = resolve(client, &request.hunt, at).await?;
+    let skipped = request.outcomes_skip;
     let answer = client.what_if(request).await?;
     match format {
-        Format::Json => output::json(&to_json(&answer)),
-        Format::Table => print(&answer),
+        Format::Json => output::json(&to_json(&answer))?,
+        Format::Table => print(&answer)?,
+    }
+    note_cuts(&answer, format, skipped);
+    Ok(())
+}
+
+/// Says which lists of a what-if were not printed to their end.
+fn note_cuts(answer: &proto::WhatIfResponse, format: Format, skipped: u64) {
+    let next = skipped + answer.outcomes.len() as u64;
+    if next < answer.outcome_count {
+        let total = answer.outcome_count;
+        output::print_message(&format!(
+            "the outcomes stop at {next} of {total}; continue with --skip {next}"
+        ));
+    }
+    let (shown, advice) = match format {
+        Format::Table => (
+            answer.ranks.len().min(RANKS_SHOWN),
+            "-o json has up to 2,000",
+        ),
+        Format::Json => (answer.ranks.len(), "a node sends no more"),
+    };
+    if (shown as u64) < answer.rank_count {
+        output::print_message(&format!(
+            "{shown} of {} changed places; {advice}",
+            answer.rank_count
+        ));
     }
 }
 
@@ -63,6 +90,7 @@ pub(crate) async fn amend(
         if answer.events.is_empty() || answer.events != confirmed {
             if format == Format::Table {
                 print(&answer)?;
+                note_cuts(&answer, format, request.outcomes_skip);
             }
             if answer.events.is_empty() {
                 break answer;

@@ -1,8 +1,11 @@
 //! `huntctl access check`: the faults of an access file, and the rules that decide on a call.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use huntlog_access::{Access, Identity, LOCAL, Scope};
+use huntlog_access::{
+    Access, Allowed, Identity, LOCAL, Permission, Role, Rule, Scope, Scopes, Subject,
+};
 use huntlog_tls::in_utc;
 use serde_json::{Value, json};
 
@@ -21,6 +24,7 @@ const COLUMNS: &[(&str, &str)] = &[
     ("BYTES/S#", "bytes_per_second"),
     ("SUBSCRIPTIONS#", "subscriptions"),
     ("EXPIRES", "expires"),
+    ("TOKENS", "token_prefixes"),
 ];
 
 /// A rule that allows (`Ok`) or denies (`Err`) a call, as text to print after the caller's name.
@@ -29,8 +33,25 @@ type Ruling = Result<String, String>;
 pub(crate) fn run(format: Format, command: AccessCommand) -> Result<(), Failure> {
     let AccessCommand::Check(call) = command;
     let access = Access::read(&call.file).map_err(|error| Failure::Usage(error.to_string()))?;
+    if !access.warnings().is_empty() {
+        return Err(Failure::Usage(access.warnings().join("\n")));
+    }
     let Some(name) = &call.identity else {
-        let identities = Vec::from_iter(access.identities().values().map(|it| identity_json(it)));
+        let mut tokens = BTreeMap::<_, Vec<_>>::new();
+        for (hash, holder) in access.tokens() {
+            tokens
+                .entry(&holder.name)
+                .or_default()
+                .push(hex::encode(hash));
+        }
+        let all = access.identities().values();
+        let administers = |role| [Role::Operator, Role::Admin].contains(role);
+        if !all.clone().flat_map(|it| &it.roles).any(administers) {
+            output::warn(&["no identity has the role `operator` or `admin`, so nobody can administer a node that requires TLS".to_owned()]);
+        }
+        let identities = Vec::from_iter(
+            all.map(|it| identity_json(it, &tokens.remove(&it.name).unwrap_or_default())),
+        );
         if format == Format::Json {
             return output::json(&json!({"hash": access.hash(), "identities": identities}));
         }
@@ -78,21 +99,38 @@ fn judge_call(access: &Access, name: &str, call: &CheckArguments) -> Vec<Ruling>
         true => Ok(format!("expires on {}", in_utc(time))),
         false => Err(format!("expired on {}; change its `expires`", in_utc(time))),
     });
-    let method = call.method.map(|(method, permission)| {
+    // Without a method, both scopes are asked about.
+    let (method, rule) = call
+        .method
+        .unwrap_or(("", Rule(Permission::Connect, Scopes::Both)));
+    let judge_id = |key, scope: &Scope, id: &str, subject| {
+        Ok(
+            match (identity.decide(rule, subject)?, scope.pattern_for(id)) {
+                _ if scope.is_everything() => format!("has no limit on `{key}`"),
+                (Allowed::Covered, Some(pattern)) => {
+                    format!("has `{pattern}` in `{key}`, which matches `{id}`")
+                }
+                _ => format!("is not limited by `{key}` in {method}, which concerns none"),
+            },
+        )
+    };
+    let session = call
+        .session
+        .as_ref()
+        .map(|id| judge_id("sessions", &identity.sessions, id, Subject::Session(id)));
+    let hunt = call
+        .hunt
+        .as_ref()
+        .map(|id| judge_id("hunts", &identity.hunts, id, Subject::Hunt(id)));
+    let method = call.method.map(|_| {
         identity
-            .check_permission(permission)
-            .map(|role| match role {
-                Some(role) => format!("has the role `{}`, which grants {method}", role.name()),
-                None => format!("needs no role for {method}"),
+            .decide(rule, Subject::Method)
+            .map(|allowed| match allowed {
+                Allowed::Role(role) => {
+                    format!("has the role `{}`, which grants {method}", role.name())
+                }
+                _ => format!("needs no role for {method}"),
             })
-    });
-    let session = call.session.as_ref().map(|id| {
-        let checked = identity.check_session(id);
-        checked.map(|()| describe_match("sessions", &identity.sessions, id))
-    });
-    let hunt = call.hunt.as_ref().map(|id| {
-        let checked = identity.check_hunt(id);
-        checked.map(|()| describe_match("hunts", &identity.hunts, id))
     });
     let rights = [method, session, hunt].into_iter().flatten();
     let mut rulings = vec![Ok(standing.to_owned())];
@@ -101,15 +139,10 @@ fn judge_call(access: &Access, name: &str, call: &CheckArguments) -> Vec<Ruling>
     rulings
 }
 
-fn describe_match(key: &str, scope: &Scope, id: &str) -> String {
-    match scope.pattern_for(id).filter(|_| !scope.is_everything()) {
-        Some(pattern) => format!("has `{pattern}` in `{key}`, which matches `{id}`"),
-        None => format!("has no limit on `{key}`"),
-    }
-}
-
-fn identity_json(identity: &Identity) -> Value {
+fn identity_json(identity: &Identity, tokens: &[String]) -> Value {
     json!({
+        "token_sha256": tokens,
+        "token_prefixes": Vec::from_iter(tokens.iter().map(|hash| &hash[..8])),
         "name": identity.name,
         "roles": Vec::from_iter(identity.roles.iter().map(|role| role.name())),
         "hunts": identity.hunts.to_string(),

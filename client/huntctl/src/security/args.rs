@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand};
-use huntlog_access::{METHODS, Permission, TOKEN_PREFIX, check_name};
+use huntlog_access::{METHODS, Rule, TOKEN_PREFIX, check_identity_name, check_name};
 use huntlog_tls::Holder;
 
 use super::authority::CA_DAYS;
+use crate::args::stale;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertCommand {
@@ -69,11 +70,15 @@ pub(crate) struct IssueArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token, and print it once, with its line for the access file.
+    /// Make a token, and print it once.
     New {
         /// The identity that gets the token.
-        #[arg(value_parser = parse_name)]
+        #[arg(value_parser = parse_identity)]
         name: String,
+        /// Add the token's hash to that identity in this access file. Without it, the line for the
+        /// file is printed.
+        #[arg(long, value_name = "FILE")]
+        access: Option<PathBuf>,
         /// Do not print the token, but write it into this new file, which only its owner can read.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
@@ -118,8 +123,8 @@ pub(crate) struct CheckArguments {
     pub identity: Option<String>,
     /// The method, such as Append or EventService/Append.
     #[arg(long, requires = "identity", value_parser = parse_method)]
-    pub method: Option<(&'static str, Permission)>,
-    /// The hunt that the call names.
+    pub method: Option<(&'static str, Rule)>,
+    /// The hunt that the call names, or that its group's filter names; * for a group of all hunts.
     #[arg(long, requires = "identity")]
     pub hunt: Option<String>,
     /// The session that the call names.
@@ -130,6 +135,7 @@ pub(crate) struct CheckArguments {
 #[derive(Debug, Subcommand)]
 pub(crate) enum AuditCommand {
     /// Print the last lines of a node's audit log, oldest first.
+    #[command(arg = stale())]
     Tail {
         /// The node, as host:port; by default the first endpoint.
         #[arg(long)]
@@ -149,6 +155,13 @@ fn parse_name(text: &str) -> Result<String, &'static str> {
         return Err("this looks like a token; give a name");
     }
     check_name(text).map(|()| text.to_owned())
+}
+
+fn parse_identity(text: &str) -> Result<String, &'static str> {
+    match text.starts_with(TOKEN_PREFIX) {
+        true => parse_name(text),
+        false => check_identity_name(text).map(|()| text.to_owned()),
+    }
 }
 
 fn parse_node(text: &str) -> Result<NodeHosts, &'static str> {
@@ -177,7 +190,7 @@ fn parse_holder(text: &str) -> Result<Holder, &'static str> {
 
 /// Finds a method by the end of its name. A name that the peer protocol shares means the
 /// clients' method, which comes later in the table.
-fn parse_method(text: &str) -> Result<(&'static str, Permission), String> {
+fn parse_method(text: &str) -> Result<(&'static str, Rule), String> {
     let wanted = text.trim_start_matches('/').to_ascii_lowercase();
     let found = METHODS.iter().rfind(|(name, _)| {
         let name = name.to_ascii_lowercase();

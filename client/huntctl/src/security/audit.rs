@@ -26,6 +26,11 @@ pub(crate) async fn run(
     let AuditCommand::Tail { node, lines } = command;
     let client = only(&destination.choose_node(node)?, &destination.options)?;
     let answer = client.audit_lines(lines).await?;
+    if answer.lines.len() == lines as usize {
+        output::print_message(&format!(
+            "these are the last {lines} lines; -n shows up to 1,000, and the node's file has all"
+        ));
+    }
     // A crash or a full disk can leave half a line, which is evidence too.
     let mut lines = answer.lines.iter().map(|line| {
         serde_json::from_str(line).map_or_else(

@@ -213,7 +213,10 @@ pub(super) fn issue_certificate(format: Format, arguments: IssueArguments) -> Re
     }
     print_written(&[written])?;
     output::line(&match holder {
-        Holder::Node(id) => format!("Copy both files to node {id}, which needs no restart."),
+        Holder::Node(id) if old.is_some() => {
+            format!("Copy both files to node {id}, which needs no restart.")
+        }
+        Holder::Node(id) => format!("Copy both files, ca.pem and the access file to node {id}."),
         Holder::Client(name) => {
             format!("The nodes' access file needs an identity with name = \"{name}\".")
         }

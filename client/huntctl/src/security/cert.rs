@@ -53,6 +53,7 @@ pub(super) fn certificate_json(certificate: &Certificate) -> Value {
     };
     json!({
         "holder": if certificate.is_ca { "CA".to_owned() } else { certificate.holder_in_words() },
+        "spiffe_id": certificate.spiffe_id,
         "hosts": certificate.hosts,
         "subject": certificate.subject,
         "issuer": certificate.issuer,
@@ -87,6 +88,7 @@ async fn check_node(
             "node": node,
             "chain": chain,
             "identity_known": known,
+            "identity": status.as_ref().ok().map(|it| &it.caller),
             "error": status.as_ref().err().map(ToString::to_string),
         }))?;
     } else {
@@ -94,8 +96,14 @@ async fn check_node(
         output::line(&format!("{node}: the handshake succeeded"))?;
         if let Ok(status) = &status {
             output::line(&format!(
-                "{node}: node {} knows this identity",
-                status.node_id
+                "{node}: node {} knows this identity{}",
+                status.node_id,
+                // Releases before 0.7.0 do not name it.
+                if status.caller.is_empty() {
+                    String::new()
+                } else {
+                    format!(" as `{}`", status.caller)
+                }
             ))?;
         }
     }

@@ -4,13 +4,15 @@
 use std::path::PathBuf;
 
 use huntlog_client::{Client, ClientOptions, Tls, Token};
-use huntlog_tls::{Authorities, Connector, Keys};
+use huntlog_conditions::thresholds::CERTIFICATE_WARNING;
+use huntlog_tls::{Authorities, Chain, Connector, Keys, in_utc};
 use serde::{Deserialize, Serialize};
 
 use super::contexts::find_context;
 use super::token::read_token;
 use crate::exposition::Scraper;
 use crate::failure::Failure;
+use crate::output;
 
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:7650";
 
@@ -100,6 +102,8 @@ pub(crate) struct Destination {
     /// context that was not named explicitly, and that context supplies no CA with which to
     /// authenticate other nodes.
     endpoints_only: bool,
+    /// Whether reads are stale.
+    pub(crate) is_stale: bool,
 }
 
 impl Destination {
@@ -146,15 +150,35 @@ impl Destination {
             options,
             token,
             endpoints_only: false,
+            is_stale: false,
         })
     }
 
     /// Creates a client with connections of its own.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        Ok(Client::connect(
-            &self.context.endpoints,
-            self.options.clone(),
-        )?)
+        let client = Client::connect(&self.context.endpoints, self.options.clone())?;
+        Ok(if self.is_stale {
+            client.stale()
+        } else {
+            client
+        })
+    }
+
+    /// Warns if the caller's certificate is about to expire. Nodes do not: they cannot know whether
+    /// a client has a newer one, or will ever call again.
+    pub(crate) fn warn_of_expiry(&self) {
+        let Some(file) = &self.context.tls_cert else {
+            return;
+        };
+        let (seconds, share) = CERTIFICATE_WARNING;
+        if let Ok(chain) = Chain::read(file)
+            && let first = chain.first_to_expire()
+            && first.ends_within(seconds, share)
+            && first.not_after.elapsed().is_err()
+        {
+            let (file, end) = (file.display(), in_utc(first.not_after));
+            output::warn(&[format!("{file} is valid until {end}; issue a new one")]);
+        }
     }
 
     /// Creates a client of the nodes' admin ports.

@@ -1,26 +1,34 @@
 //! Tokens, for callers that have no certificate.
 
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::io::{Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::path::{Path, PathBuf};
 
-use huntlog_access::{TOKEN_PREFIX, hash_token};
+use huntlog_access::{TOKEN_PREFIX, TokenHash, add_token, hash_token, token_lines};
 use huntlog_client::Token;
 use serde_json::json;
+use tempfile::NamedTempFile;
 
 use super::args::TokenCommand;
 use crate::failure::Failure;
+use crate::input;
 use crate::output::{self, Format};
 
 /// The maximum number of bytes to read from a token file, which could be an endless device.
 const FILE_BYTES_MAX: u64 = 4_096;
 
 pub(crate) fn run(format: Format, command: TokenCommand) -> Result<(), Failure> {
-    let TokenCommand::New { name, out } = command;
+    let TokenCommand::New { name, access, out } = command;
     // rand's default generator is a CSPRNG that the operating system seeds.
     let token = format!("{TOKEN_PREFIX}{}", hex::encode(rand::random::<[u8; 32]>()));
-    let hash = hex::encode(hash_token(&token));
+    let hash = hash_token(&token);
+
+    // The access file changes last, so that it never has the hash of a token that nobody has.
+    let edited = access
+        .as_deref()
+        .map(|path| stage_edit(path, &name, &hash))
+        .transpose()?;
     if let Some(path) = &out {
         let file = File::options()
             .write(true)
@@ -35,28 +43,61 @@ pub(crate) fn run(format: Format, command: TokenCommand) -> Result<(), Failure> 
                 ))
             })?;
     }
+    if let Some((staged, path)) = edited {
+        let context = format!("replacing {}; the token is not valid", path.display());
+        staged
+            .persist(path)
+            .map_err(|failed| Failure::io(context)(failed.error))?;
+    }
+
     let file = out.as_deref().map(Path::to_string_lossy);
     if format == Format::Json {
         let token = file.is_none().then_some(token);
         return output::json(
-            &json!({"name": name, "token": token, "file": file, "token_sha256": hash}),
+            &json!({"name": name, "token": token, "file": file, "token_sha256": hex::encode(hash)}),
         );
     }
     output::lines(&match file {
         Some(file) => format!("# The token is in {file}."),
         None => format!("# The token, which is not shown again:\n{token}"),
     })?;
-    output::lines(&format!(
-        "# In the nodes' access file, under name = \"{name}\":\ntoken_sha256 = [\"{hash}\"]"
-    ))
+    output::lines(&match access {
+        Some(path) => format!(
+            "# {} now gives it to `{name}`. Copy that file to every node.",
+            path.display()
+        ),
+        None => token_lines(&name, &hash),
+    })
+}
+
+/// Writes the access file with the new token beside the old one, with the same owner and mode.
+/// Returns it with the path to rename it to: a node must never read half a file.
+fn stage_edit(
+    path: &Path,
+    name: &str,
+    hash: &TokenHash,
+) -> Result<(NamedTempFile, PathBuf), Failure> {
+    let text = add_token(path, name, hash).map_err(|error| Failure::Usage(error.to_string()))?;
+    let stage = || {
+        let (target, old) = (path.canonicalize()?, path.metadata()?);
+        let mut staged = NamedTempFile::new_in(target.with_file_name("."))?;
+        staged.write_all(text.as_bytes())?;
+        fchown(staged.as_file(), Some(old.uid()), Some(old.gid()))?;
+        staged.as_file().set_permissions(old.permissions())?;
+        staged.as_file().sync_all()?;
+        Ok((staged, target))
+    };
+    stage().map_err(Failure::io(format!("writing a new {}", path.display())))
 }
 
 /// Reads the token in the file at `path`. No error quotes a token.
 pub(super) fn read_token(path: &Path) -> Result<String, Failure> {
-    let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)));
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     let path = path.to_string_lossy();
-    Err(Failure::Usage(match text {
-        Ok(text) => match Token::new(&text) {
+    Err(Failure::Usage(match read.map(|_| input::text(&bytes)) {
+        Ok(Err(fault)) => format!("{path}: {fault}"),
+        Ok(Ok(text)) => match Token::new(text) {
             Ok(_) => return Ok(text.trim().to_owned()),
             Err(_) => format!(
                 "{path}: it has to hold a token and nothing else, as `huntctl token new --out` writes it"

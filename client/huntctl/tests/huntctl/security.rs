@@ -209,3 +209,59 @@ fn a_cluster_spawned_with_tls_needs_none_of_the_users_credentials() {
         "bench connect --connections 20 --spawn 3 --spawn-tls --context gone --token-file gone";
     assert_eq!(Home::new().json(bench)["figures"]["connected"], 20.0);
 }
+
+#[test]
+fn a_token_goes_to_the_identity_that_it_was_made_for() {
+    let home = Home::new();
+    let (file, check) = ("certs/access.toml", "access check certs/access.toml");
+    let fresh = home.read(file);
+    home.write(
+        file,
+        &(fresh.clone() + &home.expect("token new board --out t0", 0, "")),
+    );
+    home.expect(check, 2, "made for `board`, but stands under `admin`");
+    home.expect(
+        "token new admin --access certs/access.toml",
+        2,
+        "made for `board`",
+    );
+
+    let with_board =
+        format!("[[identity]]\nname = 'board' # a screen\nroles = ['public']\n{fresh}");
+    let inline = "identity = [{ name = 'board', roles = [] }, { roles = ['admin'], name = 'z' }]";
+    for text in [
+        &with_board,
+        &format!("\u{feff}{}", with_board.replace('\n', "\r\n")),
+        inline,
+    ] {
+        home.write(file, text);
+        let mode = home.mode(file);
+        home.expect(
+            "token new nobody --access certs/access.toml --out t1",
+            2,
+            "no identity `nobody`",
+        );
+        home.expect(
+            "token new board --access certs/access.toml --out t0",
+            2,
+            "name a new file",
+        );
+        assert!(home.read(file) == *text && !home.0.path().join("t1").exists());
+
+        let made = [(); 2].map(|()| home.json("token new board --access certs/access.toml"));
+        let mut hashes = made.map(|it| it["token_sha256"].as_str().expect("a hash").to_owned());
+        hashes.sort();
+        for identity in home.json(check)["identities"].as_array().expect("a list") {
+            let own = if identity["name"] == "board" {
+                &hashes[..]
+            } else {
+                &[]
+            };
+            assert_eq!(identity["token_sha256"], json!(own));
+        }
+        home.expect(check, 0, &hashes[0][..8]);
+        assert!(home.read(file).starts_with(&text[..20]) && home.mode(file) == mode);
+    }
+    home.write(file, "[[identity]]\nname = 'a'\nroles = []");
+    home.expect(check, 0, "nobody can administer");
+}

@@ -14,6 +14,7 @@ mod v0_3;
 mod v0_4;
 mod v0_5;
 mod v0_6;
+mod v0_7;
 
 use huntlog_client::Reason;
 

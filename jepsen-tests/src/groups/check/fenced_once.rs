@@ -1,5 +1,6 @@
 //! I19, fenced and once: each event's output is in the log exactly once, and none was accepted under
-//! a fence after a higher one was granted. A fence is at least the log index of its grant.
+//! a fence after a higher one was granted. A fence is at least the log index of its grant. Only a
+//! stopping worker finishes a key after its share was granted to another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,9 +40,14 @@ pub(super) fn check(facts: &Facts<'_>, log: &[CommittedEvent], found: &mut Findi
         let place = (committed.partition, offset);
         *outputs.entry(place).or_default() += 1;
         let known = facts.inputs.get(&place).and_then(|key| fences.get(key));
+        let is_retained = || {
+            facts.calls_of(place).any(|it| {
+                it.receipt.fence == fence && facts.is_leaving(it.life, facts.journal.len())
+            })
+        };
         if let Some(higher) = known
             .and_then(|all| all.range(fence + 1..).next())
-            .filter(|higher| **higher < committed.log_index)
+            .filter(|higher| **higher < committed.log_index && !is_retained())
         {
             let index = committed.log_index;
             found.violations.push(format!("I19: the output of {place:?} was accepted at log index {index} under fence {fence}, after fence {higher}"));

@@ -47,7 +47,8 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut Findings) {
                     .insert((life, partition), epoch)
                     .is_some_and(|before| before != epoch)
                     && !facts.is_zombie(life, at)
-                    && !is_leaving(facts, life, at);
+                    // If the answer to its leaving is lost, it joins once more and leaves again.
+                    && !facts.is_leaving(life, at);
                 if is_lost {
                     found.violations.push(format!("I20: worker {life} lost its place in partition {partition} by {} ms, while its lease lasted", time_ns / 1_000_000));
                 }
@@ -55,13 +56,6 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut Findings) {
             _ => {}
         }
     }
-}
-
-/// Whether a worker has asked to leave. If the answer is lost, it joins once more and leaves again.
-fn is_leaving(facts: &Facts<'_>, life: usize, at: usize) -> bool {
-    facts.journal[life..at]
-        .iter()
-        .any(|noted| matches!(noted.note, Note::Leave { life: own } if own == life))
 }
 
 fn find_cause(facts: &Facts<'_>, first: &Call<'_>, again: &Call<'_>) -> Option<&'static str> {

@@ -203,6 +203,13 @@ impl<'a> Facts<'a> {
             || self.is_fenced(life)
     }
 
+    /// Whether `life` was told to leave before the moment `at`.
+    fn is_leaving(&self, life: Life, at: usize) -> bool {
+        self.journal[life..at]
+            .iter()
+            .any(|noted| matches!(noted.note, Note::Leave { life: own } if own == life))
+    }
+
     fn is_fenced(&self, life: Life) -> bool {
         self.journal[life..].iter().any(
             |noted| matches!(noted.note, Note::Stop { life: own, is_fenced: true } if own == life),

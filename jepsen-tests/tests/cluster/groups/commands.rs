@@ -3,14 +3,15 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use huntlog_machine::groups::Key;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use super::{HUNTS, Stage};
+use super::{HUNTS, PATIENCE, Stage};
 use crate::support::{huntctl, wait_for_file};
 
 /// Starts a worker that runs `script` in the cluster's directory.
-fn work(stage: &Stage, script: &str, flags: &str) -> Child {
+pub(super) fn work(stage: &Stage, script: &str, flags: &str) -> Child {
     fs::write(stage.cluster.dir().join("handler"), script).expect("written");
     let mut command = huntctl(&stage.cluster.endpoints());
     command
@@ -61,14 +62,14 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
         );
     }
     let script = r#"case $(cat) in
-        *'"h0"'*) echo '{"hunt":"h0","custom":{"type":"badge"}}'
+        *'"h0"'*) printf '{\n  "hunt": "h0",\n  "custom": {"type": "badge"}\n}\n'
             echo '{"hunt":"nowhere","custom":{"type":"badge"}}'
-            echo "$HUNTLOG_GROUP $HUNTLOG_OFFSET $HUNTLOG_ATTEMPT $((HUNTLOG_FENCE > 0))" > environment;;
+            echo "$HUNTLOG_GROUP $HUNTLOG_PARTITION $HUNTLOG_OFFSET $HUNTLOG_ATTEMPT $((HUNTLOG_FENCE > 0))" > environment;;
         *'"h1"'*) exit 75;;
         *'"h2"'*) echo never >&2; exit 65;;
-        *'"h3"'*) kill -9 $$;;
+        *'"h3"'*) echo connecting >&2; kill -9 $$;;
         *'"h4"'*) printf '%0300d' 7 >&2; exit 1;;
-        *'"h5"'*) trap '' TERM; sleep 600;;
+        *'"h5"'*) echo connecting >&2; trap '' TERM; sleep 600;;
         *'"h6"'*) echo nonsense;;
         *) [ -e rested ] || { : > rested; echo 'it is down' >&2; exit 69; };;
     esac"#;
@@ -76,12 +77,12 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
     stage.reaches(5, |it| it.held_keys.into()).await;
     stage.lags(5).await;
     let keys = stage.order("keys g").await;
-    let tail = format!("{:0200}", 7);
+    let tail = format!("exit status 1: {:085}...{:097}", 0, 7);
     for (place, reason) in [
         "exit status 75",
-        "killed by signal 9",
+        "killed by signal 9: connecting",
         &tail,
-        "it ran longer than 2s",
+        "it ran longer than 2s: connecting",
         "its output is not events",
     ]
     .into_iter()
@@ -94,10 +95,13 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
             "{keys:#}"
         );
     }
-    assert_eq!(stage.order("parked list g").await[0]["reason"], "never");
+    assert_eq!(
+        stage.order("parked list g").await[0]["reason"],
+        "exit status 65: never"
+    );
     assert_eq!(
         fs::read_to_string(stage.cluster.dir().join("environment")).expect("written"),
-        "g 8 1 1\n"
+        "g 0 8 1 1\n"
     );
     assert_eq!(stage.count_effects().await, 1);
     let said = fs::read_to_string(stage.cluster.dir().join("said")).expect("written");
@@ -105,6 +109,156 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
         said.contains("rejected: REJECT_REASON_HUNT_UNKNOWN") && said.contains("it is down"),
         "{said}"
     );
+    assert!(said.contains("working for group g as worker-"), "{said}");
+    assert_eq!(stage.order("get g").await["rejected_effects"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn output_is_read_to_its_end_and_has_failed_if_it_does_not_end() {
+    let stage = Stage::start(1, 1, "--max-deliveries 1").await;
+    stage.append(&["h0", "h1"], "one").await;
+    let script = r#"effect='{"hunt":"h0","custom":{"type":"badge"}}'
+        case $(cat) in
+        *'"h0"'*) (sleep 0.3; echo "$effect") & ;;
+        *) echo "$effect"; sleep 600 & echo $! > pid;;
+    esac"#;
+    let _worker = work(&stage, script, "-j 2 --append");
+    stage.reaches(1, |it| it.held_keys.into()).await;
+    let held = &stage.order("keys g").await[0];
+    assert!(
+        held["hunt"] == "h1" && held["reason"] == "its output was still open 5s after its end",
+        "{held}"
+    );
+    assert_eq!(stage.count_effects().await, 1);
+    wait_for_death(&stage, "pid").await;
+}
+
+/// Waits for the end of the process whose id is in `file`. Nobody may be there to reap an orphan.
+async fn wait_for_death(stage: &Stage, file: &str) {
+    let pid = fs::read_to_string(stage.cluster.dir().join(file)).expect("written");
+    let stat = format!("/proc/{}/stat", pid.trim());
+    let has_ended =
+        async || (!fs::read_to_string(&stat).is_ok_and(|it| !it.contains(") Z "))).then_some(());
+    stage
+        .cluster
+        .wait_for("the command's end", has_ended)
+        .await
+        .expect("killed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_event_that_kills_its_worker_is_parked_alone_and_leaves_no_command_behind() {
+    let stage = Stage::start(1, 4, "--max-deliveries 2 --backoff 1ms --on-exhausted park").await;
+    stage.append(&HUNTS, "one").await;
+    let script = r#"case $(cat) in
+        *'"h0"'*) sleep 600 & echo $! > pid; kill -9 $PPID; wait;;
+        *) sleep 0.1;;
+    esac"#;
+    // The first death may not be counted, if it outruns the announcement of its start.
+    for deaths in 0.. {
+        let mut worker = work(&stage, script, "-j 1 --name w");
+        tokio::select! {
+            _ = worker.wait() => wait_for_death(&stage, "pid").await,
+            () = stage.lags(0) => {
+                assert!((2..=3).contains(&deaths), "{deaths}");
+                break;
+            }
+        }
+    }
+    let parked = stage.order("parked list g").await;
+    assert!(
+        parked[0]["hunt"] == "h0" && parked[0]["attempts"] == 2 && parked[1].is_null(),
+        "{parked}"
+    );
+    // Offsets repeat across partitions, but only one has this one parked.
+    let shown = stage
+        .order(&format!("parked show g {}", parked[0]["offset"]))
+        .await;
+    assert_eq!(shown["hunt"], "h0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopping_worker_gives_up_all_other_keys_and_a_second_signal_costs_no_attempt() {
+    let stage = Stage::start(1, 1, "--lease 5m --max-deliveries 1").await;
+    // This hunt has the share of the running key.
+    let share = |hunt: &str| Key::new(hunt, "").share();
+    let twin = (0..)
+        .map(|it| format!("t{it}"))
+        .find(|it| share(it) == share("h0"));
+    let twin = twin.expect("one in 256");
+    stage.create_hunts(&[&twin]).await;
+    stage.append(&["h0"], "slow").await;
+    let mut stopping = work(&stage, "echo $$ > pid; : > runs; exec sleep 600", "-j 8");
+    wait_for_file(&stage.cluster.dir().join("runs"), &mut stopping).await;
+    signal(&stopping, Signal::TERM);
+    stage
+        .reaches(0, |it| {
+            it.workers.iter().map(|it| u64::from(it.shares)).sum()
+        })
+        .await;
+
+    let mut other = stage.worker("other");
+    stage
+        .append(&[&HUNTS[..], &[&twin]].concat(), "later")
+        .await;
+    for _ in HUNTS {
+        let handler = other.next().await;
+        assert!(
+            handler.seen() == ("later", 1) && handler.delivery.receipt.hunt != "h0",
+            "I18"
+        );
+        handler.done();
+    }
+    signal(&stopping, Signal::TERM);
+    assert_eq!(
+        stopping.wait().await.expect("a child of ours").code(),
+        Some(1)
+    );
+    wait_for_death(&stage, "pid").await;
+    assert_eq!(other.next().await.seen(), ("slow", 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_alone_is_unavailable_is_shown_and_stops_no_other() {
+    let stage = Stage::start(1, 1, "--max-deliveries 1").await;
+    stage.append(&["h0"], "one").await;
+    let script = r#"if grep -q '"h0"'; then echo 'its webhook is down' >&2; exit 69; fi"#;
+    let _worker = work(&stage, script, "-j 2 --name w");
+    stage.reaches(1, |it| it.retrying_keys.into()).await;
+    stage.append(&HUNTS[1..], "two").await;
+    stage.lags(1).await;
+    let key = &stage.order("keys g").await[0];
+    assert_eq!(
+        key["reason"],
+        "unavailable on w: exit status 69: its webhook is down"
+    );
+    assert!(key["attempts"] == 0 && key["held"] == false, "{key}");
+    stage.order("skip g h0").await;
+    stage.lags(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn standard_error_that_nobody_reads_blocks_no_time_limit_and_no_signal() {
+    let stage = Stage::start(1, 1, "--lease 2s --max-deliveries 1").await;
+    stage.append(&HUNTS[..4], "one").await;
+    let mut worker = huntctl(&stage.cluster.endpoints())
+        .args(["group", "work", "g", "-j", "4", "--timeout", "2s", "--exec"])
+        .arg("sh -c 'head -c 100000 /dev/zero >&2; exec sleep 600'")
+        .stderr(std::process::Stdio::piped())
+        .spawn()
+        .expect("huntctl starts");
+    stage.reaches(4, |it| it.held_keys.into()).await;
+    for key in stage.order("keys g").await.as_array().expect("a list") {
+        assert!(
+            key["reason"]
+                .as_str()
+                .is_some_and(|it| it.starts_with("it ran longer")),
+            "{key}"
+        );
+    }
+    signal(&worker, Signal::TERM);
+    let ended = tokio::time::timeout(PATIENCE, worker.wait()).await;
+    assert!(ended.expect("it ends").expect("a child of ours").success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -160,14 +314,7 @@ async fn a_worker_that_stands_still_loses_its_keys_and_its_late_effects_are_refu
     stage.lags(0).await;
 
     signal(&stopped, Signal::CONT);
-    let pid = fs::read_to_string(stage.cluster.dir().join("pid")).expect("written");
-    let pid = Pid::from_raw(pid.trim().parse().expect("a number")).expect("not 0");
-    let is_killed = async || test_kill_process(pid).err();
-    stage
-        .cluster
-        .wait_for("the command's end", is_killed)
-        .await
-        .expect("a lost lease kills it");
+    wait_for_death(&stage, "pid").await;
     stage.reaches(2, |it| it.workers.len() as u64).await;
     signal(&stopped, Signal::TERM);
     assert!(stopped.wait().await.expect("a child of ours").success());

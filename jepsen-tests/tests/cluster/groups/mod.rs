@@ -3,6 +3,7 @@
 mod bad_input;
 mod commands;
 mod failures;
+mod losses;
 pub(crate) mod operating;
 
 use std::time::Duration;
@@ -40,6 +41,13 @@ impl Stage {
         cluster.wait_ready().await.expect("ready");
         let client =
             Client::connect(cluster.endpoints(), ClientOptions::default()).expect("addresses");
+        let stage = Self { cluster, client };
+        stage.create_hunts(&HUNTS).await;
+        stage.order(&format!("create g --player p {policy}")).await;
+        stage
+    }
+
+    async fn create_hunts(&self, hunts: &[&str]) {
         let clue = Clue {
             id: "a".to_owned(),
             answers: vec!["b".to_owned()],
@@ -49,12 +57,8 @@ impl Stage {
             clues: vec![clue],
             ..HuntDefinition::default()
         };
-        let stage = Self { cluster, client };
-        stage
-            .append_events(HUNTS.map(|hunt| event::hunt_created(hunt, definition.clone())))
-            .await;
-        stage.order(&format!("create g --player p {policy}")).await;
-        stage
+        let create = |hunt: &&str| event::hunt_created(hunt, definition.clone());
+        self.append_events(hunts.iter().map(create)).await;
     }
 
     async fn append_events(&self, events: impl IntoIterator<Item = huntlog_client::proto::Event>) {

@@ -160,7 +160,7 @@ async fn a_change_that_fails_in_the_middle_names_its_partitions_and_can_be_repea
         .expect_err("partition 1 refuses")
         .to_string();
     assert!(
-        told.contains("GROUP_EXISTS") && told.contains("done in partitions [0,2], not in [1]"),
+        told.contains("GROUP_EXISTS") && told.contains("done in partitions [0,2], not in [1]. In"),
         "{told}"
     );
     stage.ask("get half").await.refused("partitions [1] differ");
@@ -225,6 +225,19 @@ pub(crate) async fn start_with_gap() -> (Stage, u64) {
     let cluster = Cluster::prepare(1, "[retention]\nmax_age_seconds = 1\n").expect("files");
     let stage = Stage::of(cluster, "").await;
     stage.append(&["h0"], "lost").await;
+    delete_history(&stage).await;
+    let gap = &stage.order("get g").await["partitions"][0]["gap"];
+    let earliest = gap["to_offset"]
+        .as_u64()
+        .filter(|_| gap["from_offset"] == 8);
+    (
+        stage,
+        earliest.expect("the gap is told before a worker comes"),
+    )
+}
+
+/// Appends until retention has deleted the first events.
+pub(super) async fn delete_history(stage: &Stage) {
     loop {
         stage
             .append_events(vec![
@@ -240,14 +253,6 @@ pub(crate) async fn start_with_gap() -> (Stage, u64) {
             break;
         }
     }
-    let gap = &stage.order("get g").await["partitions"][0]["gap"];
-    let earliest = gap["to_offset"]
-        .as_u64()
-        .filter(|_| gap["from_offset"] == 8);
-    (
-        stage,
-        earliest.expect("the gap is told before a worker comes"),
-    )
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -266,4 +271,79 @@ async fn a_group_goes_on_after_deleted_events_and_tells_the_gap() {
                 .into()
         })
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_request_says_that_nothing_changed_and_one_without_a_target_fails() {
+    let stage = Stage::start(1, 2, "--ordering player").await;
+    stage.append(&HUNTS, "one").await;
+    for words in [
+        "create other --beginning",
+        "update g --lease 3s",
+        "pause g",
+        "resume g",
+        "hold g h0 p",
+        "release g h0 p",
+        "delete other",
+    ] {
+        assert_ne!(
+            stage.ask(words).await.done_quietly()["changed"],
+            0,
+            "{words}"
+        );
+        assert_eq!(
+            stage.ask(words).await.done_saying("nothing changed")["changed"],
+            0
+        );
+    }
+    for (words, told) in [
+        ("hold g nosuch p", "no hunt `nosuch`"),
+        ("hold g h0 nosuch", "no player `nosuch`"),
+        ("release g h0 nosuch", "no player `nosuch`"),
+        ("release g --hunt nosuch", "no hunt `nosuch`"),
+        ("release nosuch --all", "GROUP_UNKNOWN"),
+        ("parked replay g --hunt nosuch", "no hunt `nosuch`"),
+        (
+            "parked replay g --offset 99 --partition 0",
+            "beyond the end",
+        ),
+        ("parked replay g --offset 1", "--partition"),
+    ] {
+        stage.ask(words).await.refused(told);
+    }
+
+    for (hunt, reason) in HUNTS.iter().zip(["red", "green"].repeat(4)) {
+        stage
+            .order(&format!("hold g {hunt} p --reason {reason}"))
+            .await;
+    }
+    stage.ask("release g h0").await.done_saying("give --hunt");
+    for (words, changed) in [
+        ("--hunt h0", 1),
+        ("--reason-contains red", 3),
+        ("--all", 4),
+        ("--all", 0),
+    ] {
+        assert_eq!(
+            stage.order(&format!("release g {words}")).await["changed"],
+            changed
+        );
+    }
+
+    stage
+        .ask("create early --hunt nosuch")
+        .await
+        .done_saying("no hunt `nosuch` yet");
+    stage
+        .ask("reset g --to-time 2099-01-01T00:00:00Z")
+        .await
+        .done_saying("in the future");
+    stage
+        .ask("reset g --beginning")
+        .await
+        .done_saying("about 0 before, and 8 now");
+    assert_eq!(
+        stage.order("create one --hunt h1 --from-offset 1").await["changed"],
+        2
+    );
 }

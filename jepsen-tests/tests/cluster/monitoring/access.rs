@@ -59,14 +59,19 @@ async fn a_node_s_certificate_access_file_and_audit_log_go_bad() {
     node.set_env("HUNTLOG_AUDIT__PATH", &audit.join("log").to_string_lossy());
     node.set_env("HUNTLOG_TLS__MODE", "permissive");
     node.set_env("HUNTLOG_SECURITY__INSECURE", "true");
-    secrets.certify_node(&spec, valid_for(10));
-    secrets.certify_node(cluster.node(2).spec(), valid_for(1));
-    write_access(&spec, "");
+    let (now, day) = (
+        std::time::SystemTime::now(),
+        std::time::Duration::from_hours(24),
+    );
+    secrets.certify_node(&spec, now - 80 * day..now + 10 * day);
+    secrets.certify_node(cluster.node(2).spec(), now - 89 * day..now + day);
+    write_access(&spec, &huntlog_access::token_lines("ada", &[0; 32]));
     let ward = Ward::admit(cluster).await;
     ward.finds(Insecure, "node 1 (").await;
     ward.finds(TlsPermissive, "node 1 (").await;
     ward.finds(CertificateExpires, "node1/node.pem").await;
     ward.finds(CertificateExpiresSoon, "node2/node.pem").await;
+    ward.finds(TokenIgnored, "made for `ada`").await;
     ward.finds(AccessDiffers, "differ in ada").await;
 
     // The node detects the bad files by itself, and then cannot write that to its audit log.

@@ -143,7 +143,11 @@ async fn other_machines_need_tls_and_an_identity() {
     let address = cluster.nodes()[0].spec().admin_address();
     secrets.issue("unknown", "client/unknown", valid_for(1));
     // This certificate expires soon, so the node reports a warning that names its file.
-    secrets.certify_node(cluster.nodes()[0].spec(), valid_for(1));
+    let (now, day) = (
+        std::time::SystemTime::now(),
+        std::time::Duration::from_hours(24),
+    );
+    secrets.certify_node(cluster.nodes()[0].spec(), now - 89 * day..now + day);
     cluster.start_all().expect("started");
     cluster.wait_ready().await.expect("ready");
     let ask = async |path: &str, name: Option<&str>, token: Option<&str>| {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tonic::Code;
 use tonic_types::StatusExt as _;
 
-use super::callers::{Callers, assert_refusal, call_method, running_hunt};
+use super::callers::{Callers, SOLUTION, assert_refusal, call_method, positions, running_hunt};
 
 /// The administrative methods that can change something.
 const CHANGING: [&str; 10] = [
@@ -167,6 +167,49 @@ async fn an_unwritable_log_stops_administration_and_nothing_else() {
     callers.await_condition(1, "audit_unavailable", false).await;
     let first = &callers.audit_lines(1).await[0];
     assert_eq!(first["event"], "resumed");
-    assert_eq!(first["dropped"], 2 * CHANGING.len());
+    // Two lines for each call, and one for the organiser's events.
+    assert_eq!(first["dropped"], 2 * CHANGING.len() + 1);
     root.take_snapshot().await.expect("taken");
+}
+
+#[tokio::test]
+async fn an_organisers_event_is_recorded_under_its_callers_name_without_any_answer() {
+    let callers = Callers::start(2, &[("judge-7", "roles = ['producer']\nlifecycle = true")]).await;
+    callers.append_events(running_hunt("h")).await;
+    let judge = callers.client(callers.follower, "judge-7");
+    let adjusted = v1::event::Kind::PointsAdjusted(v1::PointsAdjusted {
+        delta: 500,
+        ..Default::default()
+    });
+    let producer = judge.session("s").await.expect("opened");
+    for events in [
+        positions("h", 1),
+        vec![huntlog_client::event::of_kind("h", "ann", adjusted); 100],
+    ] {
+        producer
+            .append_batch(events)
+            .await
+            .expect("room")
+            .await
+            .expect("appended");
+    }
+    for node in [callers.follower, callers.leader] {
+        let mut lines = callers.audit_lines(node).await;
+        assert!(!format!("{lines:?}").contains(SOLUTION));
+        lines.retain(|line| line["identity"] == "judge-7");
+        let [line] = &lines[..] else {
+            panic!("{lines:#?}")
+        };
+        let events = line["arguments"].as_str().expect("a text");
+        assert!(
+            events.starts_with(
+                r#"session="s" sequence=2; hunt="h" player="ann" PointsAdjusted { delta: 500"#
+            ),
+            "{line}"
+        );
+        assert!(
+            line["event"] == "append" && events.ends_with(" more"),
+            "{line}"
+        );
+    }
 }

@@ -2,22 +2,23 @@
 
 use std::fs;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
 use huntlog_client::proto::{AddMemberRequest, NodeAddress};
 use huntlog_client::{Client, ClientOptions, Tls, Token};
 use huntlog_jepsen::{Cluster, NodeProcess, NodeSpec, Secrets};
 use huntlog_tls::Chain;
-use huntlog_tls::issue::valid_for;
+use huntlog_tls::issue::{Authority, valid_for};
 use huntlog_tls::rustls::version::{TLS12, TLS13};
 use huntlog_tls::rustls::{ClientConfig, HandshakeKind, RootCertStore};
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::connections::{any_port_config, reader_with_token, shake_hands};
 use super::{client_at, secure_cluster};
 use crate::failover::open_hunt;
 use crate::members::start_waiting;
-use crate::support::{end_offset, huntctl};
+use crate::support::{end_offset, huntctl, succeed};
 
 async fn library_says(cluster: &Cluster, tls: Option<Tls>, token: Option<&str>, words: &str) {
     let token = token.map(|token| Token::new(token).expect("a token"));
@@ -97,6 +98,70 @@ async fn no_session_is_resumed() {
             assert_eq!(kind, Some(HandshakeKind::Full), "{version:?}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_caller_that_goes_away_is_no_refusal() {
+    let (cluster, secrets) = secure_cluster(1, "").await;
+    let address = &cluster.endpoints()[0];
+    for (sent, refusals) in [
+        (&b"\x16\x03\x01\x02\x00\x01"[..], 0),
+        (b"\x16\x03\x01\x00\x04\x63\0\0\0", 1),
+    ] {
+        let mut stream = tokio::net::TcpStream::connect(address)
+            .await
+            .expect("it listens");
+        stream.write_all(sent).await.expect("sent");
+        stream.shutdown().await.expect("closed");
+        let _ = stream.read_to_end(&mut Vec::new()).await;
+        let lines = super::audit_lines(address, &secrets).await;
+        let refused = lines.iter().filter(|line| line["event"] == "refused");
+        assert_eq!(refused.count(), refusals, "{lines:#?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_certificate_or_a_ca_that_is_in_use_and_near_its_end_is_warned_of() {
+    let (now, hour) = (SystemTime::now(), Duration::from_hours(1));
+    let mut cluster = Cluster::prepare(1, "").expect("prepared");
+    let secrets = cluster.secure("");
+    let spec = cluster.nodes()[0].spec().clone();
+    secrets.certify_node(&spec, now..now + 24 * hour);
+    let (clients, issued) = Authority::generate(now - 100 * hour..now + hour).expect("a CA");
+    issued.write(&secrets.file(""), "clients").expect("written");
+    let holder = "client/root".parse().expect("a holder");
+    let own = clients
+        .issue(&holder, &[""; 0], now - 9 * hour..now + hour)
+        .expect("issued");
+    own.write(&secrets.file(""), "other").expect("written");
+    let bundle = ["ca.pem", "clients.pem"].map(|it| fs::read(secrets.file(it)).expect("read"));
+    fs::write(spec.dir.join("ca.pem"), bundle.concat()).expect("written");
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+
+    let root = client_at(&spec.client_address(), &secrets, "root");
+    let warning = async || {
+        let conditions = root.diagnostics().await.expect("answered").conditions;
+        conditions
+            .into_iter()
+            .find(|it| it.code.starts_with("certificate_"))
+    };
+    assert_eq!(warning().await, None);
+    let mut command = huntctl(&cluster.endpoints());
+    command
+        .args(secrets.flags("other"))
+        .args(["member", "list"]);
+    let said = succeed(command).await.stderr;
+    assert!(String::from_utf8_lossy(&said).contains("other.pem is valid until"));
+    let warned = cluster
+        .wait_for("a warning", warning)
+        .await
+        .expect("warned");
+    assert!(
+        warned.code == "certificate_expires_soon"
+            && warned.message.contains("ca.pem is valid until"),
+        "{warned:?}"
+    );
 }
 
 fn as_member(node_id: u64, spec: &NodeSpec) -> NodeAddress {

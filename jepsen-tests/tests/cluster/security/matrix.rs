@@ -23,7 +23,7 @@ use PeerPort::{Members, Nodes, Nothing};
 
 /// The callers to whom the peer port serves a method.
 #[derive(Clone, Copy)]
-enum PeerPort {
+pub(super) enum PeerPort {
     Nothing,
     /// Only members. The method is a forwarded client request, or an adoption.
     Members,
@@ -32,27 +32,30 @@ enum PeerPort {
 }
 
 const EVERYONE: &[&str] = &[
-    "roleless", "producer", "reader", "public", "operator", "admin",
+    "roleless", "producer", "reader", "public", "operator", "admin", "worker", "judge",
 ];
+const PRODUCERS: &[&str] = &["producer", "worker"];
+const READERS: &[&str] = &["reader", "worker", "judge"];
+const WATCHERS: &[&str] = &["reader", "worker", "judge", "public"];
 
 /// Each method, with its callers on the client port and on the peer port.
 #[rustfmt::skip]
-const TABLE: &[(&str, &[&str], PeerPort)] = &[
+pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("grpc.health.v1.Health/Check", EVERYONE, Nothing),
     ("grpc.health.v1.Health/Watch", EVERYONE, Nothing),
     ("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", EVERYONE, Nothing),
     ("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", EVERYONE, Nothing),
-    ("huntlog.v1.EventService/OpenSession", &["producer"], Members),
-    ("huntlog.v1.EventService/Append", &["producer"], Members),
-    ("huntlog.v1.EventService/AppendStream", &["producer"], Members),
-    ("huntlog.v1.EventService/Read", &["reader"], Members),
-    ("huntlog.v1.EventService/Subscribe", &["reader", "public"], Members),
-    ("huntlog.v1.HuntService/GetHunt", &["reader", "public"], Members),
-    ("huntlog.v1.HuntService/GetScoreboard", &["reader", "public"], Members),
-    ("huntlog.v1.HuntService/ListHunts", &["reader"], Members),
-    ("huntlog.v1.HuntService/GetPlayer", &["reader"], Members),
-    ("huntlog.v1.HuntService/GetScoreboardHistory", &["reader"], Members),
-    ("huntlog.v1.HuntService/WhatIf", &["reader"], Members),
+    ("huntlog.v1.EventService/OpenSession", PRODUCERS, Members),
+    ("huntlog.v1.EventService/Append", PRODUCERS, Members),
+    ("huntlog.v1.EventService/AppendStream", PRODUCERS, Members),
+    ("huntlog.v1.EventService/Read", READERS, Members),
+    ("huntlog.v1.EventService/Subscribe", WATCHERS, Members),
+    ("huntlog.v1.HuntService/GetHunt", WATCHERS, Members),
+    ("huntlog.v1.HuntService/GetScoreboard", WATCHERS, Members),
+    ("huntlog.v1.HuntService/ListHunts", READERS, Members),
+    ("huntlog.v1.HuntService/GetPlayer", READERS, Members),
+    ("huntlog.v1.HuntService/GetScoreboardHistory", READERS, Members),
+    ("huntlog.v1.HuntService/WhatIf", &["judge"], Members),
     ("huntlog.v1.HuntService/LocateHunt", EVERYONE, Members),
     ("huntlog.v1.GroupService/CreateGroup", &["operator"], Members),
     ("huntlog.v1.GroupService/UpdateGroup", &["operator"], Members),
@@ -62,7 +65,7 @@ const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.GroupService/ListGroups", &["operator"], Members),
     ("huntlog.v1.GroupService/ListKeys", &["operator"], Members),
     ("huntlog.v1.GroupService/ListParked", &["operator"], Members),
-    ("huntlog.v1.GroupService/Work", &["producer"], Members),
+    ("huntlog.v1.GroupService/Work", &["worker"], Members),
     ("huntlog.v1.AdminService/WatchCluster", EVERYONE, Members),
     ("huntlog.v1.AdminService/GetStatus", EVERYONE, Members),
     ("huntlog.v1.AdminService/ListMembers", EVERYONE, Members),
@@ -91,6 +94,7 @@ const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.peer.v1.PeerService/ReadIndex", &[], Nodes),
     ("huntlog.peer.v1.PeerService/CompareDigest", &[], Nodes),
     ("huntlog.peer.v1.PeerService/CompareAccess", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/CompareLog", &[], Nodes),
     ("huntlog.peer.v1.PeerService/Hello", &[], Nodes),
     ("huntlog.peer.v1.PeerService/Adopt", &[], Members),
 ];
@@ -102,6 +106,8 @@ const IDENTITIES: &[(&str, &str)] = &[
     ("public", "roles = ['public']"),
     ("operator", "roles = ['operator']"),
     ("admin", "roles = ['admin']"),
+    ("worker", "roles = ['producer', 'reader']"),
+    ("judge", "roles = ['reader']\nanswers = true"),
     (
         "former",
         "roles = ['admin']\nexpires = 2020-01-01T00:00:00Z",
@@ -259,7 +265,7 @@ fn vote_of(node_id: u64, term: u64) -> Option<peer::BallotVote> {
 
 /// Calls `method` with a request that changes nothing. A peer's request names `node_id` as its
 /// sender, and carries `vote` if there is one.
-async fn probe_method(
+pub(super) async fn probe_method(
     channel: &Channel,
     method: &str,
     headers: Headers<'_>,
@@ -528,6 +534,55 @@ async fn a_node_that_was_never_a_member_cannot_lead_even_where_the_leader_is_dea
         assert_refusal(&refusal, Code::Unavailable, "WRONG_NODE", &[]);
         callers.cluster.node(leader).kill().await.expect("killed");
     }
+}
+
+#[tokio::test]
+async fn a_node_without_a_leader_audits_the_non_member_that_it_follows() {
+    let mut callers = Callers::start(2, &[]).await;
+    let (leader, to) = (callers.leader, callers.follower);
+    let receiver = callers.client(to, "root").status().await.expect("a status");
+    callers.cluster.node(leader).kill().await.expect("killed");
+    let heartbeat = peer::AppendEntriesRequest {
+        header: Some(peer::Header {
+            protocol_version: 1,
+            cluster_id: receiver.cluster_id,
+            from_node_id: 9,
+            from_node_uuid: "spare".to_owned(),
+            to_node_id: to,
+            to_node_uuid: receiver.node_uuid,
+            feature_level_max: receiver.feature_level_max,
+        }),
+        vote: vote_of(9, 100),
+        ..Default::default()
+    };
+    let channel = peer_channel(&callers, 9, to).await;
+    let is_taken = async || {
+        PeerServiceClient::new(channel.clone())
+            .append_entries(heartbeat.clone())
+            .await
+            .ok()
+    };
+    callers
+        .cluster
+        .wait_for("the lost leader", is_taken)
+        .await
+        .expect("taken");
+    let hello = probe_method(&channel, "huntlog.peer.v1.PeerService/Hello", &[], 9, None);
+    hello.await.expect("answered");
+
+    let mut lines = callers.audit_lines(to).await;
+    lines.retain(|line| line["event"] == "outsider" && line["identity"] == "node/9");
+    let methods = lines
+        .iter()
+        .filter_map(|line| line["method"].as_str()?.rsplit('/').next());
+    assert_eq!(Vec::from_iter(methods), ["AppendEntries", "Hello"]);
+    assert!(
+        callers
+            .cluster
+            .node(to)
+            .log()
+            .contains("not a known member leads")
+    );
 }
 
 #[tokio::test]

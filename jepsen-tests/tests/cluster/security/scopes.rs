@@ -278,6 +278,31 @@ async fn nodes_with_different_files_warn_and_each_enforces_its_own() {
 }
 
 #[tokio::test]
+async fn a_leader_refuses_a_caller_that_only_another_node_knows() {
+    let callers = two_hunts(2).await;
+    let game = callers.client(callers.follower, "game");
+    let producer = game.session("game/1").await.expect("opened");
+    let append = async || producer.append_batch(positions("a-1", 1)).await?.await;
+    append().await.expect("known to both");
+    write_access(callers.spec(callers.leader), "");
+    let leader = callers.client(callers.leader, "root");
+    leader.reload_node().await.expect("reloaded");
+
+    let on_open_stream = append().await.expect_err("withdrawn").to_string();
+    let on_new_call = game
+        .session("game/2")
+        .await
+        .expect_err("withdrawn")
+        .to_string();
+    for told in [on_open_stream, on_new_call] {
+        assert!(
+            told.contains("`game` is unknown to the node that serves"),
+            "{told}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_worker_needs_its_session_the_right_to_read_and_all_hunts_of_its_group() {
     let worker = (
         "worker",

@@ -174,7 +174,9 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         ),
         Insecure | TlsPermissive => ("1h", &reported),
         // The delay allows for files being replaced one by one, and node by node.
-        CertificateReloadFailed | AccessReloadFailed | AccessDiffers => ("5m", &reported),
+        CertificateReloadFailed | AccessReloadFailed | TokenIgnored | AccessDiffers => {
+            ("5m", &reported)
+        }
         CertificateExpires | CertificateExpiresSoon | AuditUnavailable => ("1m", &reported),
         // The rate windows are shorter than the `for` durations, so a single burst does not fire.
         HandshakesRefused => (

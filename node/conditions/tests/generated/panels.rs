@@ -90,7 +90,7 @@ const CLUSTER: &[PanelRow] = &[
     ("Certificates and access", &[
         graph("Validity left", "s", "{{instance}} {{which}}",
             "huntlog_tls_certificate_not_after_seconds{@} - time()")
-            .below(CERTIFICATE_WARNING_SECONDS).runbook(CertificateExpires),
+            .runbook(CertificateExpires),
         graph("Handshakes by result", "cps", "{{result}}",
             "sum by (result) (rate(huntlog_tls_handshakes_total{@}[~]))")
             .runbook(HandshakesRefused),
@@ -254,6 +254,10 @@ const HUNTS: &[PanelRow] = &[
             "sum by (group) (rate(huntlog_group_deliveries_done_total{@}[~]))"),
         graph("Deliveries failed", "cps", "{{group}}",
             "sum by (group) (rate(huntlog_group_deliveries_failed_total{@}[~]))"),
+        graph("Effects rejected", "cps", "{{group}}",
+            "sum by (group) (rate(huntlog_group_effects_rejected_total{@}[~]))"),
+        graph("Offsets lost", "short", "{{group}}", "sum by (group) (huntlog_group_gap_offsets{@})")
+            .above(1.0).runbook(GroupGap),
         graph("Workers", "short", "{{group}}", "max by (group) (huntlog_group_workers{@})"),
         graph("Leases ended", "cps", "{{group}}",
             "sum by (group) (rate(huntlog_group_leases_ended_total{@}[~]))"),

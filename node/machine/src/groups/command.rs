@@ -6,9 +6,9 @@
 //! ack           = group:str worker:str key:str first-offset further-offsets fence replay:flag
 //! ```
 
-use super::{Key, Parked, Policy};
+use super::{Key, OnRejected, Policy};
 use crate::codec::{DecodeError, Put, Reader};
-use crate::level::RELEASE_0_5;
+use crate::level::{RELEASE_0_5, RELEASE_0_7};
 
 /// A command that changes one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,12 +23,25 @@ impl GroupCommand {
     /// Returns the lowest feature level at which a log may hold the command.
     #[must_use]
     pub fn level(&self) -> u32 {
-        let (GroupChange::Create { policy, .. } | GroupChange::Update(policy)) = &self.change
-        else {
-            return RELEASE_0_5;
+        match &self.change {
+            GroupChange::Create { policy, .. } | GroupChange::Update(policy) => policy.level(),
+            GroupChange::Control { control, .. } => control.level(),
+            GroupChange::Settle(settle) => settle.level(),
+            GroupChange::Delete => RELEASE_0_5,
+        }
+    }
+}
+
+impl Policy {
+    /// Returns the lowest feature level at which a group can have these settings.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        let least = match self.on_rejected {
+            OnRejected::Done => RELEASE_0_5,
+            OnRejected::Retry | OnRejected::Park => RELEASE_0_7,
         };
-        let kinds = policy.filter.types.iter();
-        kinds.map(|kind| kind.level()).fold(RELEASE_0_5, u32::max)
+        let kinds = self.filter.types.iter();
+        kinds.map(|kind| kind.level()).fold(least, u32::max)
     }
 }
 
@@ -76,9 +89,14 @@ pub enum Control {
     Replay(Selection),
     /// Forgets parked events.
     Discard(Selection),
+    /// Releases held keys, as `Release` does.
+    ReleaseHeld(Selection),
+    /// Gives up every event below this offset, the earliest that any node keeps, and forgets all
+    /// gaps.
+    AcknowledgeLoss(u64),
 }
 
-/// A choice of parked events. An empty field matches all.
+/// A choice of parked events or of held keys. An empty field matches all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Selection {
     /// The events' offsets.
@@ -92,12 +110,18 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Returns whether the event parked at `offset` matches, whatever the limit.
-    #[must_use]
-    pub fn matches(&self, offset: u64, parked: &Parked) -> bool {
+    /// Returns whether the event of `key` at `offset` matches, whatever the limit.
+    pub(super) fn matches(&self, offset: u64, key: &Key, reason: &str) -> bool {
         (self.offsets.is_empty() || self.offsets.contains(&offset))
-            && (self.hunt.is_empty() || parked.key.ids().0 == self.hunt)
-            && parked.reason.contains(&self.reason)
+            && (self.hunt.is_empty() || key.ids().0 == self.hunt)
+            && reason.contains(&self.reason)
+    }
+
+    pub(super) fn count_max(&self) -> usize {
+        match self.limit {
+            0 => usize::MAX,
+            limit => limit as usize,
+        }
     }
 }
 
@@ -124,6 +148,17 @@ pub struct Settle {
     pub left: Vec<String>,
     /// The workers that have joined, each with the hash of its nonce.
     pub joined: Vec<(String, u64)>,
+    /// A worker that has begun to stop, or has finished a further key since.
+    pub stopping: Option<Stopping>,
+}
+
+/// A worker that starts no further handler. It gives up all keys but these.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stopping {
+    /// The worker's name.
+    pub worker: String,
+    /// The keys whose handlers still run.
+    pub running: Vec<Key>,
 }
 
 /// The progress of one key.
@@ -140,8 +175,8 @@ pub struct KeyProgress {
 /// A failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// The attempt's number, from 1. Only the next number is counted, so a failure can be
-    /// reported twice.
+    /// The attempt's number, from 1, or [`Self::UNCOUNTED`]. Only the next number is counted, so a
+    /// failure can be reported twice.
     pub attempt: u32,
     /// Whether the handler wants the event parked at once.
     pub park: bool,
@@ -149,6 +184,11 @@ pub struct Failure {
     pub delay_ms: Option<u64>,
     /// The cause, for operators.
     pub reason: String,
+}
+
+impl Failure {
+    /// The number of an attempt that found its handler unavailable. The key only waits.
+    pub const UNCOUNTED: u32 = 0;
 }
 
 /// The result of a parked event's replay.
@@ -238,6 +278,15 @@ impl GroupCommand {
 }
 
 impl Control {
+    /// Returns the lowest feature level that has this control.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::ReleaseHeld(_) | Self::AcknowledgeLoss(_) => RELEASE_0_7,
+            _ => RELEASE_0_5,
+        }
+    }
+
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Pause(reason) => {
@@ -271,6 +320,14 @@ impl Control {
                 out.put_u8(8);
                 selection.put(out);
             }
+            Self::ReleaseHeld(selection) => {
+                out.put_u8(9);
+                selection.put(out);
+            }
+            Self::AcknowledgeLoss(earliest) => {
+                out.put_u8(10);
+                out.put_varint(*earliest);
+            }
         }
     }
 
@@ -285,6 +342,8 @@ impl Control {
             6 => Self::Skip(Key::read(reader)?, reader.varint(what)?),
             7 => Self::Replay(Selection::read(reader)?),
             8 => Self::Discard(Selection::read(reader)?),
+            9 => Self::ReleaseHeld(Selection::read(reader)?),
+            10 => Self::AcknowledgeLoss(reader.varint(what)?),
             tag => return unknown(what, tag),
         })
     }
@@ -310,6 +369,21 @@ impl Selection {
 }
 
 impl Settle {
+    /// Whether the report can change who owns a key.
+    #[must_use]
+    pub fn moves_shares(&self) -> bool {
+        !(self.drained.is_empty() && self.left.is_empty() && self.joined.is_empty())
+            || self.stopping.is_some()
+    }
+
+    fn level(&self) -> u32 {
+        let mut failures = self.keys.iter().filter_map(|it| it.failure.as_ref());
+        match self.stopping.is_some() || failures.any(|it| it.attempt == Failure::UNCOUNTED) {
+            true => RELEASE_0_7,
+            false => RELEASE_0_5,
+        }
+    }
+
     fn put(&self, out: &mut Vec<u8>) {
         out.put_varint(self.term);
         out.put_varint(self.version);
@@ -331,6 +405,11 @@ impl Settle {
             out.put_str(name);
             out.put_varint(*nonce);
         });
+        // Below feature level 7 the command ends here.
+        if let Some(stopping) = &self.stopping {
+            out.put_str(&stopping.worker);
+            out.put_list(&stopping.running, |out, key| key.put(out));
+        }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -360,6 +439,13 @@ impl Settle {
             joined: reader.list(what, |reader| {
                 Ok((reader.string(what)?, reader.varint(what)?))
             })?,
+            stopping: match reader.is_empty() {
+                true => None,
+                false => Some(Stopping {
+                    worker: reader.string(what)?,
+                    running: reader.list(what, Key::read)?,
+                }),
+            },
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The decisions about groups: applying their commands, and the acknowledgements in batches.
+//! The decisions about groups: applying their commands.
 
 use std::sync::Arc;
 
@@ -7,9 +7,10 @@ use imbl::OrdMap;
 use thiserror::Error;
 
 use super::{
-    Ack, ConsumerGroup, Control, Failure, Gap, GroupChange, GroupCommand, Groups, Key, KeyProgress,
+    ConsumerGroup, Control, Failure, Gap, GroupChange, GroupCommand, Groups, Key, KeyProgress,
     KeyState, OnExhausted, Parked, Policy, Replayed, Selection, Settle, Worker,
 };
+use crate::level::RELEASE_0_7;
 use crate::{Limits, LogId};
 
 /// The reason why a command did not change its group.
@@ -39,39 +40,10 @@ pub enum GroupRefusal {
     Outdated = 7,
 }
 
-/// The reason why an acknowledgement or a settlement is void.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[repr(u8)]
-pub enum Stale {
-    /// The partition has no such group.
-    #[error("there is no such group")]
-    GroupUnknown = 1,
-    /// The key's share has been granted again since the delivery.
-    #[error("its share has been granted again, or the group was reset")]
-    Fenced = 2,
-    /// The event has been settled already.
-    #[error("it is settled already")]
-    Done = 3,
-    /// The group has made no such delivery.
-    #[error("the group has made no such delivery")]
-    NotDelivered = 4,
-}
-
-impl Stale {
-    pub(crate) fn from_number(number: u8) -> Option<Self> {
-        let all = [
-            Self::GroupUnknown,
-            Self::Fenced,
-            Self::Done,
-            Self::NotDelivered,
-        ];
-        all.into_iter().find(|why| *why as u8 == number)
-    }
-}
-
 /// The circumstances of one command, and what the digest will cover of its consequences.
 pub(crate) struct Decision<'a> {
     pub(crate) log_id: LogId,
+    pub(crate) level: u32,
     pub(crate) time_ms: u64,
     pub(crate) end_offset: u64,
     pub(crate) limits: &'a Limits,
@@ -102,7 +74,7 @@ impl Groups {
         Ok(changed)
     }
 
-    fn group_mut(&mut self, name: &str) -> Result<&mut ConsumerGroup, GroupRefusal> {
+    pub(super) fn group_mut(&mut self, name: &str) -> Result<&mut ConsumerGroup, GroupRefusal> {
         let group = self.by_name.get_mut(name).ok_or(GroupRefusal::Unknown)?;
         Ok(Arc::make_mut(group))
     }
@@ -131,6 +103,8 @@ impl Groups {
             paused: None,
             floor: decision.offset_or_end(start)?,
             gap: None,
+            earlier_gap_offsets: 0,
+            rejected_effects: 0,
             shares: Arc::default(),
             keys: OrdMap::new(),
             parked: OrdMap::new(),
@@ -138,51 +112,6 @@ impl Groups {
         };
         self.by_name.insert(name.into(), Arc::new(group));
         Ok(1)
-    }
-
-    /// Checks that an acknowledgement is the first of its events, under the current fence (I19).
-    pub(crate) fn check_ack(
-        &self,
-        ack: &Ack,
-        end_offset: u64,
-        limits: &Limits,
-    ) -> Result<(), Stale> {
-        let group = self.by_name.get(ack.group.as_str());
-        let group = group.ok_or(Stale::GroupUnknown)?;
-        let share = &group.shares.list[ack.key.share()];
-        let mut fence = ack.fence;
-        planted::fence_not_checked(&mut fence, share.fence);
-        if fence < share.fence {
-            return Err(Stale::Fenced);
-        }
-        let is_full = group.keys.len() >= limits.group_keys_hard_max();
-        let is_possible = fence == share.fence
-            && share.owner.as_deref() == Some(&ack.worker)
-            && (ack.first_offset..end_offset).contains(&ack.last_offset)
-            && (!is_full || group.keys.contains_key(&ack.key));
-        let is_open = match ack.replay {
-            true => group
-                .parked_at(ack.last_offset)
-                .is_some_and(|parked| parked.replaying && parked.key == ack.key),
-            false => ack.first_offset >= group.next_offset(&ack.key),
-        };
-        match (is_possible, is_open) {
-            (false, _) => Err(Stale::NotDelivered),
-            (true, false) => Err(Stale::Done),
-            (true, true) => Ok(()),
-        }
-    }
-
-    /// Applies an acknowledgement that [`Self::check_ack`] has passed.
-    pub(crate) fn apply_ack(&mut self, ack: Ack) {
-        let Ok(group) = self.group_mut(&ack.group) else {
-            return;
-        };
-        if ack.replay {
-            group.parked.remove(&ack.last_offset);
-        } else {
-            group.listed(ack.key).advance(ack.last_offset + 1);
-        }
     }
 }
 
@@ -197,7 +126,7 @@ impl Decision<'_> {
 
 impl KeyState {
     /// Settles the events below `offset`. Attempts belong to one event, so they are forgotten.
-    fn advance(&mut self, offset: u64) {
+    pub(super) fn advance(&mut self, offset: u64) {
         if offset > self.next_offset {
             (self.next_offset, self.attempts, self.retry_at_ms) = (offset, 0, 0);
             self.reason.take_if(|_| !self.held);
@@ -214,7 +143,7 @@ impl KeyState {
 
 impl ConsumerGroup {
     /// Returns a key's state, and lists the key if it is not listed yet.
-    fn listed(&mut self, key: Key) -> &mut KeyState {
+    pub(super) fn listed(&mut self, key: Key) -> &mut KeyState {
         let next_offset = self.floor;
         self.keys.entry(key).or_insert_with(|| KeyState {
             next_offset,
@@ -286,6 +215,15 @@ impl ConsumerGroup {
                 }
                 offsets.len() as u64
             }
+            Control::ReleaseHeld(selection) => self.release_held(&selection, decision),
+            Control::AcknowledgeLoss(earliest) => {
+                self.pass_gap(decision.offset_or_end(Some(earliest))?, decision);
+                let (before, kept) = (self.parked.len(), self.parked_from(earliest));
+                self.parked = kept.map(|(offset, it)| (offset, it.clone())).collect();
+                let lost = self.lost_offsets() + (before - self.parked.len()) as u64;
+                (self.gap, self.earlier_gap_offsets) = (None, 0);
+                lost
+            }
         };
         self.last_request = request;
         self.raise_version(decision);
@@ -311,15 +249,24 @@ impl ConsumerGroup {
         Ok((*state != before).into())
     }
 
+    fn release_held(&mut self, selection: &Selection, decision: &mut Decision<'_>) -> u64 {
+        let held = self.keys(None).filter(|(key, state)| {
+            let reason = state.reason.as_deref().unwrap_or_default();
+            state.held && selection.matches(state.next_offset, key, reason)
+        });
+        let keys = Vec::from_iter(held.take(selection.count_max()).map(|(key, _)| key.clone()));
+        for key in &keys {
+            self.keys[key].release();
+            key.put(&mut decision.changed);
+        }
+        keys.len() as u64
+    }
+
     fn select(&self, selection: &Selection, is_wanted: impl Fn(&Parked) -> bool) -> Vec<u64> {
-        let limit = match selection.limit {
-            0 => usize::MAX,
-            limit => limit as usize,
-        };
         self.parked_from(0)
-            .filter(|(offset, parked)| is_wanted(parked) && selection.matches(*offset, parked))
+            .filter(|(offset, it)| is_wanted(it) && selection.matches(*offset, &it.key, &it.reason))
             .map(|(offset, _)| offset)
-            .take(limit)
+            .take(selection.count_max())
             .collect()
     }
 
@@ -330,7 +277,7 @@ impl ConsumerGroup {
         let floor = decision.offset_or_end(Some(settle.floor))?.max(self.floor);
 
         // Progress comes first, so that a share's next owner goes on where the last one stopped.
-        let changed = settle.keys.len() as u64;
+        let (changed, moves_shares) = (settle.keys.len() as u64, settle.moves_shares());
         for progress in settle.keys {
             self.settle_key(progress, floor, decision);
         }
@@ -339,11 +286,11 @@ impl ConsumerGroup {
             self.end_replay(replayed, decision);
         }
         if let Some(earliest) = settle.earliest {
-            self.pass_gap(earliest.min(decision.end_offset), decision.time_ms);
+            self.pass_gap(earliest.min(decision.end_offset), decision);
         }
 
         // Ownership.
-        if !(settle.drained.is_empty() && settle.left.is_empty() && settle.joined.is_empty()) {
+        if moves_shares {
             let (epoch, lease_ms) = (decision.log_id.index, self.policy.lease_ms);
             let shares = Arc::make_mut(&mut self.shares);
             settle
@@ -364,13 +311,22 @@ impl ConsumerGroup {
                     },
                 );
             }
+            if let Some(stopping) = settle.stopping {
+                shares.stop_worker(stopping);
+            }
             shares.rebalance(epoch);
             shares.put(&mut decision.changed);
+            shares.put_stopping(&mut decision.changed);
         }
         Ok(changed)
     }
 
-    fn settle_key(&mut self, progress: KeyProgress, floor: u64, decision: &mut Decision<'_>) {
+    pub(super) fn settle_key(
+        &mut self,
+        progress: KeyProgress,
+        floor: u64,
+        decision: &mut Decision<'_>,
+    ) {
         let KeyProgress {
             key,
             next_offset,
@@ -381,13 +337,18 @@ impl ConsumerGroup {
             ..KeyState::default()
         });
         state.advance(next_offset.min(decision.end_offset));
-        let is_next = |failure: &Failure| {
-            state.next_offset == next_offset
-                && next_offset < decision.end_offset
-                && failure.attempt == state.attempts.saturating_add(1)
-        };
-        if let Some(failure) = failure.filter(is_next) {
-            self.count_failure(&key, &mut state, failure, decision);
+        let is_next = state.next_offset == next_offset && next_offset < decision.end_offset;
+        match failure.filter(|_| is_next) {
+            Some(failure) if failure.attempt == state.attempts.saturating_add(1) => {
+                self.count_failure(&key, &mut state, failure, decision);
+            }
+            Some(failure) if failure.attempt == Failure::UNCOUNTED && !state.held => {
+                state.retry_at_ms = decision
+                    .time_ms
+                    .saturating_add(failure.delay_ms.unwrap_or(0));
+                state.reason = Some(failure.reason.into());
+            }
+            _ => {}
         }
         key.put(&mut decision.changed);
         state.put(&mut decision.changed);
@@ -435,7 +396,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn end_replay(&mut self, replayed: Replayed, decision: &mut Decision<'_>) {
+    pub(super) fn end_replay(&mut self, replayed: Replayed, decision: &mut Decision<'_>) {
         let parked = self.parked.get_mut(&replayed.offset);
         let Some(parked) = parked.filter(|parked| parked.replaying) else {
             return;
@@ -454,7 +415,7 @@ impl ConsumerGroup {
     }
 
     /// Moves every key to `earliest` at least, and records the offsets that this leaves out.
-    fn pass_gap(&mut self, earliest: u64, time_ms: u64) {
+    fn pass_gap(&mut self, earliest: u64, decision: &Decision<'_>) {
         let from_offset = self.lowest_offset();
         if from_offset >= earliest {
             return;
@@ -468,10 +429,13 @@ impl ConsumerGroup {
         self.floor = self.floor.max(earliest);
         // A gap that adjoins the last one extends it.
         let adjoined = self.gap.filter(|gap| gap.to_offset >= from_offset);
+        if adjoined.is_none() && decision.level >= RELEASE_0_7 {
+            self.earlier_gap_offsets = self.lost_offsets();
+        }
         self.gap = Some(Gap {
             from_offset: adjoined.map_or(from_offset, |gap| gap.from_offset),
             to_offset: earliest,
-            noticed_at_ms: time_ms,
+            noticed_at_ms: decision.time_ms,
         });
     }
 }

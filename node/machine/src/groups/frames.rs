@@ -14,6 +14,21 @@ impl ConsumerGroup {
         self.policy.put(out);
         self.shares.put(out);
         self.put_marks(out);
+        if self.has_counts() || !self.shares.stopping.is_empty() {
+            self.put_counts(out);
+            self.shares.put_stopping(out);
+        }
+    }
+
+    /// Whether a count of feature level 7 is above 0. Otherwise they are left out, so that the
+    /// encoding is that of the levels before.
+    fn has_counts(&self) -> bool {
+        (self.earlier_gap_offsets, self.rejected_effects) != (0, 0)
+    }
+
+    fn put_counts(&self, out: &mut Vec<u8>) {
+        out.put_varint(self.earlier_gap_offsets);
+        out.put_varint(self.rejected_effects);
     }
 
     /// Appends the parts that are small enough for the digest to cover after every command.
@@ -21,6 +36,9 @@ impl ConsumerGroup {
         self.put_marks(out);
         out.put_len(self.keys.len());
         out.put_len(self.parked.len());
+        if self.has_counts() {
+            self.put_counts(out);
+        }
     }
 
     fn put_marks(&self, out: &mut Vec<u8>) {
@@ -38,7 +56,7 @@ impl ConsumerGroup {
 
     pub(crate) fn read_head(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let what = "group";
-        Ok(Self {
+        let mut group = Self {
             name: reader.str(what)?.into(),
             policy: Arc::new(Policy::read(reader)?),
             shares: Arc::new(Shares::read(reader)?),
@@ -54,9 +72,19 @@ impl ConsumerGroup {
                 })
             })?,
             last_request: reader.varint(what)?,
+            earlier_gap_offsets: 0,
+            rejected_effects: 0,
             keys: OrdMap::new(),
             parked: OrdMap::new(),
-        })
+        };
+        if !reader.is_empty() {
+            group.earlier_gap_offsets = reader.varint(what)?;
+            group.rejected_effects = reader.varint(what)?;
+        }
+        if !reader.is_empty() {
+            Arc::make_mut(&mut group.shares).read_stopping(reader)?;
+        }
+        Ok(group)
     }
 
     pub(crate) fn put_key(out: &mut Vec<u8>, (key, state): (&Key, &KeyState)) {

@@ -13,9 +13,11 @@
 //! | `key`, `policy` | what is kept in order, and a group's settings |
 //! | `command` | the commands, and their encoding |
 //! | `decide` | applying the commands |
+//! | `acks` | applying the acknowledgements in batches |
 //! | `shares` | workers, and the ownership of keys |
 //! | `frames` | groups in snapshots and digests |
 
+mod acks;
 mod command;
 mod decide;
 mod frames;
@@ -28,15 +30,17 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+pub use acks::Stale;
 pub use command::{
     Ack, Control, Failure, GroupChange, GroupCommand, KeyProgress, Replayed, Selection, Settle,
+    Stopping,
 };
 pub(crate) use command::{put_acks, read_acks};
 pub(crate) use decide::Decision;
-pub use decide::{GroupRefusal, Stale};
+pub use decide::GroupRefusal;
 pub use key::Key;
-pub use policy::{Backoff, KeyOrder, OnExhausted, Policy};
-pub use shares::{Share, Shares, Worker};
+pub use policy::{Backoff, KeyOrder, OnExhausted, OnRejected, Policy};
+pub use shares::{Retained, Share, Shares, Worker};
 
 /// The groups of a partition.
 #[derive(Debug, Clone, Default)]
@@ -61,6 +65,11 @@ pub struct ConsumerGroup {
     pub floor: u64,
     /// The last range of offsets that retention deleted before the group had settled it.
     pub gap: Option<Gap>,
+    /// The offsets of earlier gaps that no operator has acknowledged. Counted from feature level 7.
+    pub earlier_gap_offsets: u64,
+    /// The number of handlers' events that the rules of their hunts have rejected. Counted from
+    /// feature level 7.
+    pub rejected_effects: u64,
     /// The workers, and what they own.
     pub shares: Arc<Shares>,
     keys: OrdMap<Key, KeyState>,
@@ -86,10 +95,10 @@ pub struct KeyState {
 }
 
 impl KeyState {
-    /// Whether the key is held, or its next event has failed.
+    /// Whether the key is held, or its next event has failed or found its handler unavailable.
     #[must_use]
     pub fn is_troubled(&self) -> bool {
-        self.held || self.attempts > 0
+        self.held || self.attempts > 0 || self.retry_at_ms != 0
     }
 }
 
@@ -169,6 +178,13 @@ impl ConsumerGroup {
         self.parked.len()
     }
 
+    /// Returns the number of offsets in all gaps that no operator has acknowledged.
+    #[must_use]
+    pub fn lost_offsets(&self) -> u64 {
+        let last = self.gap.map_or(0, |gap| gap.to_offset - gap.from_offset);
+        self.earlier_gap_offsets + last
+    }
+
     /// Returns a copy that would deliver everything from `offset` on, as after a reset.
     #[must_use]
     pub fn rewound(&self, offset: u64) -> Self {
@@ -178,6 +194,7 @@ impl ConsumerGroup {
             // A parked event that is delivered again would be settled twice.
             parked: self.parked.split(&offset).0,
             gap: None,
+            earlier_gap_offsets: 0,
             ..self.clone()
         }
     }

@@ -22,6 +22,8 @@ pub struct Policy {
     pub backoff: Backoff,
     /// The fate of an event whose last attempt fails.
     pub on_exhausted: OnExhausted,
+    /// The fate of a delivery if a hunt's rules reject one of its effects.
+    pub on_rejected: OnRejected,
     /// The most deliveries that a worker has in hand.
     pub max_in_flight: u32,
     /// The most events in one delivery.
@@ -44,6 +46,17 @@ pub enum OnExhausted {
     HoldKey,
     /// The event is parked, and the key goes on.
     ParkEvent,
+}
+
+/// The fate of a delivery if a hunt's rules reject one of its effects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnRejected {
+    /// The delivery is done, and its other effects are appended.
+    Done = 0,
+    /// No effect is appended, and the attempt has failed.
+    Retry = 1,
+    /// No effect is appended, and the event is parked.
+    Park = 2,
 }
 
 /// Exponential backoff with jitter.
@@ -95,6 +108,7 @@ impl Default for Policy {
                 jitter_percent: 20,
             },
             on_exhausted: OnExhausted::HoldKey,
+            on_rejected: OnRejected::Done,
             max_in_flight: 256,
             key_batch: 1,
         }
@@ -124,7 +138,9 @@ impl Policy {
         out.put_list(&filter.types, |out, kind| out.put_u8(kind.number()));
         out.put_list(&filter.effects, |out, kind| out.put_u8(kind.number()));
         out.put_flag(self.order == KeyOrder::Player);
-        out.put_flag(self.on_exhausted == OnExhausted::ParkEvent);
+        // Below feature level 7 this byte is a flag.
+        let parks = self.on_exhausted == OnExhausted::ParkEvent;
+        out.put_u8(u8::from(parks) | (self.on_rejected as u8) << 1);
         for number in [
             self.lease_ms,
             self.max_deliveries,
@@ -142,24 +158,32 @@ impl Policy {
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let what = "policy";
         let unknown = DecodeError::OutOfRange { what };
+        let filter = Filter {
+            hunts: reader.list(what, |reader| reader.string(what))?,
+            players: reader.list(what, |reader| reader.string(what))?,
+            types: reader.list(what, |reader| {
+                EventType::from_number(reader.u8(what)?).ok_or(unknown)
+            })?,
+            effects: reader.list(what, |reader| {
+                EffectType::from_number(reader.u8(what)?).ok_or(unknown)
+            })?,
+        };
+        let (is_by_player, fates) = (reader.flag(what)?, reader.u8(what)?);
         Ok(Self {
-            filter: Filter {
-                hunts: reader.list(what, |reader| reader.string(what))?,
-                players: reader.list(what, |reader| reader.string(what))?,
-                types: reader.list(what, |reader| {
-                    EventType::from_number(reader.u8(what)?).ok_or(unknown)
-                })?,
-                effects: reader.list(what, |reader| {
-                    EffectType::from_number(reader.u8(what)?).ok_or(unknown)
-                })?,
-            },
-            order: match reader.flag(what)? {
+            filter,
+            order: match is_by_player {
                 true => KeyOrder::Player,
                 false => KeyOrder::Hunt,
             },
-            on_exhausted: match reader.flag(what)? {
-                true => OnExhausted::ParkEvent,
-                false => OnExhausted::HoldKey,
+            on_exhausted: match fates & 1 {
+                0 => OnExhausted::HoldKey,
+                _ => OnExhausted::ParkEvent,
+            },
+            on_rejected: match fates >> 1 {
+                0 => OnRejected::Done,
+                1 => OnRejected::Retry,
+                2 => OnRejected::Park,
+                _ => return Err(unknown),
             },
             lease_ms: reader.varint_u32(what)?,
             max_deliveries: reader.varint_u32(what)?,

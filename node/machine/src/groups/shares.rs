@@ -2,15 +2,17 @@
 //!
 //! Apply assigns the shares itself, so there is no coordinator to fail. A share without an
 //! owner is granted at once. A share that has to move is only marked as draining, and is granted
-//! once the leader reports that its owner has nothing of it in hand (I18).
+//! once the leader reports that its owner has nothing of it in hand (I18). A worker that
+//! stops loses all its shares at once, and retains only the keys whose handlers still run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use huntlog_planted::machine as planted;
 
+use super::{Key, Stopping};
 use crate::codec::{DecodeError, Put, Reader};
-use crate::limits::SHARES;
+use crate::limits::{RETAINED_KEYS_MAX, SHARES};
 
 /// A worker of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +29,7 @@ pub struct Worker {
 /// One of the 256 classes of a group's keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Share {
-    /// The owner's name; `None` only while the group has no worker.
+    /// The owner's name; `None` only while the group has no worker that is not stopping.
     pub owner: Option<Arc<str>>,
     /// The fence of the share's deliveries. It is the log index of the grant, or more if one entry
     /// grants the share twice. It never falls.
@@ -46,6 +48,15 @@ impl Share {
     }
 }
 
+/// A key that a stopping worker still has, although its share has moved on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Retained {
+    /// The worker's name.
+    pub worker: Arc<str>,
+    /// The fence of the worker's delivery.
+    pub fence: u64,
+}
+
 /// The workers of a group, and the owner of each share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shares {
@@ -53,6 +64,10 @@ pub struct Shares {
     pub workers: BTreeMap<Arc<str>, Worker>,
     /// The shares, by [`Key::share`](super::Key::share).
     pub list: Vec<Share>,
+    /// The workers that get no shares any more.
+    pub stopping: BTreeSet<Arc<str>>,
+    /// The keys that are not delivered to the owners of their shares yet.
+    pub retained: BTreeMap<Key, Retained>,
 }
 
 impl Default for Shares {
@@ -60,6 +75,8 @@ impl Default for Shares {
         Self {
             workers: BTreeMap::new(),
             list: vec![Share::default(); SHARES],
+            stopping: BTreeSet::new(),
+            retained: BTreeMap::new(),
         }
     }
 }
@@ -72,12 +89,53 @@ impl Shares {
         owners.filter(|owner| *owner == worker).count()
     }
 
-    /// Removes a worker. Its shares are free until [`Self::rebalance`].
-    pub(super) fn remove_worker(&mut self, name: &str) {
-        self.workers.remove(name);
+    /// Returns the worker that may settle the events of `key`, and the fence that it needs.
+    #[must_use]
+    pub fn grant_of(&self, key: &Key) -> (Option<&str>, u64) {
+        let share = &self.list[key.share()];
+        let retained = self.retained.get(key);
+        retained.map_or((share.owner.as_deref(), share.fence), |it| {
+            (Some(&it.worker), it.fence)
+        })
+    }
+
+    /// Returns whether the group has room for `worker` to retain `count` keys.
+    #[must_use]
+    pub fn can_retain(&self, worker: &str, count: usize) -> bool {
+        let of_others = self.retained.values().filter(|it| *it.worker != *worker);
+        of_others.count() + count <= RETAINED_KEYS_MAX
+    }
+
+    /// Takes every key from a worker. Its shares are free until [`Self::rebalance`].
+    fn take_keys(&mut self, name: &str) {
+        self.retained.retain(|_, it| *it.worker != *name);
         for share in &mut self.list {
             share.owner.take_if(|owner| **owner == *name);
         }
+    }
+
+    pub(super) fn remove_worker(&mut self, name: &str) {
+        self.workers.remove(name);
+        self.stopping.remove(name);
+        self.take_keys(name);
+    }
+
+    /// Takes every key from a worker, except those of its own whose handlers run.
+    pub(super) fn stop_worker(&mut self, Stopping { worker, running }: Stopping) {
+        let known = self.workers.get_key_value(worker.as_str());
+        let Some((name, _)) = known.filter(|_| self.can_retain(&worker, running.len())) else {
+            return;
+        };
+        let retain = |key: Key| {
+            let (owner, fence) = self.grant_of(&key);
+            let worker = name.clone();
+            (owner == Some(name)).then_some((key, Retained { worker, fence }))
+        };
+        let mut retained: Vec<_> = running.into_iter().filter_map(retain).collect();
+        planted::running_keys_given_up(&mut retained);
+        self.stopping.insert(name.clone());
+        self.take_keys(&worker);
+        self.retained.extend(retained);
     }
 
     /// Adds a worker, if there is room. It replaces a worker of the same name, and gets that
@@ -99,6 +157,7 @@ impl Shares {
 
     /// Raises every fence, so that everything in the workers' hands is void.
     pub(super) fn raise_fences(&mut self, log_index: u64) {
+        self.retained.clear();
         for share in &mut self.list {
             share.fence = log_index.max(share.fence.saturating_add(1));
         }
@@ -109,6 +168,7 @@ impl Shares {
     pub(super) fn rebalance(&mut self, log_index: u64) {
         // The workers that own the most keep the remainder of the division.
         let mut workers: Vec<_> = self.workers.keys().collect();
+        workers.retain(|name| !self.stopping.contains(*name));
         workers.sort_by_cached_key(|name| std::cmp::Reverse(self.owned_by(name)));
         let count = workers.len();
         let mut room: BTreeMap<&Arc<str>, usize> = (0..)
@@ -172,5 +232,33 @@ impl Shares {
             share.draining = reader.flag(what)?;
         }
         Ok(shares)
+    }
+
+    /// Appends the stopping workers and their keys. Without any, as below feature level 7, it
+    /// appends nothing.
+    pub(super) fn put_stopping(&self, out: &mut Vec<u8>) {
+        if self.stopping.is_empty() {
+            return;
+        }
+        out.put_list(&self.stopping, |out, name| out.put_str(name));
+        out.put_list(&self.retained, |out, (key, retained)| {
+            key.put(out);
+            out.put_str(&retained.worker);
+            out.put_varint(retained.fence);
+        });
+    }
+
+    pub(super) fn read_stopping(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let what = "stopping workers";
+        let known = |reader: &mut Reader<'_>| {
+            let known = self.workers.get_key_value(reader.str(what)?);
+            Ok(known.ok_or(DecodeError::Contradiction { what })?.0.clone())
+        };
+        self.stopping = reader.list(what, known)?.into_iter().collect();
+        for _ in 0..reader.count(what)? {
+            let (key, worker, fence) = (Key::read(reader)?, known(reader)?, reader.varint(what)?);
+            self.retained.insert(key, Retained { worker, fence });
+        }
+        Ok(())
     }
 }

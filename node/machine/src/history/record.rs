@@ -207,7 +207,7 @@ impl RecordWriter {
     pub(crate) fn ack_stale(&mut self, position: u32, why: Stale) {
         self.current.put_u8(ACK_STALE);
         self.current.put_varint(position.into());
-        self.current.put_varint(why as u64);
+        self.current.put_varint(why.number().into());
         self.fold();
     }
 

@@ -325,7 +325,7 @@ fn put_result(out: &mut Vec<u8>, result: &StoredResult) {
         StoredOutcome::AckStale { position, why } => {
             out.put_u8(ACK_STALE);
             out.put_varint((*position).into());
-            out.put_u8(*why as u8);
+            out.put_u8(why.number());
         }
         StoredOutcome::NotHere { position } => {
             out.put_u8(NOT_HERE);

@@ -2,10 +2,10 @@
 //!
 //! | command | meaning |
 //! |---|---|
-//! | `group G create\|update [start=] [attempts=] [exhausted=park] [hunt=]` | an entry that sets the policy |
-//! | `group G settle [floor=] [earliest=] [version=] [term=] [join=W] [leave=W] [drained=all] KEY...` | a report; a KEY is `"HUNT OFFSET [ATTEMPT [park]]"` |
+//! | `group G create\|update [start=] [attempts=] [exhausted=park] [rejected=retry\|park] [hunt=]` | an entry that sets the policy |
+//! | `group G settle [floor=] [earliest=] [version=] [term=] [join=W] [leave=W] [drained=all] [stop=W] [running=H,..] KEY...` | a report; a KEY is `"HUNT OFFSET [ATTEMPT [park]]"`, with ATTEMPT 0 for unavailable |
 //! | `group G replayed OFFSET [ATTEMPT]` | a report on a replay; with ATTEMPT, it has failed |
-//! | `group G pause\|resume\|reset [OFFSET]\|hold H\|release H\|skip H OFFSET\|replay\|discard\|delete` | an operator's change; `request=` gives it an id |
+//! | `group G pause\|resume\|reset [OFFSET]\|hold H\|release H\|skip H OFFSET\|replay\|discard\|release-held [H]\|acknowledge OFFSET\|delete` | an operator's change; `request=` gives it an id |
 //! | `group G` | prints the group |
 //! | `append ... ack="G WORKER HUNT OFFSET FENCE"` | a batch with an acknowledgement |
 
@@ -13,8 +13,8 @@ use std::fmt::Write as _;
 
 use goldenscript::ArgumentConsumer;
 use huntlog_machine::groups::{
-    Ack, ConsumerGroup, Control, Failure, GroupChange, Key, KeyProgress, OnExhausted, Policy,
-    Replayed, Selection, Settle,
+    Ack, ConsumerGroup, Control, Failure, GroupChange, Key, KeyProgress, OnExhausted, OnRejected,
+    Policy, Replayed, Selection, Settle, Stopping,
 };
 
 use crate::golden::{Outcome, list, number, positional};
@@ -24,7 +24,7 @@ fn failure(attempt: Option<&str>, park: bool) -> Outcome<Option<Failure>> {
     Ok(attempt.map(|attempt| Failure {
         attempt,
         park,
-        delay_ms: None,
+        delay_ms: (attempt == Failure::UNCOUNTED).then_some(500),
         reason: "no".into(),
     }))
 }
@@ -59,6 +59,13 @@ pub(crate) fn parse_change(
             .into_iter()
             .map(|name| (name, 1))
             .collect(),
+        stopping: args.take_key("stop").map(|worker| Stopping {
+            worker: worker.into(),
+            running: list(args.take_key("running"))
+                .iter()
+                .map(|hunt| Key::new(hunt, ""))
+                .collect(),
+        }),
         ..Settle::default()
     };
     let key = |args: &mut ArgumentConsumer<'_>| positional(args).map(|hunt| Key::new(hunt, ""));
@@ -70,6 +77,11 @@ pub(crate) fn parse_change(
             if args.take_key("exhausted").is_some() {
                 policy.on_exhausted = OnExhausted::ParkEvent;
             }
+            policy.on_rejected = match args.take_key("rejected") {
+                None => OnRejected::Done,
+                Some("park") => OnRejected::Park,
+                Some(_) => OnRejected::Retry,
+            };
             let start = args.take_key("start").map(str::parse).transpose()?;
             return Ok(match verb {
                 "create" => GroupChange::Create { policy, start },
@@ -107,6 +119,11 @@ pub(crate) fn parse_change(
         "skip" => Control::Skip(key(args)?, positional(args)?.parse()?),
         "replay" => Control::Replay(Selection::default()),
         "discard" => Control::Discard(Selection::default()),
+        "release-held" => Control::ReleaseHeld(Selection {
+            hunt: args.next_pos().unwrap_or_default().into(),
+            ..Selection::default()
+        }),
+        "acknowledge" => Control::AcknowledgeLoss(positional(args)?.parse()?),
         _ => return Err(format!("unknown change {verb}").into()),
     };
     Ok(GroupChange::Control {
@@ -140,6 +157,13 @@ pub(crate) fn describe(group: &ConsumerGroup) -> Outcome<String> {
             "  worker {name} shares={} draining={draining} fences={fences:?}",
             own().count()
         )?;
+    }
+    if group.earlier_gap_offsets + group.rejected_effects > 0 {
+        let (lost, rejected) = (group.lost_offsets(), group.rejected_effects);
+        writeln!(out, "  lost_offsets={lost} rejected_effects={rejected}")?;
+    }
+    for (key, retained) in &shares.retained {
+        writeln!(out, "  retained {key:?} {retained:?}")?;
     }
     for (key, state) in group.keys(None) {
         writeln!(out, "  key {key:?} {state:?}")?;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use huntlog_ids::PartitionId;
 use huntlog_machine::groups::{
     Ack, ConsumerGroup, Control, Failure, GroupChange, GroupCommand, Key, KeyProgress, OnExhausted,
-    Policy, Replayed, Selection, Settle, Shares,
+    OnRejected, Policy, Replayed, Selection, Settle, Shares, Stopping,
 };
 use huntlog_machine::{
-    BatchResult, CommandResult, EncodedCommand, Limits, Machine, RELEASE_0_5, encode_batch,
+    BatchResult, CommandResult, EncodedCommand, Event, LATEST_LEVEL, Limits, Machine, encode_batch,
     encode_group_command, encode_raise_level,
 };
 use proptest::prelude::*;
@@ -40,6 +40,13 @@ pub(crate) enum Act {
     Join(u8),
     Leave(u8),
     Drain(Vec<u8>),
+    /// A report that a worker stops, while the handler of this key runs.
+    Stop(u8, usize),
+    Unavailable(usize),
+    /// A batch that acknowledges the key's next event, with one effect that is rejected.
+    Reject(usize),
+    ReleaseHeld,
+    Acknowledge(prop::sample::Index),
 }
 
 pub(crate) fn any_acts() -> impl Strategy<Value = Vec<Act>> {
@@ -60,6 +67,11 @@ pub(crate) fn any_acts() -> impl Strategy<Value = Vec<Act>> {
         2 => (0..4_u8).prop_map(Act::Join),
         1 => (0..4_u8).prop_map(Act::Leave),
         1 => prop::collection::vec(any::<u8>(), 0..200).prop_map(Act::Drain),
+        1 => (0..4_u8, hunt()).prop_map(|(worker, hunt)| Act::Stop(worker, hunt)),
+        2 => hunt().prop_map(Act::Unavailable),
+        3 => hunt().prop_map(Act::Reject),
+        1 => Just(Act::ReleaseHeld),
+        1 => any::<prop::sample::Index>().prop_map(Act::Acknowledge),
     ];
     prop::collection::vec(act, 1..80)
 }
@@ -156,14 +168,33 @@ impl Run<'_> {
         });
     }
 
-    /// Appends an event to `hunt`. Returns whether the batch was applied.
-    fn append(&mut self, hunt: usize, acks: &[Ack]) -> bool {
+    /// Acknowledges the event at `offset` for the key's owner, under a fence that is `age` too old.
+    fn ack(&self, hunt: usize, offset: u64, age: u64) -> Ack {
+        let (owner, fence) = self.group().shares.grant_of(&key(hunt));
+        Ack {
+            group: "g".into(),
+            worker: owner.unwrap_or_default().into(),
+            key: key(hunt),
+            first_offset: offset,
+            last_offset: offset,
+            fence: fence.wrapping_sub(age),
+            replay: false,
+        }
+    }
+
+    /// Appends an event to `hunt`, and `more`. Returns whether the batch was applied.
+    fn append(&mut self, hunt: usize, acks: &[Ack], more: Option<Event>) -> bool {
         let offset = self.end_offset();
         let event = match self.replica.machine.view().hunt(HUNTS[hunt]) {
             None => create(HUNTS[hunt], small_definition()),
             Some(_) => custom(HUNTS[hunt], b""),
         };
-        let batch = batch("worker", self.epoch, self.sequence + 1, vec![event]);
+        let batch = batch(
+            "worker",
+            self.epoch,
+            self.sequence + 1,
+            [event].into_iter().chain(more).collect(),
+        );
         let result = self.apply(encode_batch(&batch).with_acks(acks));
         let is_applied = matches!(result, CommandResult::Batch(BatchResult::Applied(_)));
         assert_eq!(self.end_offset(), offset + u64::from(is_applied), "I19");
@@ -186,6 +217,10 @@ impl Run<'_> {
         for _ in 0..2 {
             self.report_key(hunt, offset, failure(attempts, park));
         }
+        self.note_failure(hunt, offset, attempts, park);
+    }
+
+    fn note_failure(&mut self, hunt: usize, offset: u64, attempts: u32, park: bool) {
         self.kept(offset).attempts = attempts;
         if park || attempts >= ATTEMPTS_MAX && self.parks {
             self.kept(offset).is_settled = true;
@@ -195,24 +230,39 @@ impl Run<'_> {
         }
     }
 
+    fn note_release(&mut self, hunt: usize) {
+        self.held.remove(&hunt);
+        if let Some(offset) = self.next(hunt) {
+            self.kept(offset).attempts = 0;
+        }
+    }
+
     fn act_on_event(&mut self, act: &Act, hunt: usize, offset: u64) {
         match *act {
             Act::Done(_) => self.report_key(hunt, offset + 1, None),
             Act::Fail(_, park) => return self.fail(hunt, offset, park),
+            Act::Unavailable(_) => {
+                return self.report_key(hunt, offset, failure(Failure::UNCOUNTED, false));
+            }
+            Act::Reject(_) => {
+                let (ack, before) = ([self.ack(hunt, offset, 0)], self.group().rejected_effects);
+                assert!(
+                    !self.append(hunt, &ack, Some(custom("nowhere", b""))),
+                    "I19"
+                );
+                let is_valid = !ack[0].worker.is_empty();
+                assert_eq!(self.group().rejected_effects, before + u64::from(is_valid));
+                if is_valid {
+                    let attempts = self.kept(offset).attempts + 1;
+                    self.note_failure(hunt, offset, attempts, false);
+                }
+                return;
+            }
             Act::Ack(_, age) => {
-                let share = self.group().shares.list[key(hunt).share()].clone();
-                let ack = [Ack {
-                    group: "g".into(),
-                    worker: share.owner.as_deref().unwrap_or_default().into(),
-                    key: key(hunt),
-                    first_offset: offset,
-                    last_offset: offset,
-                    fence: share.fence.wrapping_sub(age),
-                    replay: false,
-                }];
-                let is_valid = age == 0 && share.owner.is_some();
-                assert_eq!(self.append(hunt, &ack), is_valid, "I19");
-                assert!(!self.append(hunt, &ack), "I19");
+                let ack = [self.ack(hunt, offset, age)];
+                let is_valid = age == 0 && !ack[0].worker.is_empty();
+                assert_eq!(self.append(hunt, &ack, None), is_valid, "I19");
+                assert!(!self.append(hunt, &ack, None), "I19");
                 if !is_valid {
                     return;
                 }
@@ -229,8 +279,13 @@ impl Run<'_> {
         let end_offset = self.end_offset();
         let any_offset = |index: &prop::sample::Index| index.index(end_offset as usize + 1) as u64;
         match act {
-            Act::Append(hunt) => assert!(self.append(*hunt, &[])),
-            Act::Done(hunt) | Act::Fail(hunt, _) | Act::Ack(hunt, _) | Act::Skip(hunt) => {
+            Act::Append(hunt) => assert!(self.append(*hunt, &[], None)),
+            Act::Done(hunt)
+            | Act::Fail(hunt, _)
+            | Act::Ack(hunt, _)
+            | Act::Skip(hunt)
+            | Act::Unavailable(hunt)
+            | Act::Reject(hunt) => {
                 if let Some(offset) = self.next(*hunt) {
                     self.act_on_event(act, *hunt, offset);
                 }
@@ -257,10 +312,14 @@ impl Run<'_> {
             }
             Act::Release(hunt) => {
                 self.control(Control::Release(key(*hunt)));
-                self.held.remove(hunt);
-                if let Some(offset) = self.next(*hunt) {
-                    self.kept(offset).attempts = 0;
-                }
+                self.note_release(*hunt);
+            }
+            Act::ReleaseHeld => {
+                self.control(Control::ReleaseHeld(Selection::default()));
+                self.held
+                    .clone()
+                    .into_iter()
+                    .for_each(|hunt| self.note_release(hunt));
             }
             Act::Reset(index) => {
                 let start = any_offset(index);
@@ -291,15 +350,35 @@ impl Run<'_> {
                 self.parked
                     .retain(|offset| self.events[offset].hunt != *hunt);
             }
-            Act::Gap(index) => {
+            Act::Gap(index) | Act::Acknowledge(index) => {
                 let earliest = any_offset(index);
-                self.report(|it| it.earliest = Some(earliest));
+                if matches!(act, Act::Gap(_)) {
+                    let before = self.group().lost_offsets();
+                    let lost = self
+                        .events
+                        .range(..earliest)
+                        .filter(|(_, it)| !it.is_settled)
+                        .count();
+                    self.report(|it| it.earliest = Some(earliest));
+                    assert!(self.group().lost_offsets() >= before + lost as u64, "I16");
+                } else {
+                    self.control(Control::AcknowledgeLoss(earliest));
+                    assert_eq!(self.group().lost_offsets(), 0);
+                    self.parked.retain(|offset| *offset >= earliest);
+                }
                 self.events
                     .range_mut(..earliest)
                     .for_each(|(_, kept)| kept.is_settled = true);
             }
             Act::Join(worker) => self.report(|it| it.joined.push((worker.to_string(), 1))),
             Act::Leave(worker) => self.report(|it| it.left.push(worker.to_string())),
+            Act::Stop(worker, hunt) => {
+                let (worker, running) = (worker.to_string(), vec![key(*hunt)]);
+                let before = self.ack(*hunt, 0, 0);
+                let is_own = before.worker == worker;
+                self.report(|it| it.stopping = Some(Stopping { worker, running }));
+                assert!(!is_own || self.ack(*hunt, 0, 0) == before, "I18");
+            }
             Act::Drain(shares) => self.report(|it| it.drained.clone_from(shares)),
         }
     }
@@ -336,14 +415,24 @@ impl Run<'_> {
 /// Checks that a share moves only once it is drained or its owner has gone, under a higher fence.
 fn compare_shares(before: &Shares, after: &Shares, act: &Act) {
     for (number, (old, new)) in (0..=u8::MAX).zip(before.list.iter().zip(&after.list)) {
-        assert_eq!(new.owner.is_some(), !after.workers.is_empty());
+        assert_eq!(
+            new.owner.is_some(),
+            after.workers.len() > after.stopping.len()
+        );
+        assert!(
+            new.owner
+                .as_ref()
+                .is_none_or(|it| !after.stopping.contains(it))
+        );
         assert!(
             new.fence >= old.fence + u64::from(new.owner != old.owner),
             "I19"
         );
         let may_change = match act {
             Act::Reset(_) => old.owner == new.owner,
-            Act::Join(name) | Act::Leave(name) => old.owner.as_deref() == Some(&name.to_string()),
+            Act::Join(name) | Act::Leave(name) | Act::Stop(name, _) => {
+                old.owner.as_deref() == Some(&name.to_string())
+            }
             Act::Drain(drained) => old.draining && drained.contains(&number),
             _ => false,
         };
@@ -353,7 +442,11 @@ fn compare_shares(before: &Shares, after: &Shares, act: &Act) {
         );
     }
     if !after.list.iter().any(|share| share.draining) {
-        let owned = || after.workers.keys().map(|name| after.owned_by(name));
+        let working = after
+            .workers
+            .keys()
+            .filter(|name| !after.stopping.contains(*name));
+        let owned = || working.clone().map(|name| after.owned_by(name));
         assert!(
             owned().max().unwrap_or(0) <= owned().min().unwrap_or(0) + 1,
             "balanced: {act:?}"
@@ -363,7 +456,7 @@ fn compare_shares(before: &Shares, after: &Shares, act: &Act) {
 
 /// Creates a group in `replica`, and applies `acts` to it and to the model.
 pub(crate) fn run(replica: &mut Replica, parks: bool, acts: &[Act]) {
-    replica.apply(0, &[encode_raise_level(RELEASE_0_5)]);
+    replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
     let epoch = replica.epoch("worker", "nonce");
     let (events, parked, held) = Default::default();
     let mut run = Run {
@@ -383,6 +476,7 @@ pub(crate) fn run(replica: &mut Replica, parks: bool, acts: &[Act]) {
     let policy = Policy {
         max_deliveries: ATTEMPTS_MAX,
         on_exhausted,
+        on_rejected: OnRejected::Retry,
         ..Policy::default()
     };
     run.change(GroupChange::Create {

@@ -254,7 +254,7 @@ where
         let partition = trace.partition;
         let served = self.context.to_write(partition)?;
         let batch = batch.ok_or_else(missing_batch)?;
-        self.caller.check_batch(&batch)?;
+        self.caller.admit_batch(&batch)?;
         let queued = self.queues[self.queue_of(partition)].len();
         if self.is_shared()
             && queued + self.in_flight >= limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX

@@ -15,34 +15,44 @@ use crate::limits;
 use crate::wire::{Outcome, Receipt, duration_to_proto, receipt_to_proto, stale_name};
 
 impl Dispatcher {
-    /// Takes deliveries back from a worker. With a `reason`, each counts as a failed attempt.
+    /// Takes deliveries back from a worker. With a `reason`, the worker has died, and each delivery
+    /// whose handler had started counts as a failed attempt.
     pub(super) fn take_hands(
         &mut self,
         worker: &str,
-        is_taken: impl Fn(&Key) -> bool,
+        is_taken: impl Fn(&Hand) -> bool,
         reason: Option<&str>,
     ) {
         let hands = self.lanes.values().filter_map(|lane| lane.hand.as_ref());
-        let hands = hands.filter(|hand| *hand.worker == *worker && is_taken(&hand.receipt.key));
-        let mut receipts: Vec<_> = hands.map(|hand| hand.receipt.clone()).collect();
-        receipts.sort_unstable_by_key(|receipt| receipt.first_offset);
-        for receipt in receipts {
+        let hands = hands.filter(|hand| *hand.worker == *worker && is_taken(hand));
+        let mut taken = Vec::from_iter(hands.map(|hand| (hand.receipt.clone(), hand.is_started)));
+        taken.sort_unstable_by_key(|(receipt, _)| receipt.first_offset);
+        for (receipt, is_started) in taken {
             self.end_delivery(&receipt, false);
-            if let Some(reason) = reason {
+            self.touch(&receipt.key).is_suspect |= reason.is_some();
+            if let Some(reason) = reason.filter(|_| is_started) {
                 self.note_failure(&receipt, false, None, reason.to_owned());
             }
             self.review(&receipt.key);
         }
     }
 
-    /// Checks that the worker of `link` owns the receipt's share under the receipt's fence (I19).
+    /// Notes that the handler of a delivery in hand has started.
+    pub(super) fn note_start(&mut self, link: &Link, receipt: &Receipt) {
+        let lane = self.lanes.get_mut(&receipt.key);
+        if let Some(hand) = lane.and_then(|lane| lane.hand.as_mut()) {
+            hand.is_started |= hand.receipt == *receipt && hand.worker == link.worker;
+        }
+    }
+
+    /// Checks that the worker of `link` has the receipt's key under the receipt's fence (I19).
     pub(super) fn check_receipt(&self, link: &Link, receipt: &Receipt) -> Result<(), Stale> {
-        let share = &self.state.shares.list[receipt.key.share()];
+        let (owner, fence) = self.state.shares.grant_of(&receipt.key);
         let is_member = self
             .seats
             .get(&link.worker)
             .is_some_and(|seat| seat.stage == Stage::Member);
-        if !is_member || share.owner.as_ref() != Some(&link.worker) || receipt.fence < share.fence {
+        if !is_member || owner != Some(&link.worker) || receipt.fence < fence {
             return Err(Stale::Fenced);
         }
         let is_replaying = |parked: &Parked| parked.replaying && parked.key == receipt.key;
@@ -57,7 +67,7 @@ impl Dispatcher {
         }
         let has_room =
             self.lanes.len() < self.keys_hard_max || self.lanes.contains_key(&receipt.key);
-        match receipt.fence == share.fence && receipt.last_offset < self.end_offset && has_room {
+        match receipt.fence == fence && receipt.last_offset < self.end_offset && has_room {
             true => Ok(()),
             false => Err(Stale::NotDelivered),
         }
@@ -111,6 +121,7 @@ impl Dispatcher {
             worker: worker.clone(),
             receipt,
             kept: None,
+            is_started: false,
         });
     }
 
@@ -143,6 +154,10 @@ impl Dispatcher {
         }
 
         self.end_delivery(&receipt, outcome == Outcome::Done);
+        self.touch(&receipt.key).is_suspect = false;
+        if !matches!(outcome, Outcome::Unavailable { .. }) {
+            self.note_available(link, &receipt.key);
+        }
         match outcome {
             Outcome::Done => {}
             // The event at fault is found by delivering each of them alone.
@@ -154,11 +169,8 @@ impl Dispatcher {
                 delay_ms,
                 reason,
             } => self.note_failure(&receipt, park, delay_ms, reason),
-            Outcome::Unavailable { delay_ms } => {
-                let until_ms = self.now_ms + delay_ms;
-                self.seats
-                    .entry(link.worker.clone())
-                    .and_modify(|it| it.rests_until_ms = it.rests_until_ms.max(until_ms));
+            Outcome::Unavailable { delay_ms, reason } => {
+                self.note_unavailable(link, &receipt, delay_ms, reason);
             }
         }
         self.review(&receipt.key);
@@ -255,6 +267,10 @@ impl Dispatcher {
             .get(&link.worker)
             .map(|worker| worker.epoch);
         let (rests, credit_max) = (self.now_ms, self.state.policy.max_in_flight);
+        let loss = v1::GroupLoss {
+            offsets: self.loss.offsets.max(self.state.lost_offsets()),
+            ..self.loss
+        };
         let seat = self.seat_of(link)?;
         let (Some(stream), Stage::Member, Some(epoch)) = (&mut seat.stream, seat.stage, epoch)
         else {
@@ -274,6 +290,10 @@ impl Dispatcher {
         if std::mem::replace(&mut stream.told, stream.confirmed) < stream.confirmed {
             page.head.confirmed = stream.confirmed;
         }
+        let told = std::mem::replace(&mut stream.told_loss, loss);
+        if loss.offsets > told.offsets || loss.parked_events > told.parked_events {
+            page.head.loss = Some(loss);
+        }
         let told_now = stream.refused.len().min(limits::WORKER_CREDIT_MAX as usize);
         page.head.refused = stream.refused.drain(..told_now).collect();
 
@@ -285,11 +305,12 @@ impl Dispatcher {
         } else {
             0
         };
+        let announces_starts = stream.announces_starts;
         while credit > 0 && page.deliveries_bytes() < limits::READ_MESSAGE_BYTES_TARGET {
             let Some(key) = self.seat_of(link)?.ready.pop_front() else {
                 break;
             };
-            if self.deliver(link, key, &mut page) {
+            if self.deliver(link, key, announces_starts, &mut page) {
                 credit -= 1;
                 self.seat_of(link)?.in_hand += 1;
             }
@@ -298,7 +319,13 @@ impl Dispatcher {
     }
 
     /// Adds the next delivery of `key` to `page`. Returns whether there was one.
-    fn deliver(&mut self, link: &Link, key: Key, page: &mut WorkPage) -> bool {
+    fn deliver(
+        &mut self,
+        link: &Link,
+        key: Key,
+        announces_starts: bool,
+        page: &mut WorkPage,
+    ) -> bool {
         // The lane still counts as queued, so the review only brings it up to date.
         self.review(&key);
         let Some(lane) = self.lanes.get_mut(&key) else {
@@ -309,6 +336,7 @@ impl Dispatcher {
         let is_stopped = self.state.paused.is_some() || listed.is_some_and(|listed| listed.held);
         if is_stopped
             || share.draining
+            || self.state.shares.retained.contains_key(&key)
             || lane.hand.is_some()
             || share.owner.as_ref() != Some(&link.worker)
         {
@@ -369,6 +397,7 @@ impl Dispatcher {
         page.add_delivery(
             &receipt_to_proto(&receipt),
             events.iter().map(|(_, event)| event),
+            lane.is_suspect && announces_starts,
         );
         let kept = events
             .pop()
@@ -377,6 +406,7 @@ impl Dispatcher {
             worker: link.worker.clone(),
             receipt,
             kept: kept.map(|(_, event)| event),
+            is_started: !announces_starts,
         });
         if let Some(offset) = lane.lacks() {
             self.hungry.insert((offset, key));

@@ -27,6 +27,8 @@ pub(super) struct Hand {
     pub(super) receipt: Receipt,
     /// The delivery's event, if it is a single small one.
     pub(super) kept: Option<Events>,
+    /// Whether its handler has started, or its worker does not tell.
+    pub(super) is_started: bool,
 }
 
 #[derive(Default)]
@@ -48,7 +50,12 @@ pub(super) struct Lane {
     /// The failure of the event at this offset, until it is in the log.
     pub(super) failure: Option<(u64, Failure)>,
     /// The offset and the attempts of the last failure in the log, and its retry time by the clock.
-    retry: ((u64, u32), u64),
+    pub(super) retry: ((u64, u32), u64),
+    /// The number of times in a row that the key's handler was unavailable.
+    pub(super) times_unavailable: u32,
+    /// Whether a worker has died with the next event in hand. If the event killed it, the start may
+    /// not have been announced in time, so the next worker announces it first.
+    pub(super) is_suspect: bool,
     /// Whether the next event has to wait, as of the last review.
     pub(super) is_blocked: bool,
     /// Whether the lane is in its owner's queue.

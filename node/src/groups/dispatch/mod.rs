@@ -10,6 +10,7 @@
 //! | `look_ahead` | what to read next, and what to drop when memory is full |
 //! | `seats` | attaching, leaving, and leases |
 //! | `deliveries` | handing out, settling and taking back |
+//! | `unavailable` | the waits of keys and workers whose handlers are unavailable |
 //! | `ride` | the reports that go into the log |
 
 mod deliveries;
@@ -19,13 +20,15 @@ mod ride;
 mod seats;
 #[cfg(test)]
 mod tests;
+mod unavailable;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use huntlog_machine::Limits;
 use huntlog_machine::groups::{ConsumerGroup, Key, Replayed};
+use huntlog_machine::{Limits, RELEASE_0_5};
 use huntlog_proto::encoded::Events;
+use huntlog_proto::v1;
 
 use crate::limits;
 use lane::Lane;
@@ -42,6 +45,10 @@ pub(super) struct Dispatcher {
     log_ms: u64,
     /// The end of the log, as last observed.
     end_offset: u64,
+    /// The feature level in force, as last observed.
+    level: u32,
+    /// The group's loss, as last measured. It includes what the state does not have yet.
+    loss: v1::GroupLoss,
     keys_max: usize,
     /// The most lanes there can be, with the keys that workers bring to a new host.
     keys_hard_max: usize,
@@ -73,6 +80,8 @@ struct Replay {
 
 enum ReplayStage {
     Unread,
+    /// Its handler was unavailable, so it waits until this time by the clock.
+    Waiting(u64),
     Read(Events),
     Delivered,
     Settled(Replayed),
@@ -86,6 +95,8 @@ impl Dispatcher {
             now_ms: 0,
             log_ms: 0,
             end_offset: state.floor,
+            level: RELEASE_0_5,
+            loss: v1::GroupLoss::default(),
             keys_max: limits.group_keys_max as usize,
             keys_hard_max: limits.group_keys_hard_max(),
             read_to: state.floor,
@@ -112,16 +123,24 @@ impl Dispatcher {
         &self.state
     }
 
-    /// Takes in the newest state of the same incarnation, the log's end and time, and the clock's.
+    /// Takes in the newest state of the same incarnation, the log's end, level and time, and the
+    /// clock's time.
     pub(super) fn observe(
         &mut self,
         state: &Arc<ConsumerGroup>,
         end_offset: u64,
+        level: u32,
         log_ms: u64,
         now_ms: u64,
     ) {
-        (self.log_ms, self.end_offset) = (log_ms, end_offset);
-        if now_ms < std::mem::replace(&mut self.now_ms, now_ms) {
+        (self.log_ms, self.end_offset, self.level) = (log_ms, end_offset, level);
+        let is_set_back = now_ms < std::mem::replace(&mut self.now_ms, now_ms);
+        for Replay { stage, .. } in self.replays.values_mut() {
+            if matches!(*stage, ReplayStage::Waiting(at_ms) if at_ms <= now_ms || is_set_back) {
+                *stage = ReplayStage::Unread;
+            }
+        }
+        if is_set_back {
             // The clock was set back, so every wait is measured anew.
             self.seats
                 .values_mut()
@@ -131,6 +150,10 @@ impl Dispatcher {
         if !Arc::ptr_eq(state, &self.state) {
             let before = std::mem::replace(&mut self.state, state.clone());
             self.read_to = self.read_to.max(state.floor);
+            if before.version != state.version {
+                // An operator may have acknowledged it.
+                self.loss = v1::GroupLoss::default();
+            }
             if before.version != state.version || before.gap != state.gap {
                 self.take_over_keys();
             } else if !Arc::ptr_eq(&before.shares, &state.shares) {
@@ -141,6 +164,13 @@ impl Dispatcher {
             if let Some((_, key)) = self.due.pop_first() {
                 self.review(&key);
             }
+        }
+    }
+
+    /// Takes in the loss that was measured on `group`, for the workers to hear of.
+    pub(super) fn note_loss(&mut self, group: &ConsumerGroup, loss: v1::GroupLoss) {
+        if group.version == self.state.version && std::mem::replace(&mut self.loss, loss) != loss {
+            self.seats.values().for_each(Seat::wake);
         }
     }
 
@@ -230,7 +260,8 @@ impl Dispatcher {
                 .any(|it| it.key == *key && matches!(it.stage, ReplayStage::Read(_)))
         };
         let has_work = lane.has_next() || !is_held && has_replay();
-        if has_work && lane.hand.is_none() && !lane.is_ready && !share.draining {
+        let is_moving = share.draining || self.state.shares.retained.contains_key(key);
+        if has_work && lane.hand.is_none() && !lane.is_ready && !is_moving {
             lane.is_ready = true;
             seat.ready.push_back(key.clone());
             seat.wake();

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::groups::{Key, KeyProgress, Settle};
+use huntlog_machine::RELEASE_0_7;
+use huntlog_machine::groups::{Failure, Key, KeyProgress, Settle, Stopping};
 use huntlog_machine::limits::SHARES;
 use huntlog_planted::{Bug, is_planted};
 
-use super::seats::Stage;
+use super::seats::{Seat, Stage};
 use super::{Dispatcher, ReplayStage};
 use crate::limits;
 
@@ -35,6 +36,7 @@ impl Dispatcher {
         let seats = || self.seats.values();
         !self.dirty.is_empty()
             || self.earliest.is_some()
+            || self.next_stopping().is_some()
             || seats().any(|seat| seat.stage != Stage::Member)
             || seats()
                 .filter_map(|seat| seat.stream.as_ref())
@@ -68,7 +70,7 @@ impl Dispatcher {
                 .map_or(0, |it| it.attempts);
             let failure = lane.failure.as_ref().map(|(_, failure)| failure);
             let failure = failure
-                .filter(|failure| failure.attempt == attempts.saturating_add(1))
+                .filter(|it| [attempts.saturating_add(1), Failure::UNCOUNTED].contains(&it.attempt))
                 .cloned();
             let differs = match listed {
                 Some(it) => {
@@ -122,12 +124,9 @@ impl Dispatcher {
             keys,
             replayed,
             earliest,
-            drained,
-            left,
-            joined,
             ..
         } = &ride.settle;
-        let moves_shares = !(drained.is_empty() && left.is_empty() && joined.is_empty());
+        let moves_shares = ride.settle.moves_shares();
         ride.is_urgent |= moves_shares || ride.lanes.len() >= limits::RIDE_KEYS_MAX / 2;
         ride.is_needed = moves_shares
             || earliest.is_some()
@@ -149,6 +148,7 @@ impl Dispatcher {
             }
         }
         settle.drained = self.drained_shares();
+        settle.stopping = self.next_stopping();
         let mut seats = Vec::new();
         for (name, seat) in &self.seats {
             match seat.stage {
@@ -168,6 +168,32 @@ impl Dispatcher {
         ride.seats = Some(seats);
     }
 
+    /// Returns a stopping worker that has keys to give up, with those that it still needs.
+    fn next_stopping(&self) -> Option<Stopping> {
+        let shares = &self.state.shares;
+        let is_running = |key: &Key| self.lanes.get(key).is_some_and(|lane| lane.hand.is_some());
+        let has_more = |name: &Arc<str>| {
+            let mut retained = shares.retained.iter();
+            !shares.stopping.contains(name)
+                || retained.any(|(key, it)| it.worker == *name && !is_running(key))
+        };
+        let (name, _) = self.seats.iter().find(|(name, seat)| {
+            seat.is_stopping
+                && self.level >= RELEASE_0_7
+                && seat.is_proven()
+                && shares.can_retain(name, seat.in_hand)
+                && has_more(name)
+        })?;
+        let hands = self.lanes.values().filter_map(|lane| lane.hand.as_ref());
+        let own = hands.filter(|hand| hand.worker == *name);
+        let mut running = Vec::from_iter(own.map(|hand| hand.receipt.key.clone()));
+        running.sort_unstable();
+        Some(Stopping {
+            worker: name.to_string(),
+            running,
+        })
+    }
+
     /// Returns the draining shares of which the owner is known to have nothing in hand.
     pub(in crate::groups) fn drained_shares(&self) -> Vec<u8> {
         let shares = &self.state.shares.list;
@@ -178,14 +204,7 @@ impl Dispatcher {
         self.lanes
             .values()
             .for_each(|lane| is_busy[lane.share] |= lane.hand.is_some());
-        let is_proven = |owner: &Arc<str>| {
-            let seat = self
-                .seats
-                .get(owner)
-                .filter(|seat| seat.stage == Stage::Member);
-            seat.and_then(|seat| seat.stream.as_ref())
-                .is_some_and(|stream| stream.is_proven)
-        };
+        let is_proven = |owner: &Arc<str>| self.seats.get(owner).is_some_and(Seat::is_proven);
         let shares = (0..=u8::MAX).zip(shares).zip(is_busy);
         shares
             .filter(|((_, share), is_busy)| {
@@ -254,6 +273,8 @@ impl Dispatcher {
         lane.failure
             .take_if(|(offset, failure)| Some((*offset, failure.attempt)) == reported);
         if reported.is_some() {
+            // A wait without a further attempt cannot be told from the one before.
+            lane.retry = Default::default();
             self.review(&key);
         }
         let (lane, floor) = (&self.lanes[&key], self.state.floor);

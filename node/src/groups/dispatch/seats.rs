@@ -1,4 +1,4 @@
-//! The workers of a group as their host sees them: attaching, leaving, and leases.
+//! The workers of a group as their host sees them: attaching, stopping, leaving, and leases.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::Dispatcher;
 use crate::answers::{ApiError, Resource};
-use crate::wire::{Attach, Outcome, Receipt};
+use crate::wire::{Attach, Receipt, WorkerMessage};
 
 /// A worker's stream, as a dispatcher knows it.
 #[derive(Debug, Clone)]
@@ -46,8 +46,13 @@ pub(super) struct Seat {
     pub(super) in_hand: usize,
     /// The lanes that have something to deliver.
     pub(super) ready: VecDeque<Key>,
-    /// The log time until which the worker gets nothing, because a handler was unavailable.
+    /// Whether the worker starts no further handler.
+    pub(super) is_stopping: bool,
+    /// The log time until which the worker gets nothing, because its handlers are unavailable.
     pub(super) rests_until_ms: u64,
+    /// The keys that have become unavailable since a handler last came to a result, and the rests.
+    pub(super) unavailable_keys: u32,
+    pub(super) rests: u32,
 }
 
 /// The state of a worker's current stream.
@@ -57,6 +62,7 @@ pub(super) struct Stream {
     /// The credit that the worker has asked for, and the part of it that the policy allows.
     pub(super) asked_credit: u32,
     pub(super) credit: usize,
+    pub(super) announces_starts: bool,
     pub(super) is_greeted: bool,
     /// Whether the worker has sent a second message. Until then, its `Attach` could be an old one
     /// that was delayed, and does not prove what it has in hand.
@@ -67,6 +73,7 @@ pub(super) struct Stream {
     pub(super) confirmed: u64,
     pub(super) told: u64,
     pub(super) refused: Vec<v1::VoidReceipt>,
+    pub(super) told_loss: v1::GroupLoss,
 }
 
 impl Seat {
@@ -81,17 +88,26 @@ impl Seat {
             stream: None,
             in_hand: 0,
             ready: VecDeque::new(),
+            is_stopping: false,
             rests_until_ms: 0,
+            unavailable_keys: 0,
+            rests: 0,
         }
     }
 
     pub(super) fn is_working(&self) -> bool {
-        self.stage == Stage::Member && self.stream.is_some()
+        self.stage == Stage::Member && self.stream.is_some() && !self.is_stopping
+    }
+
+    /// Whether the host knows all that the worker has in hand.
+    pub(super) fn is_proven(&self) -> bool {
+        self.stage == Stage::Member && self.stream.as_ref().is_some_and(|it| it.is_proven)
     }
 
     /// Whether the worker could take a delivery, and there is none.
     pub(super) fn is_starving(&self) -> bool {
         self.ready.is_empty()
+            && !self.is_stopping
             && self
                 .stream
                 .as_ref()
@@ -106,14 +122,14 @@ impl Seat {
 }
 
 impl Dispatcher {
-    /// Attaches a worker's stream, in place of any earlier one. `alive` and `settlements` are those
-    /// of the stream's first message.
+    /// Attaches a worker's stream, in place of any earlier one. `first` is the rest of the stream's
+    /// first message.
     pub(in crate::groups) fn attach(
         &mut self,
         attach: Attach,
-        alive: u64,
-        settlements: Vec<(Receipt, Outcome)>,
+        first: WorkerMessage,
     ) -> Result<Link, ApiError> {
+        let alive = first.alive;
         self.links += 1;
         let link = Link {
             worker: attach.worker.as_str().into(),
@@ -133,16 +149,18 @@ impl Dispatcher {
             wake: link.wake.clone(),
             asked_credit: attach.credit,
             credit: attach.credit.min(self.state.policy.max_in_flight) as usize,
+            announces_starts: attach.announces_starts,
             is_greeted: false,
             is_proven: false,
             received: 0,
             confirmed: 0,
             told: 0,
             refused: Vec::new(),
+            told_loss: v1::GroupLoss::default(),
         });
 
         // The worker's word replaces the host's memory, which a new host does not have.
-        for (receipt, outcome) in settlements {
+        for (receipt, outcome) in first.settlements {
             self.settle(&link, receipt, outcome, true);
         }
         let mut claimed = HashSet::new();
@@ -154,15 +172,33 @@ impl Dispatcher {
             match self.check_receipt(&link, &receipt) {
                 Ok(()) => {
                     claimed.insert(receipt.key.clone());
-                    self.restore_hand(&link.worker, receipt);
+                    self.restore_hand(&link.worker, receipt.clone());
+                    if !attach.announces_starts {
+                        self.note_start(&link, &receipt);
+                    }
                 }
                 Err(why) => self.refuse(&link, &receipt, why),
             }
         }
         // The other deliveries were lost on their way to the worker.
-        self.take_hands(&link.worker, |key| !claimed.contains(key), None);
+        self.take_hands(
+            &link.worker,
+            |hand| !claimed.contains(&hand.receipt.key),
+            None,
+        );
+        self.note_starts(&link, &first.started, first.stopping);
         self.review_all();
         Ok(link)
+    }
+
+    /// Notes the handlers that have started. If the worker `is_stopping`, no other ever will.
+    fn note_starts(&mut self, link: &Link, started: &[Receipt], is_stopping: bool) {
+        started.iter().for_each(|it| self.note_start(link, it));
+        if let Some(seat) = self.seats.get_mut(&link.worker).filter(|_| is_stopping) {
+            seat.is_stopping = true;
+            self.take_hands(&link.worker, |hand| !hand.is_started, None);
+            self.review_all();
+        }
     }
 
     /// Finds or makes the seat for a new stream.
@@ -242,19 +278,18 @@ impl Dispatcher {
     pub(in crate::groups) fn receive(
         &mut self,
         link: &Link,
-        settlements: Vec<(Receipt, Outcome)>,
-        alive: u64,
-        leave: bool,
+        message: WorkerMessage,
     ) -> Result<(), ApiError> {
         let seat = self.seat_of(link)?;
-        (seat.alive, seat.silent_ms) = (seat.alive.max(alive), 0);
+        (seat.alive, seat.silent_ms) = (seat.alive.max(message.alive), 0);
         if let Some(stream) = &mut seat.stream {
             stream.is_proven = true;
         }
-        for (receipt, outcome) in settlements {
+        for (receipt, outcome) in message.settlements {
             self.settle(link, receipt, outcome, false);
         }
-        if leave {
+        self.note_starts(link, &message.started, message.stopping);
+        if message.leave {
             self.seat_of(link)?.stage = Stage::Leaving { asked: true };
             self.take_hands(&link.worker, |_| true, None);
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use huntlog_machine::groups::{ConsumerGroup, GroupChange, GroupCommand, Key, Policy};
 use huntlog_machine::{
-    Batch, Clue, EncodedCommand, EntryBuilder, Event, EventKind, HuntDefinition, Limits, LogId,
-    Machine, RELEASE_0_5, answer_hash, encode_batch, encode_group_command, encode_open_session,
+    Batch, Clue, EncodedCommand, EntryBuilder, Event, EventKind, HuntDefinition, LATEST_LEVEL,
+    Limits, LogId, Machine, answer_hash, encode_batch, encode_group_command, encode_open_session,
     encode_raise_level,
 };
 use huntlog_proto::encoded::Events;
@@ -17,7 +17,7 @@ use prost::Message as _;
 
 use super::{Dispatcher, Link};
 use crate::groups::source::{Chunk, Fetched};
-use crate::wire::{Attach, Outcome, Receipt};
+use crate::wire::{Attach, Outcome, Receipt, WorkerMessage};
 
 const KEYS: usize = 6;
 /// The events of this key fail for ever.
@@ -58,6 +58,9 @@ struct World {
     parks: bool,
     /// Whether every handler fails.
     fails: bool,
+    announces_starts: bool,
+    /// The number of deliveries whose start had to be announced first.
+    announced_first: usize,
 }
 
 fn key(number: usize) -> Key {
@@ -94,7 +97,7 @@ impl World {
     fn new(keys: &[usize], key_batch: u32, budget_bytes: usize) -> Self {
         let mut machine = Machine::new(PartitionId(0), Limits::default());
         apply(&mut machine, 1, &encode_open_session("s", b"nonce"));
-        apply(&mut machine, 1, &encode_raise_level(RELEASE_0_5));
+        apply(&mut machine, 1, &encode_raise_level(LATEST_LEVEL));
         // The machine only has to know where the log ends, so all its events are of one hunt.
         let clue = Clue {
             id: "c".into(),
@@ -155,6 +158,8 @@ impl World {
             begun: BTreeMap::new(),
             parks: false,
             fails: false,
+            announces_starts: false,
+            announced_first: 0,
         };
         world.attach();
         world
@@ -164,6 +169,7 @@ impl World {
         self.dispatcher.observe(
             &state_of(&self.machine),
             self.machine.view().end_offset(),
+            self.machine.view().level(),
             self.machine.view().time_ms(),
             self.now_ms,
         );
@@ -178,11 +184,43 @@ impl World {
             epoch: 0,
             credit: 3,
             in_hand: self.in_hand.clone(),
+            announces_starts: self.announces_starts,
         };
-        self.link = self
-            .dispatcher
-            .attach(attach, self.streams, self.unconfirmed.clone())
-            .ok();
+        let first = WorkerMessage {
+            settlements: self.unconfirmed.clone(),
+            alive: self.streams,
+            ..WorkerMessage::default()
+        };
+        self.link = self.dispatcher.attach(attach, first).ok();
+    }
+
+    fn send(&mut self, message: WorkerMessage) {
+        let link = self.link.as_ref().expect("attached");
+        self.dispatcher.receive(link, message).expect("attached");
+    }
+
+    /// Settles the delivery at this place in the worker's hand.
+    fn settle(&mut self, place: usize, outcome: Outcome) {
+        let settlement = (self.in_hand.remove(place), outcome);
+        self.unconfirmed.push(settlement.clone());
+        self.send(WorkerMessage {
+            settlements: vec![settlement],
+            ..WorkerMessage::default()
+        });
+    }
+
+    fn steps(&mut self, steps: &[Step]) {
+        steps.iter().for_each(|step| self.step(*step));
+    }
+
+    /// Lets the worker's lease end, and a new process take its place.
+    fn kill_worker(&mut self) {
+        self.dispatcher.elapse(60_000);
+        (self.in_hand, self.unconfirmed) = Default::default();
+        self.step(Step::Ride);
+        self.attach();
+        self.now_ms += 60_000;
+        self.steps(&[Step::Ride, Step::Read, Step::Deliver]);
     }
 
     fn read(&mut self) {
@@ -240,6 +278,7 @@ impl World {
             self.confirmed += 1;
         }
         for delivery in page.deliveries {
+            self.announced_first += usize::from(delivery.announce_first);
             let v1::Receipt {
                 hunt,
                 first_offset,
@@ -278,21 +317,18 @@ impl World {
                     .get(place)
                     .is_some_and(|it| it.key != key(STUCK)) =>
             {
-                let receipt = self.in_hand.remove(place);
                 let failed = Outcome::Failed {
                     park: self.parks,
                     delay_ms: None,
                     reason: String::new(),
                 };
-                let outcome = if self.parks || self.fails || receipt.key == key(POISON) {
+                let outcome = if self.parks || self.fails || self.in_hand[place].key == key(POISON)
+                {
                     failed
                 } else {
                     Outcome::Done
                 };
-                self.unconfirmed.push((receipt.clone(), outcome.clone()));
-                self.dispatcher
-                    .receive(&link, vec![(receipt, outcome)], 0, false)
-                    .expect("attached");
+                self.settle(place, outcome);
             }
             Step::End(_) => {}
             Step::Ride => {
@@ -404,6 +440,93 @@ fn a_new_host_takes_back_no_more_keys_than_the_bound() {
     let page = page.expect("attached").expect("a page").encode_to_vec();
     let page = v1::WorkResponse::decode(&page[..]).expect("sound");
     assert_eq!(page.refused.len(), world.in_hand.len() - bound);
+}
+
+#[test]
+fn only_a_started_delivery_uses_up_an_attempt_unless_its_worker_announces_none() {
+    for (announces_starts, attempts, announced_first) in [(true, [1, 2, 1], 3), (false, [2; 3], 0)]
+    {
+        let mut world = World::new(&[2, 3, 4], 1, usize::MAX);
+        world.announces_starts = announces_starts;
+        world.steps(&[Step::NewStream, Step::Ride, Step::Read, Step::Deliver]);
+        world.send(WorkerMessage {
+            started: vec![world.in_hand[1].clone()],
+            ..WorkerMessage::default()
+        });
+        world.kill_worker();
+        world.in_hand.sort_by_key(|it| it.first_offset);
+        assert_eq!(
+            Vec::from_iter(world.in_hand.iter().map(|it| it.attempt)),
+            attempts
+        );
+        assert_eq!(world.announced_first, announced_first);
+    }
+}
+
+#[test]
+fn a_key_that_alone_is_unavailable_waits_alone_and_three_make_the_worker_wait() {
+    use Step::{Deliver, End, Read, Ride, Wait};
+    let unavailable = || Outcome::Unavailable {
+        delay_ms: None,
+        reason: String::new(),
+    };
+    let mut world = World::new(&[2, 3, 3, 3, 3, 3], 1, usize::MAX);
+    world.steps(&[Ride, Read, Read, Deliver]);
+    world.settle(0, unavailable());
+    world.steps(&[Ride, Deliver, End(0)].repeat(5));
+    assert_eq!((world.begun[&2].len(), world.begun[&3].len()), (1, 5));
+    let state = state_of(&world.machine)
+        .key(&key(2))
+        .cloned()
+        .expect("listed");
+    assert_eq!(
+        (state.attempts, state.reason.as_deref()),
+        (0, Some("unavailable on w"))
+    );
+
+    // The waits are 1 s and 2 s, and a step takes 0.6 s.
+    for steps in [2, 4] {
+        world.steps(&[Wait, Deliver].repeat(steps - 1));
+        assert_eq!(world.in_hand, []);
+        world.steps(&[Wait, Deliver]);
+        assert_eq!(world.in_hand[0].attempt, 1);
+        world.settle(0, unavailable());
+        world.step(Ride);
+    }
+
+    let mut world = World::new(&[2, 3, 4, 5], 1, usize::MAX);
+    world.steps(&[Ride, Read, Deliver]);
+    (0..3).for_each(|_| world.settle(0, unavailable()));
+    world.steps(&[Ride, Wait, Deliver]);
+    assert_eq!(world.in_hand, []);
+    world.steps(&[Wait, Deliver]);
+    assert_eq!(world.in_hand[0].key, key(5));
+}
+
+#[test]
+fn a_stopping_worker_retains_only_its_running_key_also_under_a_new_host() {
+    use Step::{Deliver, End, NewHost, Read, Ride};
+    let mut world = World::new(&[2, 3, 4], 1, usize::MAX);
+    world.announces_starts = true;
+    world.steps(&[Step::NewStream, Ride, Read, Deliver]);
+    world.in_hand.truncate(1);
+    let stopping = WorkerMessage {
+        started: world.in_hand.clone(),
+        stopping: true,
+        ..WorkerMessage::default()
+    };
+    world.send(stopping.clone());
+    world.steps(&[Deliver, Ride]);
+    let shares = state_of(&world.machine).shares.clone();
+    assert_eq!(shares.owned_by("w"), 0);
+    assert!(shares.retained.keys().eq([&key(2)]));
+
+    world.step(NewHost);
+    world.send(stopping);
+    world.steps(&[Deliver, End(0), Ride, Deliver]);
+    let state = state_of(&world.machine);
+    assert!(state.shares.retained.is_empty() && world.unconfirmed.is_empty());
+    assert!(state.next_offset(&key(2)) > 1 && state.keys(None).all(|(_, it)| it.attempts == 0));
 }
 
 fn any_step() -> impl Strategy<Value = Step> {

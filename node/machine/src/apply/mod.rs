@@ -1,5 +1,7 @@
 //! The application of one entry.
 
+mod groups;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,11 +9,12 @@ use huntlog_ids::partition_of;
 use huntlog_planted::machine as planted;
 
 use crate::codec::batch::{BatchRef, Body, CommandRef};
+use crate::codec::definition::EncodedDefinition;
 use crate::codec::entry::{EncodedCommandRef, EntryRef};
 use crate::codec::event::{EventRef, KindRef};
 use crate::codec::runs::RunWriter;
 use crate::effect::Effects;
-use crate::groups::{Decision, GroupChange, GroupCommand, Stale};
+use crate::groups::GroupCommand;
 use crate::history::changes::Judged;
 use crate::history::record::RecordWriter;
 use crate::hunt::{Hunt, Position, Rules, UnlockedNames};
@@ -249,20 +252,6 @@ impl<'e> Application<'_, 'e> {
         }
     }
 
-    fn change_group(&mut self, command: GroupCommand) -> CommandResult {
-        self.scratch.controlled_group |= !matches!(command.change, GroupChange::Settle(_));
-        let mut decision = Decision {
-            log_id: self.log_id,
-            time_ms: self.view.time_ms,
-            end_offset: self.view.end_offset,
-            limits: &self.view.limits,
-            changed: Vec::new(),
-        };
-        let result = self.view.groups.apply(command, &mut decision);
-        self.scratch.record.group(result, &decision.changed);
-        CommandResult::Group(result)
-    }
-
     fn open_session(&mut self, opening: &Opening<'_>) -> CommandResult {
         let log_index = self.log_id.index;
         let opened = self.sessions().open(opening, log_index);
@@ -379,6 +368,7 @@ impl<'e> Application<'_, 'e> {
 
         // Accepts or rejects each event, provided that all hunts belong here, all expected
         // revisions match, and all acknowledgements hold.
+        let acks = batch.acks().expect(VALIDATED);
         let kept = if let Some(position) = self.foreign_hunt(command) {
             self.scratch.record.not_here(position);
             if planted::not_here_not_recorded() {
@@ -387,16 +377,19 @@ impl<'e> Application<'_, 'e> {
             StoredOutcome::NotHere { position }
         } else if let Some((expectation, actual)) = self.unexpected_revision(&body, &hunts) {
             self.scratch.record.revision_mismatch(expectation, actual);
-            planted::acks_despite_refusal(|| self.acknowledge(batch));
+            planted::acks_despite_refusal(|| self.acknowledge(&acks, &body, &hunts));
             StoredOutcome::RevisionMismatch {
                 expectation,
                 actual,
             }
-        } else if let Err((position, why)) = self.acknowledge(batch) {
+        } else if let Err((position, why)) = self.acknowledge(&acks, &body, &hunts) {
             self.scratch.record.ack_stale(position, why);
             StoredOutcome::AckStale { position, why }
         } else {
-            self.events(body, &hunts, payload_hash)
+            let rejected_before = self.scratch.rejected.len();
+            let outcome = self.events(body, &hunts, payload_hash);
+            self.count_rejected_effects(&acks, self.scratch.rejected.len() - rejected_before);
+            outcome
         };
         self.scratch.hunts = hunts;
 
@@ -433,22 +426,6 @@ impl<'e> Application<'_, 'e> {
                 body: self.bytes.slice_ref(batch.body),
             }),
         }
-    }
-
-    /// Applies all acknowledgements of a batch, or none. Returns the first void one otherwise.
-    fn acknowledge(&mut self, batch: &BatchRef<'_>) -> Result<(), (u32, Stale)> {
-        let (acks, view) = (batch.acks().expect(VALIDATED), &mut *self.view);
-        for (position, ack) in (0..).zip(&acks) {
-            let checked = view.groups.check_ack(ack, view.end_offset, &view.limits);
-            // A receipt of another partition can have a fence that is valid here.
-            let checked = view
-                .hunt(ack.key.ids().0)
-                .ok_or(Stale::NotDelivered)
-                .and(checked);
-            checked.map_err(|why| (position, why))?;
-        }
-        acks.into_iter().for_each(|ack| view.groups.apply_ack(ack));
-        Ok(())
     }
 
     /// Returns the position of the command's first hunt that belongs to another partition.
@@ -602,11 +579,7 @@ impl<'e> Application<'_, 'e> {
         let slot = match (touched.slot, event.kind) {
             (Some(slot), _) => slot,
             (None, KindRef::HuntCreated(definition)) => {
-                let definition = definition.decode().expect(VALIDATED);
-                let rules = Rules::new(definition).map_err(|_| RejectReason::DefinitionInvalid)?;
-                if view.hunt_count() >= view.limits.hunts_max.into() {
-                    return Err(RejectReason::HuntsFull.into());
-                }
+                let rules = rules_of_new_hunt(definition, view.hunt_count(), &view.limits)?;
                 let slot = view.hunts.add(Hunt::created(event.hunt.into(), rules, at));
                 self.hunt_names.insert(slot, |slot| view.hunts.id(slot));
                 touched.follow(slot, view.hunts.at(slot));
@@ -619,6 +592,20 @@ impl<'e> Application<'_, 'e> {
             touched.follow(slot, hunt);
             decided
         })
+    }
+}
+
+/// Returns the rules of a hunt that is to be created beside `hunt_count` others.
+fn rules_of_new_hunt(
+    definition: EncodedDefinition<'_>,
+    hunt_count: u64,
+    limits: &Limits,
+) -> Result<Rules, RejectReason> {
+    let definition = definition.decode().expect(VALIDATED);
+    let rules = Rules::new(definition).map_err(|_| RejectReason::DefinitionInvalid)?;
+    match hunt_count < limits.hunts_max.into() {
+        true => Ok(rules),
+        false => Err(RejectReason::HuntsFull),
     }
 }
 

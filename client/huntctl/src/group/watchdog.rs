@@ -1,0 +1,130 @@
+//! The watchdog of `group work`: a second process, which kills the worker's commands once the worker
+//! is gone. No code of the worker itself runs after `kill -9`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::process::{ExitCode, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use rustix::process::{Pid, Signal, getpid, kill_process_group};
+use tokio::process::{Child, Command};
+
+use crate::output;
+
+/// The name under which huntctl starts itself as the watchdog.
+const NAME: &str = "huntlog-watchdog";
+
+pub(crate) fn is_this_process() -> bool {
+    std::env::args_os().next().is_some_and(|name| name == NAME)
+}
+
+/// Encodes a record for the watchdog: a command's number, and its process group, or 0 at its end.
+fn record(number: u32, group: i32) -> [u8; 8] {
+    (u64::from(number) << 32 | u64::from(group.cast_unsigned())).to_le_bytes()
+}
+
+/// Reads records until the worker's end closes standard input, then kills the groups that are left.
+pub(crate) fn run() -> ExitCode {
+    let (mut groups, mut bytes) = (BTreeMap::new(), [0; 8]);
+    while io::stdin().read_exact(&mut bytes).is_ok() {
+        let [group @ .., _, _, _, _] = bytes;
+        let number = u64::from_le_bytes(bytes) >> 32;
+        match Pid::from_raw(i32::from_le_bytes(group).max(0)) {
+            Some(group) => groups.insert(number, group),
+            None => groups.remove(&number),
+        };
+    }
+    for group in groups.into_values() {
+        let _ = kill_process_group(group, Signal::KILL);
+    }
+    ExitCode::SUCCESS
+}
+
+/// The worker's connection to its watchdog.
+pub(super) struct Watchdog {
+    socket: Arc<UnixStream>,
+    numbers: AtomicU32,
+}
+
+impl Watchdog {
+    pub(super) fn start() -> io::Result<Self> {
+        let (near, far) = UnixStream::pair()?;
+        // This path outlasts a replacement of the program. A process group of its own keeps the
+        // watchdog from the signals that a terminal sends to the worker's.
+        let mut command = std::process::Command::new("/proc/self/exe");
+        command
+            .arg0(NAME)
+            .process_group(0)
+            .stdin(OwnedFd::from(far));
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        let mut watchdog = Command::from(command).spawn()?;
+        tokio::spawn(async move {
+            let _ = watchdog.wait().await;
+            output::warn(&[
+                "the watchdog has ended, so commands would outlive a `kill -9`".to_owned(),
+            ]);
+        });
+        Ok(Self {
+            socket: Arc::new(near),
+            numbers: AtomicU32::new(0),
+        })
+    }
+
+    /// Starts `command` in a process group of its own.
+    pub(super) fn spawn(&self, mut command: Command) -> io::Result<(Child, ProcessGroup)> {
+        let number = self.numbers.fetch_add(1, Ordering::Relaxed);
+        let socket = self.socket.clone();
+        let mut group = ProcessGroup {
+            id: None,
+            number,
+            socket: socket.clone(),
+        };
+        // The child registers itself: the worker could be killed before it gets to that.
+        let register = move || {
+            let _ = (&*socket).write(&record(number, getpid().as_raw_pid()));
+            Ok(())
+        };
+        #[expect(
+            unsafe_code,
+            reason = "there is no other way to run code between fork and exec"
+        )]
+        // SAFETY: `register` makes two system calls, and neither allocates nor takes a lock.
+        unsafe {
+            command.process_group(0).pre_exec(register);
+        }
+        let child = command.spawn()?;
+        group.id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        Ok((child, group))
+    }
+}
+
+/// A command's process group. It is killed when this is dropped, so nothing of a cancelled
+/// handler goes on.
+pub(super) struct ProcessGroup {
+    id: Option<Pid>,
+    number: u32,
+    socket: Arc<UnixStream>,
+}
+
+impl ProcessGroup {
+    pub(super) fn signal(&self, signal: Signal) {
+        // The group may have ended already.
+        let _ = self.id.map(|id| kill_process_group(id, signal));
+    }
+
+    pub(super) fn has_processes(&self) -> bool {
+        self.id
+            .is_some_and(|id| rustix::process::test_kill_process_group(id).is_ok())
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+        let _ = (&*self.socket).write(&record(self.number, 0));
+    }
+}

@@ -1,0 +1,150 @@
+//! Clusters that have lost two of three nodes: reading from the survivor, and starting the others on
+//! older copies of their directories.
+
+use std::fs;
+
+use huntlog_jepsen::Cluster;
+
+use crate::members::ask;
+use crate::support::{copy_dir, ended};
+
+const FORKED: &str = "holds committed entries of partition 0 that node";
+
+async fn play(endpoints: &[String], hunt: &str) {
+    let words = ["play", "--hunt", hunt, "--teams", "3", "--events", "120"];
+    ask(endpoints, &words).await.done();
+}
+
+/// Returns a stopped cluster in which only node 1 has the hunt `later`.
+async fn set_two_nodes_back() -> Cluster {
+    let mut cluster = Cluster::start(3).await.expect("a cluster");
+    for is_copied in [false, true] {
+        if is_copied {
+            cluster.start_all().expect("started");
+            cluster.wait_ready().await.expect("ready");
+            play(&cluster.endpoints(), "later").await;
+            cluster.settled_digests().await.expect("all have it");
+        }
+        for id in 1..=3 {
+            cluster.node(id).stop().await.expect("stopped");
+        }
+        for spec in cluster.nodes()[1..].iter().map(|node| node.spec()) {
+            let (data, copy) = (spec.data_dir(), spec.dir.join("copy"));
+            if is_copied {
+                fs::remove_dir_all(&data).expect("removed");
+                copy_dir(&copy, &data);
+            } else {
+                copy_dir(&data, &copy);
+            }
+        }
+    }
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_peers_were_set_back_says_so_and_keeps_its_events() {
+    let mut cluster = set_two_nodes_back().await;
+    let before = cluster.node(1).inspect().await.expect("inspected");
+    for id in [2, 3] {
+        cluster.node(id).start().expect("started");
+    }
+    play(&cluster.endpoints()[1..], "other").await;
+    cluster.node(1).start().expect("started");
+    assert_eq!(ended(cluster.node(1)).await, 4);
+    let log = cluster.node(1).log();
+    assert!(
+        log.contains(FORKED) && log.contains("keep it unchanged"),
+        "{log}"
+    );
+    assert!(
+        !log.contains("new node id") && !log.contains("is lost"),
+        "{log}"
+    );
+    assert!(
+        cluster.node(2).log().contains(FORKED),
+        "its peers say so too"
+    );
+    let after = cluster.node(1).inspect().await.expect("inspected");
+    assert!(
+        before["partitions"].is_array() && before["partitions"] == after["partitions"],
+        "{before:#}\n{after:#}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fork_is_found_by_a_node_that_already_runs() {
+    let mut cluster = set_two_nodes_back().await;
+    // Paused, the survivor has made its checks at the start, and cannot win the election.
+    cluster.node(1).start().expect("started");
+    let runs = async || cluster.replica(1, 0).await;
+    cluster.wait_for("its Raft", runs).await.expect("it runs");
+    cluster.node(1).pause().expect("paused");
+    for id in [2, 3] {
+        cluster.node(id).start().expect("started");
+    }
+    play(&cluster.endpoints()[1..], "other").await;
+    cluster.node(1).resume().expect("goes on");
+    let is_told = async || cluster.nodes()[0].log().contains(FORKED).then_some(());
+    cluster.wait_for("the fork", is_told).await.expect("told");
+    let log = cluster.node(1).log();
+    assert!(
+        !log.contains("new node id") && !log.contains("is lost"),
+        "{log}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_read_command_works_without_a_quorum_and_says_when_it_stops_early() {
+    let mut cluster = Cluster::start(3).await.expect("a cluster");
+    play(&cluster.endpoints(), "h").await;
+    let survivor = [cluster.endpoints().remove(0)];
+    let run = async |line: &str| ask(&survivor, &Vec::from_iter(line.split(' '))).await;
+    run("group create g").await.done();
+    run("event read")
+        .await
+        .done_saying("continue with --from 100");
+    run("event read --limit 0").await.done_quietly();
+    run("event tail --from 5 --limit 2")
+        .await
+        .done_saying("continue with --from 7");
+    run("hunt scoreboard h --limit 2")
+        .await
+        .done_saying("2 of 3 rows");
+    run("audit tail -n 1").await.done_saying("the last 1 lines");
+    run("node undrain").await.done_saying("nothing changed");
+
+    cluster.settled_digests().await.expect("all have it");
+    for id in [2, 3] {
+        cluster.node(id).kill().await.expect("killed");
+    }
+    let is_alone = async || (!cluster.is_ready(1).await).then_some(());
+    cluster
+        .wait_for("the lost quorum", is_alone)
+        .await
+        .expect("noticed");
+    run("hunt scoreboard h --timeout 1s")
+        .await
+        .unavailable("--stale");
+    for line in [
+        "event read",
+        "event tail --limit 0",
+        "hunt get h",
+        "hunt get h --at +0s",
+        "hunt list",
+        "hunt locate h",
+        "hunt scoreboard h",
+        "hunt history h",
+        "hunt whatif h --ends-at 2099-01-01T00:00:00Z",
+        "player get h team-001",
+        "session list",
+        "member list",
+        "group get g",
+        "group list",
+        "group watch g --until-done",
+        "group keys g",
+        "group parked list g",
+        "audit tail",
+    ] {
+        run(&format!("{line} --stale")).await.done();
+    }
+}

@@ -179,7 +179,7 @@ groups:
           severity: critical
         annotations:
           summary: "The next failure of a voter stops all writes"
-          description: "The cluster works, with exactly a quorum. Postpone all maintenance. Bring the missing voters back or replace them; give a cluster of two a third one."
+          description: "The cluster works, with exactly a quorum. Postpone all maintenance. Bring the missing voters back, or replace them unless they report forked logs; give a cluster of two a third one."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#failure_tolerance_zero
       - alert: HuntlogDigestsIgnored
@@ -199,7 +199,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node does not answer"
-          description: "The cluster survives one failure less, and clients of that address have to use another. Check the address. If the process runs, its `/readyz` says whether it is still starting. If it has ended, its exit status says whether another start can help; otherwise replace the node."
+          description: "The cluster survives one failure less, and clients of that address have to use another. Check the address. If the process runs, its `/readyz` says whether it is still starting. If it has ended, its exit status says whether another start can help; otherwise replace the node. If it reports forked logs, keep its directory: it holds events that the others lack."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#node_down
       - alert: HuntlogNodeRestarts

@@ -11,7 +11,7 @@
 //! | `starts` | announcing the handlers that start |
 //! | `line` | one stream, and the lease that it renews |
 //! | `effects` | appending the handlers' events together with their acknowledgements |
-//! | `warning` | what an operator should hear of |
+//! | `warning` | the warnings for an operator |
 
 mod attendant;
 mod effects;

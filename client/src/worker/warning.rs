@@ -1,4 +1,4 @@
-//! What an operator should hear from a worker.
+//! The warnings of a worker, for its operator.
 
 use std::fmt;
 

@@ -194,8 +194,8 @@ conditions! {
     FailureToleranceZero = "failure_tolerance_zero", Critical {
         meaning: "The next failure of a voter stops all writes",
         impact: "The cluster works, with exactly a quorum.",
-        next_step: "Postpone all maintenance. Bring the missing voters back or replace them; \
-            give a cluster of two a third one.",
+        next_step: "Postpone all maintenance. Bring the missing voters back, or replace \
+            them unless they report forked logs; give a cluster of two a third one.",
         command: "huntctl member list",
     }
     DigestsDiffer = "digests_differ", Critical {
@@ -218,7 +218,8 @@ conditions! {
             use another.",
         next_step: "Check the address. If the process runs, its `/readyz` says whether it is \
             still starting. If it has ended, its exit status says whether another start can \
-            help; otherwise replace the node.",
+            help; otherwise replace the node. If it reports forked logs, keep its directory: \
+            it holds events that the others lack.",
         command: "huntctl cluster status",
     }
     NodeRestarts = "node_restarts", Warning {

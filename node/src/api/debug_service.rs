@@ -58,10 +58,18 @@ impl DebugService for DebugApi {
                     message: message.clone(),
                 });
         let (age, earlier) = metrics.recent.earlier_metrics().unzip();
+        // The series of groups tell of hunts that may be out of the caller's scope.
+        let is_unlimited = Caller::of(&request).identity.hunts.is_everything();
+        let in_scope = |metrics: String| match is_unlimited {
+            true => metrics,
+            false => (metrics.split_inclusive('\n'))
+                .filter(|line| !line.contains("group=\""))
+                .collect(),
+        };
         Ok(Response::new(v1::GetDiagnosticsResponse {
             conditions: conditions.collect(),
-            metrics: scraped,
-            earlier_metrics: earlier.unwrap_or_default(),
+            metrics: in_scope(scraped),
+            earlier_metrics: in_scope(earlier.unwrap_or_default()),
             earlier_metrics_age: age.and_then(duration_to_proto),
             uptime: duration_to_proto(self.started.elapsed()),
             clock: Some(SystemTime::now().into()),

@@ -94,9 +94,9 @@ async fn init(client: &Client, format: Format, members: Vec<NewNode>) -> Result<
             "members": answer.members.iter().map(member_json).collect::<Vec<_>>(),
         })),
         Format::Table => output::line(&format!(
-            "cluster {} of {} nodes {}",
+            "cluster {} of {} {}",
             answer.cluster_id,
-            answer.members.len(),
+            output::counted(answer.members.len(), "node"),
             if answer.already_formed {
                 "was there already"
             } else {
@@ -359,8 +359,8 @@ fn health(format: Format, reports: &[NodeReport], meant: Option<&str>) -> Result
             "faults": faults,
         }))?,
         Format::Table if faults.is_empty() => output::line(&format!(
-            "healthy: {} nodes, {}",
-            reports.len(),
+            "healthy: {}, {}",
+            output::counted(reports.len(), "node"),
             describe_leaders(&leaders)
         ))?,
         Format::Table => {

@@ -140,6 +140,8 @@ impl Handler {
                     () = &mut reads => {}
                     never = write.then(|()| std::future::pending()) => never,
                 }
+                // Its output may go elsewhere than to these pipes.
+                group.ended().await;
             };
             let patience = status.map_or(GRACE / 10, |_| GRACE);
             if timeout(patience, rest).await.is_err() && status.is_some() {
@@ -165,10 +167,7 @@ impl Handler {
         group.signal(Signal::TERM);
         let all_ended = async {
             let _ = child.wait().await;
-            // The command's own children are not ours to wait for.
-            while group.has_processes() {
-                tokio::time::sleep(GRACE / 100).await;
-            }
+            group.ended().await;
         };
         let _ = timeout(GRACE, all_ended).await;
         None

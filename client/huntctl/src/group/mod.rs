@@ -145,7 +145,10 @@ pub(crate) async fn run(
             };
             (
                 control_request(group, Action::Skip(skip), String::new()),
-                Report("keys moved on", "those events are settled already"),
+                Report(
+                    "keys moved on",
+                    "those events are settled already, or none has failed",
+                ),
             )
         }
         GroupCommand::Parked(ParkedCommand::Replay(selection)) => (

@@ -373,20 +373,28 @@ pub(super) async fn keys(
     print_rows(format, &columns, rows)
 }
 
-/// Returns the offset of the event at which `key` fails.
+/// Returns the offset of the event at which `key` fails. If there is none, returns an offset that
+/// is settled, so that a skip changes nothing and the node still checks the key.
 pub(super) async fn failed_offset(
     client: &Client,
     group: &str,
     key: &proto::GroupKey,
 ) -> Result<u64, Failure> {
-    let keys = keys_of(client, group, client.locate(&key.hunt).await?, false).await?;
+    let partition = client.locate(&key.hunt).await?;
+    let keys = keys_of(client, group, partition, false).await?;
     let failed = keys.iter().find(|status| {
         status.key.as_ref() == Some(key) && (status.attempts > 0 || status.retry_at.is_some())
     });
     let none = || {
         Failure::Usage("no event of this key has failed; to skip others, give --through".to_owned())
     };
-    failed.map(|status| status.next_offset).ok_or_else(none)
+    if let Some(status) = failed {
+        return Ok(status.next_offset);
+    }
+    let mut states = fetch(client, group).await?.partitions.into_iter();
+    let state = states.find(|it| it.as_of.is_some_and(|it| it.partition == partition));
+    let settled = state.and_then(|it| it.settled_offset.checked_sub(1));
+    settled.ok_or_else(none)
 }
 
 async fn parked_of(client: &Client, group: &str, partition: u32) -> Result<Vec<Value>, Failure> {

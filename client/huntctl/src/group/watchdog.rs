@@ -116,9 +116,11 @@ impl ProcessGroup {
         let _ = self.id.map(|id| kill_process_group(id, signal));
     }
 
-    pub(super) fn has_processes(&self) -> bool {
-        self.id
-            .is_some_and(|id| rustix::process::test_kill_process_group(id).is_ok())
+    /// Waits until no process of the group runs. They are not our children, so this polls.
+    pub(super) async fn ended(&self) {
+        while self.id.is_some_and(has_processes) {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
     }
 }
 
@@ -127,4 +129,14 @@ impl Drop for ProcessGroup {
         self.signal(Signal::KILL);
         let _ = (&*self.socket).write(&record(self.number, 0));
     }
+}
+
+fn has_processes(group: Pid) -> bool {
+    // Zombies do not count: in a container, there may be no init process that reaps them.
+    let runs = |process: procfs::process::Process| {
+        let stat = process.stat();
+        stat.is_ok_and(|it| it.pgrp == group.as_raw_pid() && it.state != 'Z')
+    };
+    rustix::process::test_kill_process_group(group).is_ok()
+        && procfs::process::all_processes().map_or(true, |all| all.flatten().any(runs))
 }

@@ -235,6 +235,18 @@ async fn a_key_that_alone_is_unavailable_is_shown_and_stops_no_other() {
     assert!(key["attempts"] == 0 && key["held"] == false, "{key}");
     stage.order("skip g h0").await;
     stage.lags(0).await;
+    stage.order("skip g h0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_that_passes_output_to_a_file_ends_before_its_event_is_done() {
+    let stage = Stage::start(1, 1, "--lease 5m").await;
+    stage.append(&HUNTS, "one").await;
+    let script = "exec >>late 2>&1; (sleep 0.2; echo line) &";
+    let _worker = work(&stage, script, "-j 8");
+    stage.lags(0).await;
+    let late = fs::read_to_string(stage.cluster.dir().join("late")).expect("written");
+    assert_eq!(late.lines().count(), HUNTS.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

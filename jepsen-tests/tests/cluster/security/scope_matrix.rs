@@ -225,4 +225,13 @@ async fn scopes_hold_in_every_rpc_as_access_check_says() {
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+
+    let names_group = async |identity| {
+        let diagnostics = callers.client(callers.leader, identity).diagnostics().await;
+        diagnostics.expect("answered").metrics.contains("foreign")
+    };
+    let is_exposed = async || names_group("root").await.then_some(());
+    let exposed = callers.cluster.wait_for("the group's metrics", is_exposed);
+    exposed.await.expect("they appear");
+    assert!(!names_group(SCOPED.0).await);
 }

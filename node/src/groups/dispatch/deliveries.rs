@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::groups::{Failure, Key, Parked, Replayed, Stale};
+use huntlog_machine::groups::{Failure, Key, OnRejected, Parked, Replayed, Stale};
 use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::encoded::{Events, WorkPage};
 use huntlog_proto::v1;
@@ -170,6 +170,12 @@ impl Dispatcher {
                 reason,
             } => self.note_failure(&receipt, park, delay_ms, reason),
             Outcome::Unavailable { delay_ms, reason } => {
+                // This also follows a refused acknowledgement, which counts for a single event only.
+                if self.state.policy.on_rejected != OnRejected::Done
+                    && receipt.first_offset < receipt.last_offset
+                {
+                    self.touch(&receipt.key).alone_to = receipt.last_offset + 1;
+                }
                 self.note_unavailable(link, &receipt, delay_ms, reason);
             }
         }

@@ -501,6 +501,37 @@ fn a_key_that_alone_is_unavailable_waits_alone_and_three_make_the_worker_wait() 
     assert_eq!(world.in_hand, []);
     world.steps(&[Wait, Deliver]);
     assert_eq!(world.in_hand[0].key, key(5));
+
+    // The same keys are unavailable again, which is no reason for another wait.
+    let mut world = World::new(&[2, 3, 4, 5], 1, usize::MAX);
+    world.steps(&[Ride, Read, Deliver]);
+    (0..3).for_each(|_| world.settle(0, unavailable()));
+    world.steps(&[Ride, Wait, Wait, Wait, Deliver]);
+    let repeated = world.in_hand.iter().position(|it| it.key != key(5));
+    world.settle(repeated.expect("it is due again"), unavailable());
+    let dispatcher = &world.dispatcher;
+    assert!(
+        dispatcher
+            .seats
+            .values()
+            .all(|it| it.rests_until_ms <= dispatcher.now_ms)
+    );
+}
+
+#[test]
+fn events_that_are_handed_back_together_come_alone_if_rejected_effects_fail() {
+    let mut world = World::new(&[2, 2], 2, usize::MAX);
+    let policy = Policy {
+        on_rejected: huntlog_machine::groups::OnRejected::Retry,
+        ..Policy::clone(&state_of(&world.machine).policy)
+    };
+    apply(&mut world.machine, 1, &change(GroupChange::Update(policy)));
+    world.steps(&[Step::NewHost, Step::Ride, Step::Read, Step::Deliver]);
+    assert_eq!(world.in_hand[0].last_offset, 2);
+    let (delay_ms, reason) = (Some(0), String::new());
+    world.settle(0, Outcome::Unavailable { delay_ms, reason });
+    world.steps(&[Step::Ride, Step::Read, Step::Deliver]);
+    assert_eq!(world.in_hand[0].last_offset, 1);
 }
 
 #[test]

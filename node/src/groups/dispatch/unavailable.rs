@@ -65,7 +65,7 @@ impl Dispatcher {
             return;
         };
         seat.unavailable_keys = seat.unavailable_keys.saturating_add(is_new.into());
-        if !keys_wait || seat.unavailable_keys >= limits::UNAVAILABLE_KEYS_MAX {
+        if !keys_wait || (is_new && seat.unavailable_keys >= limits::UNAVAILABLE_KEYS_MAX) {
             let is_resting = seat.rests_until_ms > now_ms;
             seat.rests = seat.rests.saturating_add((!is_resting).into());
             let rest_ms = delay_ms.unwrap_or(wait_ms(seat.rests));

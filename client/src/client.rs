@@ -280,6 +280,22 @@ impl Client {
         check_moment_honoured(at, answer.as_of).map(|()| answer)
     }
 
+    /// Returns one page of a hunt's players, ordered by id.
+    ///
+    /// # Errors
+    /// NOT_FOUND, or no answer in time.
+    pub async fn players(
+        &self,
+        mut request: v1::ListPlayersRequest,
+    ) -> Result<v1::ListPlayersResponse, CallError> {
+        self.fill_consistency(&mut request.consistency);
+        self.at(self.locate(&request.hunt).await?)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                attempt.hunts().list_players(request).await
+            })
+            .await
+    }
+
     /// Returns one page of a hunt's scoreboard.
     ///
     /// # Errors

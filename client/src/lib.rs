@@ -48,6 +48,7 @@ mod past;
 mod read;
 mod routing;
 mod status;
+mod timeline;
 mod worker;
 
 pub use append::{Appended, EventAppended, Producer, Ticket, sequencer};
@@ -63,4 +64,5 @@ pub use read::{
     InvalidCursor, Reader, Start, StartAll, Subscription, SubscriptionAll, VectorCursor,
 };
 pub use routing::{narrow_filter, partition_of};
+pub use timeline::{Timeline, TimelineError};
 pub use worker::{Delivery, Done, HandlerError, NotDone, Notice, Warning, Worker, WorkerOptions};

@@ -150,3 +150,6 @@ pub const DELAY: Duration = Duration::from_hours(24);
 
 /// The longest reason of a failure that the cluster keeps, in bytes.
 pub const REASON_BYTES: usize = 200;
+
+/// The most distinct times of a [`Timeline`](crate::Timeline). A node folds no more changes either.
+pub const TIMELINE_TIMES: usize = 2_000_000;

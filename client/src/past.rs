@@ -7,6 +7,9 @@ use crate::Client;
 use crate::cluster::Repeat;
 use crate::error::CallError;
 
+/// The highest feature level that has added kinds of events.
+const EVENTS_LEVEL: u32 = 8;
+
 impl Client {
     /// Returns all frames of a scoreboard's history. If the stream breaks, it begins again.
     ///
@@ -43,6 +46,9 @@ impl Client {
         &self,
         mut request: v1::WhatIfRequest,
     ) -> Result<v1::WhatIfResponse, CallError> {
+        if request.feature_level == 0 {
+            request.feature_level = EVENTS_LEVEL;
+        }
         self.fill_consistency(&mut request.consistency);
         self.at(self.locate(&request.hunt).await?)
             .ask(Repeat::Idempotent, request, |attempt, request| async move {

@@ -32,29 +32,19 @@ const MIB: usize = 1024 * KIB;
 
 // --- Requests of clients ----------------------------------------------------
 
-/// Maximum size of one event.
-pub const EVENT_BYTES_MAX: usize = MIB;
+pub use huntlog_validation::limits::{
+    ANSWER_SALT_BYTES_MAX, BATCH_BYTES_MAX, COMMAND_BYTES_MAX, DEFINITION_BYTES_MAX,
+    EVENT_BYTES_MAX, FAULT_TEXT_BYTES_MAX, FAULTS_MAX, ID_BYTES_MAX, REQUEST_OVERHEAD_BYTES_MAX,
+    TEXT_BYTES_MAX, TYPED_ANSWER_BYTES_MAX,
+};
+
 /// Maximum size of an announcement's text.
 pub const ANNOUNCEMENT_BYTES_MAX: usize = 4_096;
-/// Maximum size of a short text: a title, a player's display name, the reason for
-/// cancelling a hunt or disqualifying a player.
-pub const TEXT_BYTES_MAX: usize = KIB;
-/// Maximum size of an answer to a clue as it is typed, by a player or in a definition.
-pub const TYPED_ANSWER_BYTES_MAX: usize = 4 * KIB;
-/// Maximum size of the salt of a clue's answers, which is hashed with every attempt.
-pub const ANSWER_SALT_BYTES_MAX: usize = 64;
-/// Maximum size of a hunt's definition in a response. It can be larger than the one that
-/// was sent, because the hash of a short answer is many times as long as the answer.
-pub const DEFINITION_BYTES_MAX: usize = MIB + MIB / 2;
-/// Maximum size of all events of one batch together.
-pub const BATCH_BYTES_MAX: usize = 4 * MIB;
 /// Maximum number of events in one batch.
 pub const BATCH_EVENTS_MAX: usize = 4096;
 /// Maximum number of expected revisions in one batch: one for each hunt that its events can
 /// concern.
 pub const BATCH_EXPECTED_REVISIONS_MAX: usize = BATCH_EVENTS_MAX;
-/// Maximum size of an id: of a session, hunt, player, clue, treasure, hint, or custom type.
-pub const ID_BYTES_MAX: usize = huntlog_ids::ID_BYTES_MAX;
 /// Minimum size of the nonce that opens a session. Shorter nonces could repeat by chance.
 pub const SESSION_NONCE_BYTES_MIN: usize = 8;
 /// Maximum size of the nonce that opens a session.
@@ -69,10 +59,9 @@ pub const PAGE_ITEMS_DEFAULT: usize = 100;
 pub const PAGE_ITEMS_MAX: usize = 1000;
 /// Maximum number of rows on a page of a scoreboard.
 pub const SCOREBOARD_ROWS_MAX: usize = 10_000;
+/// Maximum size of all display names on a page of a scoreboard.
+pub const SCOREBOARD_NAMES_BYTES_MAX: usize = 768 * KIB;
 
-/// Maximum size of a request without its events: the expected revisions (an id, a number
-/// and their framing each), the session, and room for future fields.
-const REQUEST_OVERHEAD_BYTES_MAX: usize = MIB;
 /// Maximum size of a message on the client port. tonic's default of 4 MiB would be too
 /// small for a full batch with the rest of its request.
 pub const CLIENT_MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + REQUEST_OVERHEAD_BYTES_MAX;
@@ -122,9 +111,9 @@ pub const ANSWER_HEAD_BYTES_MAX: usize = KIB;
 pub const CLUE_STATS_BYTES_MAX: usize = 3 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
 /// Maximum size of a treasure's statistics, without its winners.
 pub const TREASURE_STATS_BYTES_MAX: usize = 4 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
-/// Maximum size of a row of a scoreboard.
+/// Maximum size of a row of a scoreboard, without the text of its name.
 pub const SCOREBOARD_ROW_BYTES_MAX: usize =
-    3 + ID_FIELD_BYTES + 4 * NUMBER_FIELD_BYTES + 2 * TIME_FIELD_BYTES;
+    8 + ID_FIELD_BYTES + 6 * NUMBER_FIELD_BYTES + 2 * TIME_FIELD_BYTES;
 /// Maximum size of a hunt with its definition, statistics and winners.
 pub const HUNT_BYTES_MAX: usize = DEFINITION_BYTES_MAX
     + huntlog_machine::limits::CLUES_MAX * CLUE_STATS_BYTES_MAX
@@ -133,11 +122,13 @@ pub const HUNT_BYTES_MAX: usize = DEFINITION_BYTES_MAX
 /// Maximum size of a page of a scoreboard. A page always has all the requested rows,
 /// because clients count them to find the next page.
 pub const SCOREBOARD_BYTES_MAX: usize = SCOREBOARD_ROWS_MAX * SCOREBOARD_ROW_BYTES_MAX
+    + SCOREBOARD_NAMES_BYTES_MAX
     + huntlog_machine::limits::CLUES_MAX * CLUE_STATS_BYTES_MAX;
 /// Maximum size of a player's state in a response. In the worst case it lists every clue with
-/// a lockout, and every treasure.
+/// a lockout and its progress, every hint, and every treasure.
 pub const PLAYER_BYTES_MAX: usize = TEXT_BYTES_MAX
-    + huntlog_machine::limits::CLUES_MAX * (ID_FIELD_BYTES + 20)
+    + 2 * huntlog_machine::limits::CLUES_MAX * (ID_FIELD_BYTES + 20)
+    + DEFINITION_BYTES_MAX
     + SCOREBOARD_ROW_BYTES_MAX
     + (huntlog_machine::limits::CLUES_MAX + huntlog_machine::limits::TREASURES_MAX)
         * ID_FIELD_BYTES;
@@ -314,10 +305,6 @@ pub const APPEND_STREAM_STALL_MAX: Duration = Duration::from_millis(200);
 pub const ENTRY_BYTES_TARGET: usize = MIB;
 /// Number of events up to which the proposer puts waiting commands into one entry.
 pub const ENTRY_EVENTS_TARGET: usize = 4096;
-/// Maximum size of one batch in the log's own encoding. The encoded batch is usually smaller
-/// than the request, but can be larger: short answers in a definition become hashes, and an
-/// attempt is logged both as typed and normalised. So the size is checked again after encoding.
-pub const COMMAND_BYTES_MAX: usize = CLIENT_MESSAGE_BYTES_MAX;
 /// Interval at which the proposer checks that it still has a quorum, while it waits for entries
 /// in flight.
 pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -554,12 +541,8 @@ pub const RETRY_DELAY_SESSIONS_FULL: Duration = Duration::from_secs(10);
 /// Maximum total size of the field paths and fault texts in one error. These details are sent
 /// in headers, and clients accept only 8 KiB of headers.
 pub const FAULT_DETAILS_BYTES_MAX: usize = 2 * KIB;
-/// Maximum number of faults reported per request. Further ones are dropped.
-pub const FAULTS_MAX: usize = 256;
 /// Maximum size of an error's message, as encoded in a header.
 pub const MESSAGE_BYTES_MAX: usize = 4 * KIB;
-/// Maximum size of the path or the text of one fault, which can quote the request.
-pub const FAULT_TEXT_BYTES_MAX: usize = 256;
 /// Retry delay on a node that is starting or stopping. Another node can be tried at once.
 pub const RETRY_DELAY_UNAVAILABLE: Duration = Duration::from_millis(200);
 

@@ -3,7 +3,9 @@
 use std::io;
 use std::process::ExitCode;
 
-use huntlog_client::{AppendError, CallError, Cause, ConfigError, Disposition, proto::ErrorReason};
+use huntlog_client::{
+    AppendError, CallError, Cause, ConfigError, Disposition, TimelineError, proto::ErrorReason,
+};
 use huntlog_tls::{FileError, issue::IssueError};
 
 /// The exit codes, as `--help` documents them.
@@ -128,6 +130,15 @@ impl From<AppendError> for Failure {
             (_, Cause::Invalid(_)) => Self::Usage(words),
             (_, Cause::Closed) => Self::Other(words),
             _ => Self::Refused(words),
+        }
+    }
+}
+
+impl From<TimelineError> for Failure {
+    fn from(error: TimelineError) -> Self {
+        match error {
+            TimelineError::Call(error) => error.into(),
+            error => Self::Refused(format!("--clock occurred: {error}")),
         }
     }
 }

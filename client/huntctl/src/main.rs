@@ -25,6 +25,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use args::{Arguments, Command};
+use command::args::HuntCommand;
 use command::{cluster, event, hunt, leader, member, node, player, session, snapshot};
 use diagnose::{Sampler, debug, doctor, top};
 use failure::Failure;
@@ -96,6 +97,7 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         || destination().and_then(|it| Ok(Sampler::new(it.client()?.known_nodes(), it.options)));
     match arguments.command {
         Command::Event(command) => event::run(&destination()?, format, command).await,
+        Command::Hunt(HuntCommand::Check { file }) => hunt::check(format, &file),
         Command::Hunt(command) => hunt::run(&destination()?, format, command).await,
         Command::Player(command) => player::run(&destination()?, format, command).await,
         Command::Group(command) => group::run(&client()?, format, command, arguments.timeout).await,

@@ -5,6 +5,7 @@ use std::io::Write;
 
 use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
 use serde_json::Value;
+use unicode_width::UnicodeWidthStr as _;
 
 use crate::failure::Failure;
 use crate::stderr::Stderr;
@@ -122,6 +123,18 @@ pub(crate) fn counted(number: impl std::fmt::Display, noun: &str) -> String {
     }
 }
 
+/// Returns the printable form of `text`, cut to `width` columns with an ellipsis if it is wider.
+pub(crate) fn fitted(text: &str, width: usize) -> String {
+    let mut text = printable(text);
+    if text.width() <= width {
+        return text;
+    }
+    while text.width() >= width {
+        text.pop();
+    }
+    text + "…"
+}
+
 /// Formats a boolean for a column.
 pub(crate) fn yes_or_no(is: bool) -> String {
     if is { "yes" } else { "no" }.to_owned()
@@ -165,6 +178,7 @@ pub(crate) fn is_deceptive(c: char) -> bool {
                 | '\u{feff}'
                 | '\u{ffa0}'
                 | '\u{fff0}'..='\u{fffb}'
+                | '\u{fffe}'..='\u{ffff}'
                 | '\u{13441}'..='\u{13442}'
                 | '\u{16fe4}'
                 | '\u{1bca0}'..='\u{1bca3}'

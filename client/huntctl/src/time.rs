@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
 
 /// 0001-01-01T00:00:00Z in seconds since 1970, the earliest time that
 /// `google.protobuf.Timestamp` allows.
@@ -10,7 +10,7 @@ const SECOND_MIN: i128 = -62_135_596_800;
 
 /// Text that is not a point in time.
 #[derive(Debug, thiserror::Error)]
-pub enum TimeError {
+pub(crate) enum TimeError {
     /// A time without an offset from UTC: it means a different moment in each time zone.
     #[error("{0:?} does not say how far it is from UTC; write {0}Z for UTC, or such as {0}+02:00")]
     NoOffset(String),
@@ -27,9 +27,16 @@ pub enum TimeError {
     },
 }
 
-/// Parses a duration, such as "30s", "250ms" or "2m".
+/// Parses a duration with a sign. A day has 24 hours.
+pub(crate) fn parse_signed_duration(text: &str) -> Result<SignedDuration, String> {
+    let of_days = |_| (text.parse::<Span>()?).to_duration(SpanRelativeTo::days_are_24_hours());
+    (text.parse().or_else(of_days))
+        .map_err(|_| format!(r#"{text:?} is no duration such as "250ms", "1h 30m" or "2d""#))
+}
+
+/// Parses a duration above zero, such as "30s", "250ms" or "2d".
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let duration: SignedDuration = text.parse().map_err(|e: jiff::Error| e.to_string())?;
+    let duration = parse_signed_duration(text)?;
     let duration = Duration::try_from(duration).map_err(|_| "it is negative".to_owned())?;
     if duration.is_zero() {
         return Err("it is zero".to_owned());
@@ -39,24 +46,34 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Parses an RFC 3339 time, such as 2018-03-16T19:18:19Z.
 pub(crate) fn parse_time(text: &str) -> Result<prost_types::Timestamp, TimeError> {
-    let parsed = text.parse::<Timestamp>().map_err(|source| {
+    // An offset and a time zone can contradict each other.
+    let parsed = match text.contains('[') {
+        true => text.parse::<Zoned>().map(|time| time.timestamp()),
+        false => text.parse::<Timestamp>(),
+    };
+    let time = parsed.map_err(|source| {
         let text = text.to_owned();
         match format!("{text}Z").parse::<Timestamp>() {
             Ok(_) => TimeError::NoOffset(text),
             Err(_) => TimeError::Invalid { text, source },
         }
-    });
-    let time = parsed?;
-    // Before 1970, jiff's fraction of a second is negative, and protobuf's is not.
-    let nanos = time.as_nanosecond();
-    let second = nanos.div_euclid(1_000_000_000);
-    if second < SECOND_MIN {
-        return Err(TimeError::TooEarly(text.to_owned()));
-    }
-    Ok(prost_types::Timestamp {
-        seconds: i64::try_from(second).expect("jiff's range is narrower"),
+    })?;
+    timestamp_of_ns(time.as_nanosecond()).ok_or_else(|| TimeError::TooEarly(text.to_owned()))
+}
+
+/// Converts nanoseconds since 1970; `None` before the year 1.
+pub(crate) fn timestamp_of_ns(nanos: i128) -> Option<prost_types::Timestamp> {
+    // Before 1970, protobuf's fraction of a second is still positive.
+    let second = Some(nanos.div_euclid(1_000_000_000)).filter(|it| *it >= SECOND_MIN)?;
+    Some(prost_types::Timestamp {
+        seconds: i64::try_from(second).ok()?,
         nanos: i32::try_from(nanos.rem_euclid(1_000_000_000)).expect("below one billion"),
     })
+}
+
+/// Returns a time in nanoseconds since 1970.
+pub(crate) fn ns_of(time: prost_types::Timestamp) -> i128 {
+    i128::from(time.seconds) * 1_000_000_000 + i128::from(time.nanos)
 }
 
 /// Formats a time in RFC 3339, or as seconds since 1970 if jiff cannot represent it.
@@ -94,6 +111,8 @@ mod tests {
         assert!(parse_time("-000001-01-01T00:00:00Z").is_err());
         let local = parse_time("2018-03-16T19:18:19").expect_err("it has no offset");
         assert!(local.to_string().contains("write 2018-03-16T19:18:19Z"));
+        assert!(parse_time("2027-07-01T10:00+01:00[Europe/Berlin]").is_err());
+        assert!(parse_time("2027-07-01T10:00[Europe/Berlin]").is_ok());
         let offset = parse_time("2018-03-16T21:18:19+02:00").expect("valid");
         assert_eq!(format_time(&offset), "2018-03-16T19:18:19Z");
     }
@@ -102,6 +121,8 @@ mod tests {
     fn durations_are_positive() {
         assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(parse_duration("2m"), Ok(Duration::from_mins(2)));
+        assert_eq!(parse_duration("2d 1h"), Ok(Duration::from_hours(49)));
+        assert!(parse_duration("1 month").is_err());
         assert!(parse_duration("-1s").is_err());
         assert!(parse_duration("0s").is_err());
         assert!(parse_duration("soon").is_err());

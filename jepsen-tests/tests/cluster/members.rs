@@ -58,6 +58,12 @@ impl Answer {
     }
 
     #[track_caller]
+    pub(crate) fn misused(self, words: &str) {
+        assert_eq!(self.status, 2, "{}", self.error);
+        assert!(self.error.contains(words), "{}", self.error);
+    }
+
+    #[track_caller]
     pub(crate) fn unavailable(self, reason: &str) {
         assert_eq!(self.status, 4, "{}\n{:#}", self.error, self.json);
         assert!(self.error.contains(reason), "{}", self.error);

@@ -43,6 +43,9 @@ const HUNTCTL: &str = r#"
     hunt whatif pier --accept steps=8
     hunt amend pier --accept steps=8 --yes
     player get pier ada
+    player list pier
+    player reinstate pier bo
+    hunt check pier.toml
     group hold badges pier --reason wait
     group keys badges
     group release badges pier

@@ -147,7 +147,7 @@ impl Access {
                     identities.len()
                 ),
             )),
-            Err(error) => faults.push((error.span().unwrap_or_default(), reword(error.message()))),
+            Err(error) => faults.push((error.span().unwrap_or_default(), reword(text, &error))),
         }
         if faults.is_empty() {
             access.hash = format!(
@@ -287,13 +287,33 @@ const NOT_A_HASH: &str = "`token_sha256` is a list of hashes of 64 hex digits, n
 
 /// Rewords a serde error in the access file's terms. A message that quotes a token is replaced, so
 /// that the token does not leak.
-fn reword(message: &str) -> String {
-    match message.contains(TOKEN_PREFIX) {
+fn reword(text: &str, error: &toml::de::Error) -> String {
+    match error.message().contains(TOKEN_PREFIX) {
         true => NOT_A_HASH.to_owned(),
-        false => message
-            .replace("variant", "role")
-            .replace("a nonzero u64", "a number above 0"),
+        false => describe_toml_error(text, error).replace("variant", "role"),
     }
+}
+
+/// Returns the message of an error in `text`. For a wrong value it names the key, and no type of Rust.
+#[must_use]
+pub fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
+    let message = error.message();
+    let wrong = message.strip_prefix("invalid ");
+    let Some((found, expected)) = wrong.and_then(|it| it.rsplit_once(", expected ")) else {
+        return message.to_owned();
+    };
+    let expected = match expected {
+        "a sequence" => "a list in square brackets",
+        "a boolean" => "true or false",
+        "a nonzero u64" => "a number above 0",
+        _ if expected.starts_with("struct ") || expected == "a map" => "a table",
+        _ => expected,
+    };
+    let before = &text[..text.floor_char_boundary(error.span().map_or(0, |it| it.start))];
+    let assigned = before.trim_end().strip_suffix('=').map(str::trim_end);
+    let key = assigned.and_then(|it| it.rsplit(|c: char| c != '_' && !c.is_alphanumeric()).next());
+    let key = key.map_or(String::new(), |key| format!("`{key}`: "));
+    format!("{key}invalid {found}, expected {expected}")
 }
 
 fn read_scope(key: &str, written: Option<Strings>, faults: &mut Faults) -> Scope {

@@ -63,6 +63,7 @@ pub const METHODS: &[(&str, Rule)] = &[
     ("huntlog.v1.HuntService/GetScoreboard", Rule(Watch, Hunts)),
     ("huntlog.v1.HuntService/GetScoreboardHistory", Rule(Read, Hunts)),
     ("huntlog.v1.HuntService/ListHunts", Rule(Read, Hunts)),
+    ("huntlog.v1.HuntService/ListPlayers", Rule(Read, Hunts)),
     ("huntlog.v1.HuntService/LocateHunt", Rule(Connect, Hunts)),
     ("huntlog.v1.HuntService/WhatIf", Rule(ReadAnswers, Hunts)),
 ];

@@ -154,3 +154,11 @@ fn a_spiffe_id_is_a_name() {
         assert_eq!(check_identity_name(name).is_ok(), is_sound, "{name}");
     }
 }
+
+#[test]
+fn a_wrong_value_is_told_with_its_key_and_no_type_of_rust() {
+    let text = "[[identity]]\nname = 'a'\nroles = ['admin']\nquota = 5";
+    let error = Access::parse(Path::new("a"), text).expect_err("no table");
+    let fault = "a:4:9: `quota`: invalid type: integer `5`, expected a table";
+    assert_eq!(error.to_string(), fault);
+}

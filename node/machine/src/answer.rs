@@ -8,13 +8,13 @@ use unicode_normalization::UnicodeNormalization as _;
 use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 use crate::id::is_ignorable;
-use crate::level::{FIRST_LEVEL, RELEASE_0_3};
+use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_8};
 use crate::limits::FOLDED_ANSWER_BYTES_MAX;
 use crate::unicode_17;
 
-/// A hunt's rule for comparing answers.
+/// A rule for comparing answers.
 ///
-/// All rules give an ASCII answer the same normal form, and so the same hash.
+/// The first two rules give an ASCII answer the same normal form, and so the same hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AnswerRule {
     /// Comparison by [`normalise`]. The log holds this normal form of each attempt.
@@ -30,6 +30,8 @@ pub enum AnswerRule {
     /// yet. Because folding is part of applying the log, the Unicode tables of this rule
     /// must stay the same in every release.
     CaseFolding,
+    /// Comparison byte by byte. It is the rule of single clues, never of a hunt.
+    Exact,
 }
 
 impl AnswerRule {
@@ -39,10 +41,11 @@ impl AnswerRule {
         match self {
             Self::UpperCase => 1,
             Self::CaseFolding => 2,
+            Self::Exact => 3,
         }
     }
 
-    /// Returns the rule with this number.
+    /// Returns the hunt's rule with this number.
     #[must_use]
     pub fn from_number(number: u32) -> Option<Self> {
         match number {
@@ -58,6 +61,7 @@ impl AnswerRule {
         match self {
             Self::UpperCase => FIRST_LEVEL,
             Self::CaseFolding => RELEASE_0_3,
+            Self::Exact => RELEASE_0_8,
         }
     }
 
@@ -66,6 +70,7 @@ impl AnswerRule {
     pub fn normalise(self, answer: &str) -> String {
         match self {
             Self::CaseFolding if is_folded(answer) => fold(answer),
+            Self::Exact => answer.to_owned(),
             _ => normalise(answer),
         }
     }
@@ -78,9 +83,10 @@ impl AnswerRule {
 
     /// Returns the normal form of an attempt under this rule. `logged` is the form stored in
     /// the log, which always follows [`Self::UpperCase`].
-    pub(crate) fn of_attempt<'a>(self, answer: &str, logged: &'a str) -> Cow<'a, str> {
+    pub(crate) fn of_attempt<'a>(self, answer: &'a str, logged: &'a str) -> Cow<'a, str> {
         match self {
             Self::CaseFolding if is_folded(answer) => fold(answer).into(),
+            Self::Exact => answer.into(),
             _ => logged.into(),
         }
     }

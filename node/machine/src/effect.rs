@@ -19,7 +19,7 @@ pub enum Effect<'a> {
     ClueSolved {
         /// The clue attempted.
         clue: &'a str,
-        /// The player's place among those who solved the clue, from 1; 0 for a hidden player.
+        /// The number of the solve, from 1; 0 for a player who holds no places.
         rank: u32,
         /// Points given to the player.
         points: u32,
@@ -41,14 +41,14 @@ pub enum Effect<'a> {
     TreasureWon {
         /// The treasure claimed.
         treasure: &'a str,
-        /// The player's place among the winners, from 1 to the treasure's limit.
+        /// The number of the win, from 1; 0 for a player who holds no places.
         rank: u32,
         /// Points given to the player.
         points: u32,
     },
     /// The player has solved every clue.
     HuntWon {
-        /// The player's place among those who solved every clue, from 1.
+        /// The number of the finish, from 1; 0 for a player who holds no places.
         rank: u32,
     },
     /// The hunt's state has changed.
@@ -68,6 +68,13 @@ pub enum Effect<'a> {
         /// fewer.
         cost: u32,
     },
+    /// The player had fewer points than the event was to take, and the hunt allows no negative points.
+    DeductionCut {
+        /// The points that were to be taken.
+        requested: u64,
+        /// The points that were taken.
+        applied: u64,
+    },
 }
 
 /// A kind of effect without its content, as used by filters. The numbers are those of
@@ -83,11 +90,12 @@ pub enum EffectType {
     HuntWon = HUNT_WON,
     HuntStateChanged = HUNT_STATE_CHANGED,
     HintRevealed = HINT_REVEALED,
+    DeductionCut = DEDUCTION_CUT,
 }
 
 impl EffectType {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::AnswerWrong,
         Self::ClueSolved,
         Self::ClueUnlocked,
@@ -95,6 +103,7 @@ impl EffectType {
         Self::HuntWon,
         Self::HuntStateChanged,
         Self::HintRevealed,
+        Self::DeductionCut,
     ];
 
     /// Returns the kind's number, from 1.
@@ -122,6 +131,7 @@ impl Effect<'_> {
             Self::HuntWon { .. } => EffectType::HuntWon,
             Self::HuntStateChanged { .. } => EffectType::HuntStateChanged,
             Self::HintRevealed { .. } => EffectType::HintRevealed,
+            Self::DeductionCut { .. } => EffectType::DeductionCut,
         }
     }
 }
@@ -137,12 +147,15 @@ pub(crate) struct EventNames<'a> {
 impl<'a> EventNames<'a> {
     pub(crate) fn of(kind: &KindRef<'a>) -> Self {
         match *kind {
-            KindRef::ClueAttempted { clue, .. } | KindRef::Ruling(EncodedRuling { clue, .. }) => {
-                Self {
-                    clue,
-                    ..Self::default()
-                }
-            }
+            KindRef::ClueAttempted { clue, .. } => Self {
+                clue,
+                ..Self::default()
+            },
+            KindRef::Ruling(EncodedRuling { clue, .. }) => Self {
+                clue,
+                treasure: clue,
+                ..Self::default()
+            },
             KindRef::TreasureClaimed { treasure } => Self {
                 treasure,
                 ..Self::default()
@@ -165,6 +178,7 @@ const HUNT_WON: u8 = 5;
 const HUNT_STATE_CHANGED: u8 = 6;
 const HINT_REVEALED: u8 = 7;
 const FURTHER_UNLOCKED: u8 = 8;
+const DEDUCTION_CUT: u8 = 9;
 
 /// Appends an effect, without the names that [`EventNames`] holds.
 pub(crate) fn put_effect(out: &mut Vec<u8>, effect: &Effect<'_>) {
@@ -201,6 +215,11 @@ pub(crate) fn put_effect(out: &mut Vec<u8>, effect: &Effect<'_>) {
         Effect::HintRevealed { cost, .. } => {
             out.put_u8(HINT_REVEALED);
             out.put_varint(cost.into());
+        }
+        Effect::DeductionCut { requested, applied } => {
+            out.put_u8(DEDUCTION_CUT);
+            out.put_varint(requested);
+            out.put_varint(applied);
         }
     }
 }
@@ -239,6 +258,10 @@ fn read_effect<'a>(
             clue: own.clue,
             hint: own.hint,
             cost: reader.varint_u32("cost")?,
+        },
+        DEDUCTION_CUT => Effect::DeductionCut {
+            requested: reader.varint("points")?,
+            applied: reader.varint("points")?,
         },
         tag => {
             return Err(DecodeError::UnknownTag {

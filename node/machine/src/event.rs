@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::level::{FIRST_LEVEL, LEVELS, RELEASE_0_6};
+use crate::level::{FIRST_LEVEL, LEVELS, RELEASE_0_6, RELEASE_0_8};
 use crate::{HuntDefinition, Ruling, Timestamp};
 
 /// The events of one append, logged as a whole. (session, sequence) identifies the batch
@@ -241,11 +241,21 @@ pub enum EventType {
     ScoreboardThawed = 24,
     /// [`RulingKind::ClueReleased`](crate::RulingKind::ClueReleased)
     ClueReleased = 25,
+    /// [`RulingKind::PlayerReinstated`](crate::RulingKind::PlayerReinstated)
+    PlayerReinstated = 26,
+    /// [`RulingKind::ProgressCorrected`](crate::RulingKind::ProgressCorrected)
+    ProgressCorrected = 27,
+    /// [`RulingKind::TreasureCorrected`](crate::RulingKind::TreasureCorrected)
+    TreasureCorrected = 28,
+    /// [`RulingKind::HuntRescheduled`](crate::RulingKind::HuntRescheduled)
+    HuntRescheduled = 29,
+    /// [`RulingKind::DefinitionReplaced`](crate::RulingKind::DefinitionReplaced)
+    DefinitionReplaced = 30,
 }
 
 impl EventType {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 30] = [
         Self::HuntCreated,
         Self::HuntOpened,
         Self::HuntStarted,
@@ -271,6 +281,11 @@ impl EventType {
         Self::ScoreboardFrozen,
         Self::ScoreboardThawed,
         Self::ClueReleased,
+        Self::PlayerReinstated,
+        Self::ProgressCorrected,
+        Self::TreasureCorrected,
+        Self::HuntRescheduled,
+        Self::DefinitionReplaced,
     ];
 
     /// Returns the lowest feature level at which a log may hold the event.
@@ -278,12 +293,13 @@ impl EventType {
     pub fn level(self) -> u32 {
         match self {
             Self::Announced => LEVELS,
+            _ if self > Self::ClueReleased => RELEASE_0_8,
             _ if self > Self::Announced => RELEASE_0_6,
             _ => FIRST_LEVEL,
         }
     }
 
-    /// Returns the kind's number, 1 to 25.
+    /// Returns the kind's number, 1 to 30.
     #[must_use]
     pub fn number(self) -> u8 {
         self as u8
@@ -324,6 +340,11 @@ impl EventType {
             Self::ScoreboardFrozen => "ScoreboardFrozen",
             Self::ScoreboardThawed => "ScoreboardThawed",
             Self::ClueReleased => "ClueReleased",
+            Self::PlayerReinstated => "PlayerReinstated",
+            Self::ProgressCorrected => "ProgressCorrected",
+            Self::TreasureCorrected => "TreasureCorrected",
+            Self::HuntRescheduled => "HuntRescheduled",
+            Self::DefinitionReplaced => "DefinitionReplaced",
         }
     }
 }

@@ -77,14 +77,14 @@ pub use effect::{Effect, EffectType, Effects};
 pub use event::{Batch, Event, EventKind, EventType, ExpectedRevision};
 pub use history::RecordHeader;
 pub use hunt::{
-    ClueStats, EntryIndex, Frozen, Hunt, LastSolve, PlayerRef, PlayerStatus, Scoreboard,
-    ScoreboardRow, TreasureStats,
+    ClueProgress, ClueStats, EntryIndex, Frozen, Hunt, LastSolve, PlayerRef, PlayerStatus,
+    Scoreboard, ScoreboardRow, TreasureStats,
 };
 pub use huntlog_ids::{LogId, NodeId, PartitionId, composed};
 pub use id::{decomposed, is_unseen};
 pub use level::{
     FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6,
-    RELEASE_0_7, release_of,
+    RELEASE_0_7, RELEASE_0_8, release_of,
 };
 pub use limits::Limits;
 pub use log::Timestamp;
@@ -94,7 +94,7 @@ pub use outcome::{
     SessionRefusal,
 };
 pub use reject::RejectReason;
-pub use ruling::{EncodedRuling, Ruling, RulingKind};
+pub use ruling::{Claim, EncodedRuling, Progress, Ruling, RulingKind};
 pub use sessions::SessionInfo;
 pub use snapshot::RestoreError;
 pub use view::View;

@@ -7,13 +7,14 @@
 //! content = reason:str of_amendment:flag fields-of-the-kind
 //! ```
 
-use crate::EventType;
+use crate::codec::definition::{EncodedDefinition, put_definition};
 use crate::codec::{DecodeError, Put, Reader};
+use crate::{EventType, HuntDefinition, Timestamp};
 
-/// A decision of the organisers. It needs feature level 6.
+/// A decision of the organisers. It needs feature level 6, and the last five kinds level 8.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ruling {
-    /// The clue concerned; empty where the kind needs none.
+    /// The clue concerned, or the treasure; empty where the kind needs neither.
     pub clue: String,
     /// The reason, for people to read.
     pub reason: String,
@@ -56,7 +57,7 @@ pub enum RulingKind {
     },
     /// Takes a solve, and its points, from the player.
     ClueRevoked,
-    /// Changes the player's points, which never fall below 0.
+    /// Changes the player's points.
     PointsAdjusted {
         /// The points to add.
         delta: i64,
@@ -78,6 +79,44 @@ pub enum RulingKind {
     /// Unlocks the clue for every player. The clock's event names no clue: it releases all clues
     /// that are due, and its effects name them.
     ClueReleased,
+    /// Takes back the player's disqualification or withdrawal.
+    PlayerReinstated,
+    /// Replaces the record of the player's progress at the clue. The player's points stay.
+    ProgressCorrected(Progress),
+    /// Gives the player the treasure and its points, or moves the player's claim. `None` takes the
+    /// treasure and its points away.
+    TreasureCorrected(Option<Claim>),
+    /// Moves the end of the hunt.
+    HuntRescheduled {
+        /// The new end, which has to be in the future.
+        ends_at: Timestamp,
+    },
+    /// Replaces the definition of a draft.
+    DefinitionReplaced(Box<HuntDefinition>),
+}
+
+/// The record of a player's progress at one clue, besides the solve itself.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Progress {
+    /// The number of accepted attempts.
+    pub attempts: u32,
+    /// The log time at which a lockout ends; 0 if there is none.
+    pub locked_until_ms: u64,
+    /// The ids of the hints taken.
+    pub hints: Vec<String>,
+    /// The points that the solve is worth; ignored unless the clue is solved.
+    pub solve_points: u32,
+}
+
+/// A successful claim of a treasure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Claim {
+    /// The number of winners before this one.
+    pub place: u32,
+    /// The offset of the claim, which breaks ties.
+    pub offset: u64,
+    /// As in [`RulingKind::ClueCredited`].
+    pub rejected_position: u32,
 }
 
 impl RulingKind {
@@ -95,6 +134,11 @@ impl RulingKind {
             Self::ScoreboardFrozen => EventType::ScoreboardFrozen,
             Self::ScoreboardThawed => EventType::ScoreboardThawed,
             Self::ClueReleased => EventType::ClueReleased,
+            Self::PlayerReinstated => EventType::PlayerReinstated,
+            Self::ProgressCorrected(_) => EventType::ProgressCorrected,
+            Self::TreasureCorrected(_) => EventType::TreasureCorrected,
+            Self::HuntRescheduled { .. } => EventType::HuntRescheduled,
+            Self::DefinitionReplaced(_) => EventType::DefinitionReplaced,
         }
     }
 }
@@ -142,7 +186,25 @@ impl Ruling {
             RulingKind::PointsAdjusted { delta } => out.put_zigzag(*delta),
             RulingKind::AttemptsGranted { extra } => out.put_varint((*extra).into()),
             RulingKind::PlayerVisibilityChanged { hidden } => out.put_flag(*hidden),
+            RulingKind::ProgressCorrected(progress) => {
+                out.put_varint(progress.attempts.into());
+                out.put_varint(progress.locked_until_ms);
+                out.put_list(&progress.hints, |out, hint| out.put_str(hint));
+                out.put_varint(progress.solve_points.into());
+            }
+            RulingKind::TreasureCorrected(claim) => out.put_option(*claim, |out, claim| {
+                out.put_varint(claim.place.into());
+                out.put_varint(claim.offset);
+                out.put_varint(claim.rejected_position.into());
+            }),
+            RulingKind::HuntRescheduled { ends_at } => out.put_timestamp(*ends_at),
+            RulingKind::DefinitionReplaced(definition) => {
+                let mut encoded = Vec::new();
+                put_definition(&mut encoded, definition);
+                out.put_bytes(&encoded);
+            }
             RulingKind::ClueRevoked
+            | RulingKind::PlayerReinstated
             | RulingKind::ScoreboardFrozen
             | RulingKind::ScoreboardThawed
             | RulingKind::ClueReleased => {}
@@ -211,6 +273,29 @@ impl<'a> EncodedRuling<'a> {
             EventType::ScoreboardFrozen => RulingKind::ScoreboardFrozen,
             EventType::ScoreboardThawed => RulingKind::ScoreboardThawed,
             EventType::ClueReleased => RulingKind::ClueReleased,
+            EventType::PlayerReinstated => RulingKind::PlayerReinstated,
+            EventType::ProgressCorrected => RulingKind::ProgressCorrected(Progress {
+                attempts: reader.varint_u32(what)?,
+                locked_until_ms: reader.varint(what)?,
+                hints: reader.list(what, |reader| reader.string(what))?,
+                solve_points: reader.varint_u32(what)?,
+            }),
+            EventType::TreasureCorrected => {
+                RulingKind::TreasureCorrected(reader.option(what, |reader| {
+                    Ok(Claim {
+                        place: reader.varint_u32(what)?,
+                        offset: reader.varint(what)?,
+                        rejected_position: reader.varint_u32(what)?,
+                    })
+                })?)
+            }
+            EventType::HuntRescheduled => RulingKind::HuntRescheduled {
+                ends_at: reader.timestamp()?,
+            },
+            EventType::DefinitionReplaced => {
+                let definition = EncodedDefinition(reader.bytes(what)?).decode()?;
+                RulingKind::DefinitionReplaced(Box::new(definition))
+            }
             other => {
                 return Err(DecodeError::UnknownTag {
                     what,

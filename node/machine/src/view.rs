@@ -32,6 +32,8 @@ pub struct View {
     pub(crate) topics: Topics,
     /// The first entry of feature level 6, from which hunts count their changes.
     pub(crate) counted_from: Option<u64>,
+    /// The first entry of feature level 8. A fold of the past has to know which rules an entry had.
+    pub(crate) level_8_from: Option<u64>,
     pub(crate) digests: Digests,
     /// The limits. They are part of the state because they affect the outcomes of later
     /// entries.
@@ -52,6 +54,7 @@ impl View {
             groups: Groups::default(),
             topics: Topics::default(),
             counted_from: None,
+            level_8_from: None,
             digests: Digests::default(),
             limits,
         }

@@ -96,9 +96,10 @@ const EXISTS: Step = Step::Refuse(RejectReason::HuntExists);
 ///
 /// Position reports, chat (`Custom`) and announcements are useful before the start, so
 /// they are accepted in any state until the hunt is over. Corrections are accepted after the
-/// finish too, which is when most mistakes come to light. A tester plays in OPEN as in RUNNING.
+/// finish too, which is when most mistakes come to light, and from feature level 8 on so is a
+/// disqualification. A tester plays in OPEN as in RUNNING.
 #[rustfmt::skip]
-const TABLE: [(EventType, [Step; 6]); 25] = [
+const TABLE: [(EventType, [Step; 6]); 30] = [
     //                              DRAFT          OPEN           RUNNING        PAUSED         FINISHED CANCELLED
     (EventType::HuntCreated,        [EXISTS,        EXISTS,        EXISTS,        EXISTS,        EXISTS,  EXISTS]),
     (EventType::HuntOpened,         [To(Open),      WRONG,         WRONG,         WRONG,         OVER,    OVER]),
@@ -109,7 +110,7 @@ const TABLE: [(EventType, [Step; 6]); 25] = [
     (EventType::HuntCancelled,      [To(Cancelled), To(Cancelled), To(Cancelled), To(Cancelled), OVER,    OVER]),
     (EventType::PlayerRegistered,   [SHUT,          Stay,          Stay,          Stay,          OVER,    OVER]),
     (EventType::PlayerWithdrawn,    [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
-    (EventType::PlayerDisqualified, [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
+    (EventType::PlayerDisqualified, [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
     (EventType::ClueAttempted,      [IDLE,          IDLE,          Stay,          IDLE,          OVER,    OVER]),
     (EventType::TreasureClaimed,    [IDLE,          IDLE,          Stay,          IDLE,          OVER,    OVER]),
     (EventType::HintTaken,          [IDLE,          IDLE,          Stay,          IDLE,          OVER,    OVER]),
@@ -125,6 +126,11 @@ const TABLE: [(EventType, [Step; 6]); 25] = [
     (EventType::ScoreboardFrozen,   [IDLE,          IDLE,          Stay,          Stay,          OVER,    OVER]),
     (EventType::ScoreboardThawed,   [WRONG,         WRONG,         Stay,          Stay,          Stay,    Stay]),
     (EventType::ClueReleased,       [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
+    (EventType::PlayerReinstated,   [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::ProgressCorrected,  [IDLE,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::TreasureCorrected,  [IDLE,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::HuntRescheduled,    [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
+    (EventType::DefinitionReplaced, [Stay,          WRONG,         WRONG,         WRONG,         OVER,    OVER]),
 ];
 
 /// The scheduled events. Each row has the field of the hunt's definition that gives the due
@@ -206,8 +212,9 @@ mod tests {
     fn nothing_leaves_an_end() {
         for state in [Finished, Cancelled] {
             for kind in EventType::ALL {
-                // Only rulings are accepted there.
-                let is_ruling = kind.number() >= EventType::AnswersChanged.number();
+                // Only the organisers' decisions are accepted there.
+                let is_ruling =
+                    kind >= EventType::AnswersChanged || kind == EventType::PlayerDisqualified;
                 let step = step(state, kind);
                 assert!(matches!(step, Step::Refuse(_)) || (is_ruling && step == Stay));
             }

@@ -271,7 +271,9 @@ impl Shown {
             (KindRef::Ruling(_), _)
                 if matches!(
                     kind,
-                    EventType::AttemptsGranted | EventType::PlayerVisibilityChanged
+                    EventType::AttemptsGranted
+                        | EventType::PlayerVisibilityChanged
+                        | EventType::ProgressCorrected
                 ) =>
             {
                 return;

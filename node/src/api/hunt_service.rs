@@ -18,7 +18,7 @@ use crate::limits;
 use crate::wire::{
     InvalidRequest, ReadLevel, Sight, clue_stats_to_proto, consistency_from_proto, fill_page,
     find_player, hunt_id, hunt_to_proto, merge_by_id, page, page_size_within, player_id,
-    player_to_proto, row_to_proto, summary_to_proto,
+    player_to_proto, rows_to_proto, summary_to_proto,
 };
 
 /// The `HuntService` of a node.
@@ -151,6 +151,27 @@ impl HuntApi {
         })
     }
 
+    async fn players(
+        &self,
+        request: &v1::ListPlayersRequest,
+        call: &Call,
+    ) -> Answered<v1::ListPlayersResponse> {
+        let partition = self.admit(&request.hunt, 0, call)?;
+        let page = page(request.page_size, &request.page_token)?;
+        let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
+        let seen = past::see(&self.context, partition, id, at, consistency, call).await?;
+        let after = page.after.unwrap_or_default();
+        let players =
+            (seen.hunt.players_after(&after)).map(|player| player_to_proto(player, seen.time_ms));
+        let (players, next_page_token) = fill_page(players, page.size, |player| &player.id);
+        Ok(v1::ListPlayersResponse {
+            players,
+            next_page_token,
+            total: seen.hunt.player_count(),
+            as_of: Some(seen.as_of),
+        })
+    }
+
     async fn scoreboard(
         &self,
         request: &v1::GetScoreboardRequest,
@@ -169,7 +190,7 @@ impl HuntApi {
         .await?;
         let scoreboard = hunt.scoreboard(request.skip, size);
         Ok(v1::GetScoreboardResponse {
-            rows: scoreboard.rows.iter().map(row_to_proto).collect(),
+            rows: rows_to_proto(&scoreboard.rows),
             total: scoreboard.total,
             clues: hunt.clue_stats().map(clue_stats_to_proto).collect(),
             as_of: Some(as_of),
@@ -280,6 +301,22 @@ impl HuntService for HuntApi {
             &call,
             request,
             async |mut holder, request| holder.client.get_player(request).await,
+        )
+        .await
+    }
+
+    async fn list_players(
+        &self,
+        request: Request<v1::ListPlayersRequest>,
+    ) -> Result<Response<v1::ListPlayersResponse>, Status> {
+        let call = Call::of(&request);
+        let answered = self.players(request.get_ref(), &call).await;
+        past::answer_or_forward(
+            &self.context,
+            answered,
+            &call,
+            request,
+            async |mut holder, request| holder.client.list_players(request).await,
         )
         .await
     }

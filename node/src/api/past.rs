@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
-use huntlog_machine::past::{Bounds, Fold, Moment, Past, PastError, Point};
-use huntlog_machine::{Hunt, RELEASE_0_6};
+use huntlog_machine::past::{self, Bounds, Fold, Moment, Past, PastError, Point};
+use huntlog_machine::{Hunt, RELEASE_0_6, RELEASE_0_7};
 use huntlog_proto::v1::{self, hunt_service_client::HuntServiceClient};
 use huntlog_raft::{PartitionId, Purpose, blocking};
 use tokio::sync::OwnedSemaphorePermit;
@@ -146,12 +146,19 @@ pub(super) async fn what_if(
     .await?;
 
     let present = question.as_of;
+    let level = (question.partition.level()).min(request.feature_level.max(RELEASE_0_7));
     let judge = move |past: &mut Past<LogArchive>| {
         let moment = at.map(|at| at.moment);
         let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
         let fold = past.fold_to(point)?;
         let (definition, named) = changed_definition(fold.hunt(), request.change)?;
-        let what_if = past.what_if(point, fold.hunt(), &definition, &named, listed)?;
+        let asked = past::Question {
+            definition,
+            named,
+            listed,
+            level,
+        };
+        let what_if = past.what_if(point, fold.hunt(), &asked)?;
         Ok(what_if_to_proto(
             what_if,
             as_of_fold(present, past, &fold, point, moment),

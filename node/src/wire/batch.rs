@@ -5,14 +5,14 @@ use std::fmt;
 
 use huntlog_machine::{
     Batch, EncodedCommand, Event, EventKind, EventType, ExpectedRevision, FIRST_LEVEL,
-    HuntDefinition, RELEASE_0_3, RELEASE_0_5, RELEASE_0_6, encode_batch,
+    HuntDefinition, RELEASE_0_5, RELEASE_0_6, encode_batch,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
 
-use super::definition::{definition_from_proto, is_extended};
+use super::definition::{definition_from_proto, definition_level};
 use super::faults::{Faults, InvalidRequest};
-use super::ruling::{is_ruling, ruling_from_proto};
+use super::ruling::{ruling_from_proto, ruling_level};
 use super::time::{duration_from_proto, timestamp_from_proto};
 use super::work::acks_from_proto;
 use crate::limits;
@@ -69,19 +69,15 @@ pub(super) fn named(batch: Batch, command: EncodedCommand) -> Result<NamedComman
 /// Returns the feature level that a log needs to hold the batch.
 pub fn level_needed(batch: &v1::Batch) -> u32 {
     use v1::event::Kind;
-    let rule = |created: &v1::HuntCreated| Some(created.definition.as_ref()?.answer_rule);
-    let levels = batch.events.iter().map(|event| match &event.kind {
-        Some(Kind::Announced(_)) => EventType::Announced.level(),
-        Some(Kind::HuntCreated(created))
-            if created.definition.as_ref().is_some_and(is_extended) =>
-        {
-            RELEASE_0_6
-        }
-        Some(Kind::PlayerRegistered(it)) if it.hidden || it.early_by.is_some() => RELEASE_0_6,
-        Some(kind) if is_ruling(kind) => RELEASE_0_6,
-        Some(Kind::HuntCreated(created)) if rule(created) > Some(1) => RELEASE_0_3,
-        _ => FIRST_LEVEL,
-    });
+    let levels = batch
+        .events
+        .iter()
+        .filter_map(|event| match event.kind.as_ref()? {
+            Kind::Announced(_) => Some(EventType::Announced.level()),
+            Kind::HuntCreated(created) => created.definition.as_ref().map(definition_level),
+            Kind::PlayerRegistered(it) if it.hidden || it.early_by.is_some() => Some(RELEASE_0_6),
+            kind => ruling_level(kind),
+        });
     let of_acks = (!batch.acks.is_empty()).then_some(RELEASE_0_5);
     let of_state = |one: &v1::ExpectedRevision| {
         matches!(
@@ -330,7 +326,7 @@ fn event_from_proto(
             EventKind::Announced { clue, text }
         }
         Some(kind) => {
-            let (ruling, has_player) = ruling_from_proto(kind, path, faults)?;
+            let (ruling, has_player) = ruling_from_proto(&event.hunt, kind, path, faults)?;
             if has_player {
                 player_use = PlayerUse::Required;
             }

@@ -112,6 +112,20 @@ fn every_kind() -> Vec<v1::Event> {
 }
 
 fn every_ruling() -> Vec<v1::Event> {
+    let time = Some(prost_types::Timestamp {
+        seconds: 9,
+        nanos: 0,
+    });
+    let hashed = v1::HuntDefinition {
+        clues: vec![v1::Clue {
+            id: "c".into(),
+            answer_hashes: vec![vec![7; 32].into()],
+            r#match: v1::AnswerMatch::Exact.into(),
+            ..Default::default()
+        }],
+        allow_negative_points: true,
+        ..Default::default()
+    };
     let clue = || "c".to_owned();
     vec![
         event(
@@ -165,6 +179,45 @@ fn every_ruling() -> Vec<v1::Event> {
         event("", Kind::ScoreboardFrozen(v1::ScoreboardFrozen {})),
         event("", Kind::ScoreboardThawed(v1::ScoreboardThawed {})),
         event("", Kind::ClueReleased(v1::ClueReleased { clue: clue() })),
+        event(
+            "p",
+            Kind::PlayerReinstated(v1::PlayerReinstated { reason: "r".into() }),
+        ),
+        event(
+            "p",
+            Kind::ProgressCorrected(v1::ProgressCorrected {
+                clue: clue(),
+                attempts: 1,
+                locked_until: time,
+                hints: vec!["h".into()],
+                solve_points: 2,
+                ..Default::default()
+            }),
+        ),
+        event(
+            "p",
+            Kind::TreasureCorrected(v1::TreasureCorrected {
+                treasure: "t".into(),
+                won: true,
+                place: 1,
+                claim_offset: 2,
+                rejected_position: 3,
+                ..Default::default()
+            }),
+        ),
+        event(
+            "",
+            Kind::HuntRescheduled(v1::HuntRescheduled {
+                ends_at: time,
+                ..Default::default()
+            }),
+        ),
+        event(
+            "",
+            Kind::DefinitionReplaced(v1::DefinitionReplaced {
+                definition: Some(hashed),
+            }),
+        ),
     ]
 }
 
@@ -199,7 +252,8 @@ fn an_announcement_has_a_text_of_some_length_and_a_level_of_its_own() {
     let level = |events| batch_command(batch(events)).expect("valid").command.level();
     assert_eq!(level(vec![custom(3)]), 1);
     assert_eq!(level(vec![custom(3), announced("", "x")]), 2);
-    for events in [vec![custom(3)], every_kind()] {
+    let rulings = every_ruling().into_iter().map(|ruling| vec![ruling]);
+    for events in [vec![custom(3)], every_kind()].into_iter().chain(rulings) {
         assert_eq!(level_needed(&batch(events.clone())), level(events));
     }
 }

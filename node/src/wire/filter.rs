@@ -162,7 +162,7 @@ mod tests {
         let error = filter_from_proto(Some(v1::Filter {
             hunts: vec!["h".to_owned(), String::new()],
             players: vec!["p\n".to_owned()],
-            types: vec![0, 1, 26, -1, 257],
+            types: vec![0, 1, 47, -1, 257],
             effects: Vec::new(),
         }))
         .expect_err("most of it is wrong");

@@ -130,7 +130,7 @@ fn kind() -> impl Strategy<Value = Option<Kind>> {
             id(),
             time(),
             any::<(Option<u64>, i64, u32, bool)>(),
-            0..8_usize
+            0..12_usize
         )
             .prop_map(any_ruling),
     ]
@@ -186,6 +186,25 @@ fn any_ruling(
             extra: number,
         }),
         6 => Kind::PlayerVisibilityChanged(v1::PlayerVisibilityChanged { hidden: flag }),
+        7 => Kind::PlayerReinstated(v1::PlayerReinstated { reason }),
+        8 => Kind::ProgressCorrected(v1::ProgressCorrected {
+            clue,
+            attempts: number,
+            locked_until: solved_at,
+            hints: vec![reason],
+            ..Default::default()
+        }),
+        9 => Kind::TreasureCorrected(v1::TreasureCorrected {
+            treasure: clue,
+            won: true,
+            place: number,
+            ..Default::default()
+        }),
+        10 => Kind::HuntRescheduled(v1::HuntRescheduled {
+            ends_at: solved_at,
+            reason,
+            of_amendment,
+        }),
         _ => Kind::ClueReleased(v1::ClueReleased { clue }),
     })
 }

@@ -1,9 +1,5 @@
 //! The messages that manage groups: policies, controls, and the answers about them.
 
-use std::fmt;
-use std::ops::RangeInclusive;
-use std::time::Duration;
-
 use huntlog_machine::groups::{
     Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, OnRejected, Parked,
     Policy, Selection,
@@ -83,71 +79,6 @@ pub(crate) struct GroupOrder {
     pub(crate) group: String,
     pub(crate) partitions: Vec<u32>,
     pub(crate) request: GroupRequest,
-}
-
-impl Faults {
-    pub(super) fn name(&mut self, name: &str, bytes_max: usize, path: impl fmt::Display) {
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        if name.is_empty() || name.len() > bytes_max || !name.bytes().all(is_plain) {
-            let message = format!(
-                "a name has 1 to {bytes_max} ASCII letters, digits, dots, dashes and underscores"
-            );
-            self.add(path, message);
-        }
-    }
-
-    /// Returns `value`, or `default` if there is none. Adds a fault if it is out of `range`.
-    pub(super) fn within(
-        &mut self,
-        value: Option<u32>,
-        default: u32,
-        range: RangeInclusive<u32>,
-        path: &str,
-    ) -> u32 {
-        let value = value.unwrap_or(default);
-        if !range.contains(&value) {
-            let (min, max) = range.into_inner();
-            self.add(
-                path,
-                format!("it is {value}, and {min} to {max} are possible"),
-            );
-        }
-        value
-    }
-
-    /// Converts a duration to milliseconds. Adds a fault if it is out of `range_ms`.
-    pub(super) fn duration_ms(
-        &mut self,
-        duration: Option<prost_types::Duration>,
-        range_ms: RangeInclusive<u32>,
-        path: impl fmt::Display,
-    ) -> Option<u32> {
-        let duration = Duration::try_from(duration?).ok();
-        let millis = duration.and_then(|it| u32::try_from(it.as_millis()).ok());
-        let millis = millis.filter(|millis| range_ms.contains(millis));
-        if millis.is_none() {
-            let (min, max) = range_ms.into_inner();
-            self.add(path, format!("{min} to {max} ms are possible"));
-        }
-        millis
-    }
-
-    pub(super) fn key(&mut self, hunt: &str, player: &str, path: impl fmt::Display) -> Key {
-        self.id(hunt, format_args!("{path}.hunt"));
-        self.optional_id(player, format_args!("{path}.player"));
-        Key::new(hunt, player)
-    }
-
-    /// Adds a fault if a list is longer than `max`. Returns the part of it that is to be checked.
-    pub(super) fn at_most<'a, T>(&mut self, list: &'a [T], max: usize, path: &str) -> &'a [T] {
-        if list.len() > max {
-            self.add(
-                path,
-                format!("{} are too many, at most {max} are possible", list.len()),
-            );
-        }
-        &list[..list.len().min(max)]
-    }
 }
 
 /// Checks the name of the group that a request is about.

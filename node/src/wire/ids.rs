@@ -12,14 +12,18 @@ use std::borrow::Cow;
 use std::fmt;
 
 use huntlog_machine::history::Filter;
+use huntlog_machine::limits::HINTS_PER_CLUE_MAX;
 use huntlog_machine::{
-    AnswerRule, Batch, EventKind, Hunt, PlayerRef, View, composed, decomposed, encode_settled_batch,
+    AnswerRule, Batch, EventKind, Hunt, PlayerRef, RulingKind, View, composed, decomposed,
+    encode_settled_batch,
 };
 use huntlog_proto::v1;
+use huntlog_validation::settle::{
+    check_hashed_size, gets_case_folding, settle_definition, settle_id,
+};
 use v1::event::Kind;
 
 use super::batch::{NamedCommand, batch_from_proto, check_sizes, named};
-use super::definition::answered_bytes;
 use super::faults::{Faults, InvalidRequest};
 use super::ruling::{clue_of_ruling, hash_answers, is_ruling};
 use super::work::acks_from_proto;
@@ -113,8 +117,11 @@ pub fn settled_batch_command(
 /// names another, and would be refused for that answer.
 fn name_rule_for_new_letters(batch: &mut v1::Batch) {
     for event in batch.events.iter_mut().take(limits::BATCH_EVENTS_MAX) {
-        if let Some(Kind::HuntCreated(created)) = &mut event.kind
-            && let Some(definition) = &mut created.definition
+        if let Some(
+            Kind::HuntCreated(v1::HuntCreated { definition })
+            | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition }),
+        ) = &mut event.kind
+            && let Some(definition) = definition
             && gets_case_folding(definition)
             && (definition.clues.iter().flat_map(|clue| &clue.answers))
                 .any(|answer| AnswerRule::UpperCase.normalise(answer).is_empty())
@@ -124,30 +131,20 @@ fn name_rule_for_new_letters(batch: &mut v1::Batch) {
     }
 }
 
-/// If a definition names no answer rule, any hashes in it were computed with the first rule. So it
-/// gets case folding only if there are no hashes.
-fn gets_case_folding(definition: &v1::HuntDefinition) -> bool {
-    let hashed = |clue: &v1::Clue| !clue.answer_hashes.is_empty();
-    definition.answer_rule == 0 && !definition.clues.iter().any(hashed)
-}
-
 /// Checks the sizes of definitions now that their answers are hashed.
 fn check_definitions(batch: &Batch) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     for (position, event) in batch.events.iter().enumerate() {
-        let EventKind::HuntCreated(definition) = &event.kind else {
-            continue;
+        let (field, definition) = match &event.kind {
+            EventKind::HuntCreated(definition) => ("hunt_created", definition),
+            EventKind::Ruling(ruling) => match &ruling.kind {
+                RulingKind::DefinitionReplaced(definition) => ("definition_replaced", definition),
+                _ => continue,
+            },
+            _ => continue,
         };
-        let bytes = answered_bytes(definition);
-        if bytes > limits::DEFINITION_BYTES_MAX {
-            faults.add(
-                format_args!("batch.events[{position}].hunt_created.definition"),
-                format!(
-                    "once its answers are hashed it has {bytes} bytes, at most {} are possible",
-                    limits::DEFINITION_BYTES_MAX
-                ),
-            );
-        }
+        let path = format_args!("batch.events[{position}].{field}.definition");
+        check_hashed_size(definition, path, &mut faults);
     }
     faults.finish(())
 }
@@ -185,7 +182,10 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                 check_new_id(&event.player, is_player, path, faults);
             }
             Some(Kind::ClueAttempted(attempted)) => settle_id(&mut attempted.clue, is_clue),
-            Some(Kind::TreasureClaimed(claimed)) => settle_id(&mut claimed.treasure, |id| {
+            Some(
+                Kind::TreasureClaimed(v1::TreasureClaimed { treasure })
+                | Kind::TreasureCorrected(v1::TreasureCorrected { treasure, .. }),
+            ) => settle_id(treasure, |id| {
                 hunt.is_some_and(|hunt| hunt.has_treasure(id))
             }),
             Some(Kind::HintTaken(taken)) => {
@@ -196,9 +196,20 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                 });
             }
             Some(Kind::Announced(announced)) => settle_id(&mut announced.clue, is_clue),
+            Some(Kind::DefinitionReplaced(replaced)) => {
+                if let Some(definition) = &mut replaced.definition {
+                    let path = format!("{path}.definition_replaced.definition");
+                    settle_definition(definition, &path, faults);
+                }
+            }
             Some(kind) if is_ruling(kind) => {
                 if let Some(clue) = clue_of_ruling(kind) {
                     settle_id(clue, is_clue);
+                }
+                if let Kind::ProgressCorrected(v1::ProgressCorrected { clue, hints, .. }) = kind {
+                    for hint in hints.iter_mut().take(HINTS_PER_CLUE_MAX) {
+                        settle_id(hint, |id| hunt.is_some_and(|hunt| hunt.has_hint(clue, id)));
+                    }
                 }
                 if let Kind::AnswersChanged(changed) = kind {
                     hash_answers(changed, hunt, &path, faults);
@@ -220,78 +231,6 @@ fn check_new_id(
     if is_known(&decomposed(id)) {
         let message = "it exists already in decomposed form (NFD): send it in that form, or choose another id";
         faults.add(path, message);
-    }
-}
-
-pub(super) fn settle_definition(
-    definition: &mut v1::HuntDefinition,
-    path: &str,
-    faults: &mut Faults,
-) {
-    check_texts(definition, path, faults);
-    let mut new = |id: &mut String, path: fmt::Arguments<'_>| {
-        settle_id(id, |_| false);
-        faults.new_id(id, path);
-    };
-    for (position, clue) in definition.clues.iter_mut().enumerate() {
-        new(&mut clue.id, format_args!("{path}.clues[{position}].id"));
-        for (hint, one) in clue.hints.iter_mut().enumerate() {
-            new(
-                &mut one.id,
-                format_args!("{path}.clues[{position}].hints[{hint}].id"),
-            );
-        }
-    }
-    for (position, treasure) in definition.treasures.iter_mut().enumerate() {
-        new(
-            &mut treasure.id,
-            format_args!("{path}.treasures[{position}].id"),
-        );
-    }
-    let clues = definition.clues.iter_mut().flat_map(|clue| {
-        let counted = clue.requires_count.as_mut().map(|it| &mut it.of);
-        counted.into_iter().chain([&mut clue.requires])
-    });
-    let treasures = definition.treasures.iter_mut();
-    let required = clues.chain(treasures.map(|treasure| &mut treasure.requires));
-    for id in required.flatten() {
-        settle_id(id, |_| false);
-    }
-    if gets_case_folding(definition) {
-        definition.answer_rule = AnswerRule::CaseFolding.number();
-    }
-}
-
-fn check_texts(definition: &v1::HuntDefinition, path: &str, faults: &mut Faults) {
-    let (text, answer) = (limits::TEXT_BYTES_MAX, limits::TYPED_ANSWER_BYTES_MAX);
-    faults.bytes(definition.title.len(), text, format_args!("{path}.title"));
-    for (position, treasure) in definition.treasures.iter().enumerate() {
-        let path = format_args!("{path}.treasures[{position}].title");
-        faults.bytes(treasure.title.len(), text, path);
-    }
-    for (position, clue) in definition.clues.iter().enumerate() {
-        let path = format!("{path}.clues[{position}]");
-        faults.bytes(clue.title.len(), text, format_args!("{path}.title"));
-        faults.bytes(
-            clue.answer_salt.len(),
-            limits::ANSWER_SALT_BYTES_MAX,
-            format_args!("{path}.answer_salt"),
-        );
-        for (position, typed) in clue.answers.iter().enumerate() {
-            let path = format_args!("{path}.answers[{position}]");
-            faults.bytes(typed.len(), answer, path);
-        }
-    }
-}
-
-/// Replaces an id by its composed form (NFC), unless the id exists as given or the composed
-/// form is too long.
-fn settle_id(id: &mut String, is_known: impl Fn(&str) -> bool) {
-    if let Cow::Owned(composed) = composed(id)
-        && composed.len() <= limits::ID_BYTES_MAX
-        && !is_known(id)
-    {
-        *id = composed;
     }
 }
 

@@ -1,5 +1,5 @@
 //! The conversion between the public contract (the protobuf messages) and the state machine's
-//! types. No other module knows both.
+//! types. No other module of the node knows both.
 //!
 //! Requests are checked completely, and every fault is named with the path of its field.
 //! Answers are converted by exhaustive matches, so that a new kind of event, effect or reason
@@ -7,10 +7,8 @@
 
 mod batch;
 mod committed;
-mod definition;
 #[cfg(test)]
 mod expansive_tests;
-mod faults;
 mod filter;
 #[cfg(test)]
 mod fuzz;
@@ -25,9 +23,10 @@ mod ruling;
 mod session;
 #[cfg(test)]
 mod sizes;
-mod time;
 mod views;
 mod work;
+
+use huntlog_validation::{definition, faults, time};
 
 pub use batch::{NamedCommand, batch_command, batch_from_proto, level_needed};
 pub use committed::encode_committed;
@@ -53,7 +52,7 @@ pub(crate) use time::duration_to_proto;
 pub use time::{time_to_accept, timestamp_of_ms};
 pub use views::{
     clue_stats_to_proto, hunt_id, hunt_to_proto, player_id, player_to_proto, row_to_proto,
-    session_to_proto, summary_to_proto,
+    rows_to_proto, session_to_proto, summary_to_proto,
 };
 pub(crate) use work::{
     Attach, Outcome, Receipt, WorkerMessage, attach_from_proto, receipt_to_proto, stale_name,

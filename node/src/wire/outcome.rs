@@ -123,6 +123,9 @@ pub fn effect_to_proto(effect: Effect<'_>) -> v1::Effect {
             hint: hint.to_owned(),
             cost,
         }),
+        Effect::DeductionCut { requested, applied } => {
+            Wire::DeductionCut(v1::DeductionCut { requested, applied })
+        }
     };
     v1::Effect {
         effect: Some(effect),

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use huntlog_machine::past::{
-    ChangedOutcome, CluePart, Fold, Moment, Origin, Place, Point, Verdict, WhatIf,
+    ChangedOutcome, Fold, Moment, Origin, Place, Point, Setting, Verdict, WhatIf,
 };
 use huntlog_machine::{Event, EventKind, Hunt, HuntDefinition, composed};
 use huntlog_proto::v1::{self, what_if_request::Change};
 use huntlog_raft::PartitionId;
+use huntlog_validation::settle::settle_definition;
 use prost::Message as _;
 
 use super::definition::definition_from_proto;
 use super::faults::{Faults, InvalidRequest};
-use super::ids::settle_definition;
 use super::ruling::{hashes_of, ruling_to_proto};
 use super::time::{
     duration_from_proto, floor_ms, timestamp_from_proto, timestamp_of_ms, timestamp_to_proto,
@@ -153,11 +153,11 @@ pub(crate) fn history_from_proto(
     faults.finish(checked)
 }
 
-/// Returns the definition that a what-if asks for, and the clues that the request names.
+/// Returns the definition that a what-if asks for, and the settings that the request names.
 pub(crate) fn changed_definition(
     hunt: &Hunt,
     change: Option<Change>,
-) -> Result<(HuntDefinition, BTreeSet<(String, CluePart)>), InvalidRequest> {
+) -> Result<(HuntDefinition, BTreeSet<(String, Setting)>), InvalidRequest> {
     let mut faults = Faults::default();
     let (mut definition, mut named) = (hunt.definition(), BTreeSet::new());
     match change {
@@ -194,12 +194,12 @@ pub(crate) fn changed_definition(
     faults.finish((definition, named))
 }
 
-/// Changes `definition`, and returns the parts of clues that are named.
+/// Changes `definition`, and returns the settings that are named.
 fn apply_changes(
     definition: &mut HuntDefinition,
     changes: v1::Changes,
     faults: &mut Faults,
-) -> BTreeSet<(String, CluePart)> {
+) -> BTreeSet<(String, Setting)> {
     let mut named = BTreeSet::new();
     let (clues_max, treasures_max) = (definition.clues.len(), definition.treasures.len());
     if changes.clues.len() > clues_max + limits::FAULTS_MAX
@@ -229,7 +229,7 @@ fn apply_changes(
         let mut hashes = |field: &str, answers| {
             hashes_of(
                 answers,
-                definition.answer_rule,
+                Some(clue.answer_rule(definition.answer_rule)),
                 &clue.answer_salt,
                 format_args!("{path}.{field}"),
                 faults,
@@ -242,24 +242,15 @@ fn apply_changes(
         let mut answers: BTreeSet<_> = clue.answer_hashes.drain(..).collect();
         // An answer that is gone already is no fault, so that an amendment can be repeated.
         answers.retain(|hash| !remove.contains(hash));
-        answers.extend(add);
+        answers.extend(&add);
         clue.answer_hashes.extend(answers);
         clue.points = change.points.unwrap_or(clue.points);
         clue.max_attempts = change.max_attempts.unwrap_or(clue.max_attempts);
-        let parts = [
-            (
-                CluePart::Answers,
-                change.add_answers.len() + change.remove_answers.len() > 0,
-            ),
-            (CluePart::Points, change.points.is_some()),
-            (CluePart::Attempts, change.max_attempts.is_some()),
-        ];
-        named.extend(
-            parts
-                .into_iter()
-                .filter(|it| it.1)
-                .map(|it| (clue.id.clone(), it.0)),
-        );
+        let answers = add.into_iter().chain(remove).map(Setting::Answer);
+        let settings = answers
+            .chain(change.points.map(|_| Setting::Points))
+            .chain(change.max_attempts.map(|_| Setting::Attempts));
+        named.extend(settings.map(|setting| (clue.id.clone(), setting)));
     }
 
     for (position, change) in changes.treasures.iter().enumerate() {
@@ -298,14 +289,11 @@ pub(crate) fn what_if_to_proto(what_if: WhatIf, as_of: v1::AsOf) -> v1::WhatIfRe
             count,
         }
     };
-    let place = |Place {
-                     rank,
-                     points,
-                     solved,
-                 }| v1::Place {
-        rank,
-        points,
-        solved: u32::try_from(solved).unwrap_or(u32::MAX),
+    let place = |place: Place| v1::Place {
+        rank: place.rank,
+        points: place.points,
+        signed_points: place.signed_points,
+        solved: u32::try_from(place.solved).unwrap_or(u32::MAX),
     };
     let listed = ranks.iter().take(limits::WHAT_IF_RANKS_MAX);
     let mut bytes = 0;

@@ -85,6 +85,7 @@ pub(crate) fn describe_organiser_events(batch: &v1::Batch) -> Option<String> {
     {
         let content = match kind {
             Kind::HuntCreated(_) => "HuntCreated".to_owned(),
+            Kind::DefinitionReplaced(_) => "DefinitionReplaced".to_owned(),
             Kind::AnswersChanged(it) => format!("AnswersChanged {{ clue: {:?} }}", it.clue),
             // The name of the variant repeats that of its message.
             _ => {
@@ -123,7 +124,12 @@ fn is_of_organisers(kind: &Kind) -> bool {
         | Kind::PlayerVisibilityChanged(_)
         | Kind::ScoreboardFrozen(_)
         | Kind::ScoreboardThawed(_)
-        | Kind::ClueReleased(_) => true,
+        | Kind::ClueReleased(_)
+        | Kind::PlayerReinstated(_)
+        | Kind::ProgressCorrected(_)
+        | Kind::TreasureCorrected(_)
+        | Kind::HuntRescheduled(_)
+        | Kind::DefinitionReplaced(_) => true,
         Kind::PlayerRegistered(it) => it.hidden || it.early_by.is_some(),
         Kind::PlayerWithdrawn(_)
         | Kind::ClueAttempted(_)
@@ -145,8 +151,13 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
         | Kind::Custom(_)
         | Kind::AnswersChanged(_)
         | Kind::AttemptsGranted(_)
+        | Kind::ProgressCorrected(_)
         | Kind::PlayerVisibilityChanged(_) => false,
         Kind::ClueChanged(_)
+        | Kind::PlayerReinstated(_)
+        | Kind::TreasureCorrected(_)
+        | Kind::HuntRescheduled(_)
+        | Kind::DefinitionReplaced(_)
         | Kind::ClueCredited(_)
         | Kind::ClueRevoked(_)
         | Kind::PointsAdjusted(_)
@@ -312,8 +323,9 @@ impl<'a> Sight<'a> {
                 attempt.answer.clear();
                 committed.redacted = true;
             }
-            Kind::HuntCreated(created) => {
-                self.redact_definition(&mut created.definition);
+            Kind::HuntCreated(v1::HuntCreated { definition })
+            | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition }) => {
+                self.redact_definition(definition);
                 committed.redacted = !self.identity.answers;
             }
             Kind::AnswersChanged(changed) if !self.identity.answers => {
@@ -324,6 +336,9 @@ impl<'a> Sight<'a> {
             | Kind::ClueCredited(v1::ClueCredited { reason, .. })
             | Kind::ClueRevoked(v1::ClueRevoked { reason, .. })
             | Kind::PointsAdjusted(v1::PointsAdjusted { reason, .. })
+            | Kind::PlayerReinstated(v1::PlayerReinstated { reason })
+            | Kind::TreasureCorrected(v1::TreasureCorrected { reason, .. })
+            | Kind::HuntRescheduled(v1::HuntRescheduled { reason, .. })
                 if self.public =>
             {
                 reason.clear()

@@ -3,32 +3,49 @@
 use std::fmt;
 
 use bytes::Bytes;
-use huntlog_machine::limits::CHANGED_ANSWERS_PER_CLUE_MAX;
-use huntlog_machine::{AnswerRule, Hunt, Ruling, RulingKind};
+use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, HINTS_PER_CLUE_MAX};
+use huntlog_machine::{
+    AnswerRule, Claim, Hunt, Progress, RELEASE_0_6, RELEASE_0_8, Ruling, RulingKind,
+};
 use huntlog_proto::v1::{self, event::Kind};
 
-use super::definition::hashes_from_proto;
+use super::definition::{
+    check_answer, definition_from_proto, definition_to_proto, hashes_from_proto,
+};
 use super::faults::Faults;
-use super::time::{floor_ms, timestamp_from_proto, timestamp_of_ms};
+use super::time::{
+    deadline_of_ms, floor_ms, timestamp_from_proto, timestamp_of_ms, timestamp_to_proto,
+};
 use crate::limits;
 
 pub(super) fn is_ruling(kind: &Kind) -> bool {
     field_of(kind).is_some()
 }
 
-/// Returns the field of `Event` that holds a ruling, and whether the ruling concerns a player.
-fn field_of(kind: &Kind) -> Option<(&'static str, bool)> {
+/// Returns the feature level that a log needs to hold `kind`, if that is a ruling.
+pub(super) fn ruling_level(kind: &Kind) -> Option<u32> {
+    field_of(kind).map(|(_, _, level)| level)
+}
+
+/// Returns the field of `Event` that holds a ruling, whether the ruling concerns a player, and its
+/// feature level.
+fn field_of(kind: &Kind) -> Option<(&'static str, bool, u32)> {
     Some(match kind {
-        Kind::AnswersChanged(_) => ("answers_changed", false),
-        Kind::ClueChanged(_) => ("clue_changed", false),
-        Kind::ClueCredited(_) => ("clue_credited", true),
-        Kind::ClueRevoked(_) => ("clue_revoked", true),
-        Kind::PointsAdjusted(_) => ("points_adjusted", true),
-        Kind::AttemptsGranted(_) => ("attempts_granted", true),
-        Kind::PlayerVisibilityChanged(_) => ("player_visibility_changed", true),
-        Kind::ScoreboardFrozen(_) => ("scoreboard_frozen", false),
-        Kind::ScoreboardThawed(_) => ("scoreboard_thawed", false),
-        Kind::ClueReleased(_) => ("clue_released", false),
+        Kind::AnswersChanged(_) => ("answers_changed", false, RELEASE_0_6),
+        Kind::ClueChanged(_) => ("clue_changed", false, RELEASE_0_6),
+        Kind::ClueCredited(_) => ("clue_credited", true, RELEASE_0_6),
+        Kind::ClueRevoked(_) => ("clue_revoked", true, RELEASE_0_6),
+        Kind::PointsAdjusted(_) => ("points_adjusted", true, RELEASE_0_6),
+        Kind::AttemptsGranted(_) => ("attempts_granted", true, RELEASE_0_6),
+        Kind::PlayerVisibilityChanged(_) => ("player_visibility_changed", true, RELEASE_0_6),
+        Kind::ScoreboardFrozen(_) => ("scoreboard_frozen", false, RELEASE_0_6),
+        Kind::ScoreboardThawed(_) => ("scoreboard_thawed", false, RELEASE_0_6),
+        Kind::ClueReleased(_) => ("clue_released", false, RELEASE_0_6),
+        Kind::PlayerReinstated(_) => ("player_reinstated", true, RELEASE_0_8),
+        Kind::ProgressCorrected(_) => ("progress_corrected", true, RELEASE_0_8),
+        Kind::TreasureCorrected(_) => ("treasure_corrected", true, RELEASE_0_8),
+        Kind::HuntRescheduled(_) => ("hunt_rescheduled", false, RELEASE_0_8),
+        Kind::DefinitionReplaced(_) => ("definition_replaced", false, RELEASE_0_8),
         _ => return None,
     })
 }
@@ -41,6 +58,7 @@ pub(super) fn clue_of_ruling(kind: &mut Kind) -> Option<&mut String> {
         | Kind::ClueCredited(v1::ClueCredited { clue, .. })
         | Kind::ClueRevoked(v1::ClueRevoked { clue, .. })
         | Kind::AttemptsGranted(v1::AttemptsGranted { clue, .. })
+        | Kind::ProgressCorrected(v1::ProgressCorrected { clue, .. })
         | Kind::ClueReleased(v1::ClueReleased { clue }) => Some(clue),
         _ => None,
     }
@@ -64,22 +82,21 @@ pub(super) fn hash_answers(
         );
         return faults.add(format_args!("{path}.answers_changed.clue"), message);
     };
-    for (plain, hashes) in [
-        (&mut changed.add, &mut changed.add_hashes),
-        (&mut changed.remove, &mut changed.remove_hashes),
+    for (field, plain, hashes) in [
+        ("add", &mut changed.add, &mut changed.add_hashes),
+        ("remove", &mut changed.remove, &mut changed.remove_hashes),
     ] {
-        hashes.extend(
-            plain
-                .drain(..)
-                .map(|answer| Bytes::copy_from_slice(&rule.hash(salt, &answer))),
-        );
+        let path = format_args!("{path}.answers_changed.{field}");
+        let hashed = hashes_of(&std::mem::take(plain), Some(rule), salt, path, faults);
+        hashes.extend(hashed.iter().map(|hash| Bytes::copy_from_slice(hash)));
     }
 }
 
-/// Checks the plain answers at `path`, and hashes them.
+/// Checks the plain answers at `path`, and hashes them. While their clue's `rule` is not known, the
+/// first rule hashes them.
 pub(super) fn hashes_of(
     answers: &[String],
-    rule: AnswerRule,
+    rule: Option<AnswerRule>,
     salt: &[u8],
     path: fmt::Arguments<'_>,
     faults: &mut Faults,
@@ -94,23 +111,24 @@ pub(super) fn hashes_of(
     let hash = |(position, answer): (usize, &String)| {
         let path = format_args!("{path}[{position}]");
         faults.bytes(answer.len(), limits::TYPED_ANSWER_BYTES_MAX, path);
-        if rule.normalise(answer).is_empty() {
-            faults.add(path, "an answer needs at least one letter or digit");
+        if let Some(rule) = rule {
+            check_answer(answer, rule, path, faults);
         }
-        rule.hash(salt, answer)
+        rule.unwrap_or_default().hash(salt, answer)
     };
     answers.iter().enumerate().map(hash).collect()
 }
 
 /// Converts the kind of the event at `path`. Also returns whether the ruling concerns a player.
 pub(super) fn ruling_from_proto(
+    hunt: &str,
     mut kind: Kind,
     path: fmt::Arguments<'_>,
     faults: &mut Faults,
 ) -> Option<(Ruling, bool)> {
-    let (field, has_player) = field_of(&kind)?;
+    let (field, has_player, _) = field_of(&kind)?;
     let path = format_args!("{path}.{field}");
-    let clue = clue_of_ruling(&mut kind).map(std::mem::take);
+    let mut clue = clue_of_ruling(&mut kind).map(std::mem::take);
     if let Some(clue) = &clue {
         faults.id(clue, format_args!("{path}.clue"));
     }
@@ -121,13 +139,7 @@ pub(super) fn ruling_from_proto(
             // Plain answers get here only in the form by which a retry is recognised. The log has
             // the form that `hash_answers` makes.
             let mut hashes = |field: &str, plain, hashed| {
-                let mut all = hashes_of(
-                    plain,
-                    AnswerRule::default(),
-                    b"",
-                    format_args!("{path}.{field}"),
-                    faults,
-                );
+                let mut all = hashes_of(plain, None, b"", format_args!("{path}.{field}"), faults);
                 all.extend(hashes_from_proto(
                     hashed,
                     format_args!("{path}.{field}_hashes"),
@@ -186,6 +198,52 @@ pub(super) fn ruling_from_proto(
         Kind::ScoreboardFrozen(_) => plain(RulingKind::ScoreboardFrozen),
         Kind::ScoreboardThawed(_) => plain(RulingKind::ScoreboardThawed),
         Kind::ClueReleased(_) => plain(RulingKind::ClueReleased),
+        Kind::PlayerReinstated(it) => (RulingKind::PlayerReinstated, it.reason, false),
+        Kind::ProgressCorrected(it) => {
+            if it.hints.len() > HINTS_PER_CLUE_MAX {
+                let message = format!("at most {HINTS_PER_CLUE_MAX} hints are possible");
+                faults.add(format_args!("{path}.hints"), message);
+            }
+            for (position, hint) in (0..HINTS_PER_CLUE_MAX).zip(&it.hints) {
+                faults.id(hint, format_args!("{path}.hints[{position}]"));
+            }
+            let until = it.locked_until.and_then(|time| {
+                timestamp_from_proto(time, format_args!("{path}.locked_until"), faults)
+            });
+            let kind = RulingKind::ProgressCorrected(Progress {
+                attempts: it.attempts,
+                locked_until_ms: until.map_or(0, floor_ms),
+                hints: it.hints,
+                solve_points: it.solve_points,
+            });
+            (kind, it.reason, it.of_amendment)
+        }
+        Kind::TreasureCorrected(it) => {
+            faults.id(clue.insert(it.treasure), format_args!("{path}.treasure"));
+            let kind = RulingKind::TreasureCorrected(it.won.then_some(Claim {
+                place: it.place,
+                offset: it.claim_offset,
+                rejected_position: it.rejected_position,
+            }));
+            (kind, it.reason, it.of_amendment)
+        }
+        Kind::HuntRescheduled(it) => {
+            let path = format_args!("{path}.ends_at");
+            if it.ends_at.is_none() {
+                faults.add(path, "a time is needed");
+            }
+            let ends_at = timestamp_from_proto(it.ends_at?, path, faults)?;
+            let kind = RulingKind::HuntRescheduled { ends_at };
+            (kind, it.reason, it.of_amendment)
+        }
+        Kind::DefinitionReplaced(it) => {
+            let (definition, path) = (
+                it.definition.unwrap_or_default(),
+                format_args!("{path}.definition"),
+            );
+            let definition = definition_from_proto(hunt, definition, path, faults);
+            plain(RulingKind::DefinitionReplaced(Box::new(definition)))
+        }
         _ => return None,
     };
     faults.bytes(
@@ -268,5 +326,35 @@ pub(super) fn ruling_to_proto(
         RulingKind::ScoreboardFrozen => Kind::ScoreboardFrozen(v1::ScoreboardFrozen {}),
         RulingKind::ScoreboardThawed => Kind::ScoreboardThawed(v1::ScoreboardThawed {}),
         RulingKind::ClueReleased => Kind::ClueReleased(v1::ClueReleased { clue }),
+        RulingKind::PlayerReinstated => Kind::PlayerReinstated(v1::PlayerReinstated { reason }),
+        RulingKind::ProgressCorrected(it) => Kind::ProgressCorrected(v1::ProgressCorrected {
+            clue,
+            attempts: it.attempts,
+            locked_until: (it.locked_until_ms > 0).then(|| deadline_of_ms(it.locked_until_ms)),
+            hints: it.hints,
+            solve_points: it.solve_points,
+            reason,
+            of_amendment,
+        }),
+        RulingKind::TreasureCorrected(claim) => {
+            let (won, claim) = (claim.is_some(), claim.unwrap_or_default());
+            Kind::TreasureCorrected(v1::TreasureCorrected {
+                treasure: clue,
+                won,
+                place: claim.place,
+                claim_offset: claim.offset,
+                rejected_position: claim.rejected_position,
+                reason,
+                of_amendment,
+            })
+        }
+        RulingKind::HuntRescheduled { ends_at } => Kind::HuntRescheduled(v1::HuntRescheduled {
+            ends_at: Some(timestamp_to_proto(ends_at)),
+            reason,
+            of_amendment,
+        }),
+        RulingKind::DefinitionReplaced(it) => Kind::DefinitionReplaced(v1::DefinitionReplaced {
+            definition: Some(definition_to_proto(&it)),
+        }),
     }
 }

@@ -255,6 +255,10 @@ fn the_largest_answers_are_within_their_bounds() {
         last_solve_offset: Some(u64::MAX),
         last_solve_at: Some(earliest),
         last_solve_occurred_at: Some(earliest),
+        signed_points: i64::MIN,
+        display_name: "x".repeat(limits::SCOREBOARD_NAMES_BYTES_MAX / limits::SCOREBOARD_ROWS_MAX),
+        display_name_cut: true,
+        tie_break_offset: Some(u64::MAX),
     };
     let as_of = Some(v1::AsOf {
         partition: u32::MAX,
@@ -317,6 +321,17 @@ fn the_largest_answers_are_within_their_bounds() {
         ],
         treasures: names(treasures),
         display_name_cut: true,
+        signed_points: i64::MIN,
+        // The ids of hints are bounded by the definition, in which they are too.
+        progress: vec![
+            v1::ClueProgress {
+                clue: name(),
+                attempts: u32::MAX,
+                attempts_left: Some(u32::MAX),
+                hints: Vec::new(),
+            };
+            clues
+        ],
     };
     let player = v1::GetPlayerResponse {
         player: Some(player),
@@ -328,7 +343,10 @@ fn the_largest_answers_are_within_their_bounds() {
             limits::HUNT_BYTES_MAX - limits::DEFINITION_BYTES_MAX,
         ),
         (scoreboard.encoded_len(), limits::SCOREBOARD_BYTES_MAX),
-        (player.encoded_len(), limits::PLAYER_BYTES_MAX),
+        (
+            player.encoded_len(),
+            limits::PLAYER_BYTES_MAX - limits::DEFINITION_BYTES_MAX,
+        ),
     ] {
         assert!(bytes <= bytes_max + limits::ANSWER_HEAD_BYTES_MAX);
         // The bound must be tight: the largest answer takes over 90% of it.

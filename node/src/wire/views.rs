@@ -97,11 +97,24 @@ pub fn player_to_proto(player: PlayerRef<'_>, time_ms: u64) -> v1::Player {
         display_name: display_name.to_owned(),
         display_name_cut: display_name.len() < player.display_name().len(),
         status: status.into(),
-        row: player.row().as_ref().map(row_to_proto),
+        row: player.row().map(|row| v1::ScoreboardRow {
+            display_name_cut: false,
+            ..row_within(&row, 0)
+        }),
         solved_clues: owned(player.solved_clues()),
         open_clues: owned(player.open_clues(time_ms)),
         hidden: player.is_hidden(),
         points: player.points(),
+        signed_points: player.signed_points(),
+        progress: player
+            .progress()
+            .map(|it| v1::ClueProgress {
+                clue: it.clue.to_owned(),
+                attempts: it.attempts,
+                attempts_left: it.attempts_left,
+                hints: owned(it.hints.into_iter()),
+            })
+            .collect(),
         lockouts: player
             .lockouts(time_ms)
             .map(|(clue, until_ms)| v1::ClueLockout {
@@ -115,7 +128,23 @@ pub fn player_to_proto(player: PlayerRef<'_>, time_ms: u64) -> v1::Player {
 
 /// Converts a player's row of the scoreboard.
 pub fn row_to_proto(row: &ScoreboardRow<'_>) -> v1::ScoreboardRow {
+    row_within(row, limits::TEXT_BYTES_MAX)
+}
+
+/// Converts a page of the scoreboard. Long names are cut if the page has very many rows.
+pub fn rows_to_proto(rows: &[ScoreboardRow<'_>]) -> Vec<v1::ScoreboardRow> {
+    let share = limits::SCOREBOARD_NAMES_BYTES_MAX / rows.len().max(1);
+    rows.iter().map(|row| row_within(row, share)).collect()
+}
+
+fn row_within(row: &ScoreboardRow<'_>, name_bytes_max: usize) -> v1::ScoreboardRow {
+    let name = beginning(row.display_name);
+    let name = &name[..name.floor_char_boundary(name_bytes_max)];
     v1::ScoreboardRow {
+        display_name: name.to_owned(),
+        display_name_cut: name.len() < row.display_name.len(),
+        signed_points: row.signed_points,
+        tie_break_offset: row.tie_break_offset,
         rank: row.rank,
         player: row.player.to_owned(),
         points: row.points,

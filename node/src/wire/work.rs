@@ -57,29 +57,27 @@ pub(crate) struct Attach {
     pub(crate) announces_starts: bool,
 }
 
-impl Faults {
-    /// Checks a list of deliveries that a worker has in hand.
-    fn receipts(&mut self, receipts: &[v1::Receipt], path: &str) -> Vec<Receipt> {
-        let receipts = self.at_most(receipts, limits::WORKER_CREDIT_MAX as usize, path);
-        let check = |(at, receipt)| self.receipt(receipt, format_args!("{path}[{at}]"));
-        receipts.iter().enumerate().map(check).collect()
-    }
+/// Checks a list of deliveries that a worker has in hand.
+fn check_receipts(faults: &mut Faults, receipts: &[v1::Receipt], path: &str) -> Vec<Receipt> {
+    let receipts = faults.at_most(receipts, limits::WORKER_CREDIT_MAX as usize, path);
+    let check = |(at, receipt)| check_receipt(faults, receipt, format_args!("{path}[{at}]"));
+    receipts.iter().enumerate().map(check).collect()
+}
 
-    fn receipt(&mut self, receipt: &v1::Receipt, path: fmt::Arguments<'_>) -> Receipt {
-        if receipt.attempt == 0 || receipt.first_offset > receipt.last_offset {
-            self.add(
-                path,
-                "no delivery has this receipt: send the delivery's own, unchanged",
-            );
-        }
-        Receipt {
-            key: self.key(&receipt.hunt, &receipt.player, path),
-            first_offset: receipt.first_offset,
-            last_offset: receipt.last_offset,
-            fence: receipt.fence,
-            attempt: receipt.attempt,
-            replay: receipt.replay,
-        }
+fn check_receipt(faults: &mut Faults, receipt: &v1::Receipt, path: fmt::Arguments<'_>) -> Receipt {
+    if receipt.attempt == 0 || receipt.first_offset > receipt.last_offset {
+        faults.add(
+            path,
+            "no delivery has this receipt: send the delivery's own, unchanged",
+        );
+    }
+    Receipt {
+        key: faults.key(&receipt.hunt, &receipt.player, path),
+        first_offset: receipt.first_offset,
+        last_offset: receipt.last_offset,
+        fence: receipt.fence,
+        attempt: receipt.attempt,
+        replay: receipt.replay,
     }
 }
 
@@ -115,7 +113,7 @@ pub(crate) fn attach_from_proto(request: &v1::WorkRequest) -> Result<Attach, Inv
         nonce: xxh3_64(&attach.nonce),
         epoch: attach.epoch,
         credit,
-        in_hand: faults.receipts(&attach.in_hand, "attach.in_hand"),
+        in_hand: check_receipts(&mut faults, &attach.in_hand, "attach.in_hand"),
         announces_starts: attach.announces_starts,
     };
     faults.finish(attach)
@@ -130,7 +128,11 @@ pub(crate) fn worker_message(request: &v1::WorkRequest) -> Result<WorkerMessage,
     let missing = v1::Receipt::default();
     for (at, settlement) in settlements.iter().enumerate() {
         let receipt = settlement.receipt.as_ref().unwrap_or(&missing);
-        let receipt = faults.receipt(receipt, format_args!("settlements[{at}].receipt"));
+        let receipt = check_receipt(
+            &mut faults,
+            receipt,
+            format_args!("settlements[{at}].receipt"),
+        );
         let delay_ms = faults.duration_ms(
             settlement.delay,
             0..=DAY_MS,
@@ -161,7 +163,7 @@ pub(crate) fn worker_message(request: &v1::WorkRequest) -> Result<WorkerMessage,
     }
     let message = WorkerMessage {
         settlements: checked,
-        started: faults.receipts(&request.started, "started"),
+        started: check_receipts(&mut faults, &request.started, "started"),
         stopping: request.stopping,
         alive: request.alive,
         leave: request.leave,
@@ -185,7 +187,7 @@ pub(super) fn acks_from_proto(batch: &v1::Batch, faults: &mut Faults) -> Vec<Ack
     }
     let (group, worker) = group.unwrap_or_default();
     let ack = |(at, receipt): (usize, &v1::Receipt)| {
-        let receipt = faults.receipt(receipt, format_args!("batch.acks[{at}]"));
+        let receipt = check_receipt(faults, receipt, format_args!("batch.acks[{at}]"));
         Ack {
             group: group.to_owned(),
             worker: worker.split('/').take(1).collect(),

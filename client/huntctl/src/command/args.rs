@@ -86,8 +86,13 @@ pub(crate) enum HuntCommand {
     /// Create a hunt from its definition, in state draft.
     Create {
         hunt: String,
-        /// The definition, .json or .toml.
+        /// The definition, in TOML or JSON; - is standard input.
         #[arg(long)]
+        file: PathBuf,
+    },
+    /// Check a definition without a cluster, and list all its faults.
+    Check {
+        /// The definition, in TOML or JSON; - is standard input.
         file: PathBuf,
     },
     /// Show a hunt's state, clues and treasures.
@@ -125,7 +130,8 @@ pub(crate) enum HuntCommand {
         #[command(flatten)]
         at: AtArgument,
     },
-    /// Show a what-if, ask, and append the corrections that bring it about.
+    /// Show a what-if, ask, and append the corrections that bring it about. For a draft, --file
+    /// replaces the definition.
     Amend(AmendArguments),
     /// Keep the public's view of the hunt as it is now.
     Freeze { hunt: String },
@@ -153,11 +159,18 @@ pub(crate) enum HuntCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PlayerCommand {
-    /// Show a player's points, clues and treasures.
+    /// Show a player's points, clues, attempts left, hints and treasures.
     #[command(arg = stale())]
     Get {
         hunt: String,
         player: String,
+        #[command(flatten)]
+        at: AtArgument,
+    },
+    /// List a hunt's players, also those who are not on the scoreboard.
+    #[command(arg = stale())]
+    List {
+        hunt: String,
         #[command(flatten)]
         at: AtArgument,
     },
@@ -220,7 +233,14 @@ pub(crate) enum PlayerCommand {
     },
     /// Withdraw a player.
     Withdraw { hunt: String, player: String },
-    /// Disqualify a player.
+    /// Take back a disqualification or a withdrawal.
+    Reinstate {
+        hunt: String,
+        player: String,
+        #[arg(long, default_value = "")]
+        reason: String,
+    },
+    /// Disqualify a player, also after the finish.
     Disqualify {
         hunt: String,
         player: String,

@@ -9,7 +9,7 @@ use huntlog_client::{
 use serde_json::json;
 
 use super::args::{EventCommand, FilterArguments, Position};
-use super::{describe_effect, open, partitions, print_outcomes};
+use super::{check_none_rejected, describe_effect, open, partitions, print_outcomes};
 use crate::document;
 use crate::failure::Failure;
 use crate::input;
@@ -31,7 +31,7 @@ pub(crate) async fn run(
             atomic,
         } => {
             let events = match event {
-                Some(text) => vec![parse(&text).map_err(Failure::Usage)?],
+                Some(text) => parse_events(text.as_bytes())?,
                 None => read_events(&file)?,
             };
             let session = session.unwrap_or_else(|| destination.throwaway_session());
@@ -283,13 +283,13 @@ async fn append(
     }
     let producer = open(client, &session, &events[0].hunt).await?;
     let count = client.partitions().await?;
+    let total = events.len();
     if atomic {
         let appended = producer.append_batch(events).await?.await?;
-        return print_outcomes(format, &appended, count);
+        return check_none_rejected(print_outcomes(format, &appended, count)?, total);
     }
     let mut tickets = Vec::with_capacity(events.len());
     let mut first_failure = None;
-    let total = events.len();
     for event in events {
         match producer.append_batch(vec![event]).await {
             Ok(ticket) => tickets.push(ticket),
@@ -305,14 +305,16 @@ async fn append(
             }
         }
     }
+    let mut rejected = 0;
     for ticket in tickets {
         let result = ticket.await.map_err(Failure::from);
         let result = result.and_then(|appended| print_outcomes(format, &appended, count));
-        if let Err(failure) = result {
-            first_failure.get_or_insert(failure);
+        match result {
+            Ok(count) => rejected += count,
+            Err(failure) => first_failure = first_failure.or(Some(failure)),
         }
     }
-    first_failure.map_or(Ok(()), Err)
+    first_failure.map_or_else(|| check_none_rejected(rejected, total), Err)
 }
 
 /// Reads the events of a file, one per line.
@@ -321,36 +323,10 @@ fn read_events(path: &Path) -> Result<Vec<proto::Event>, Failure> {
     parse_events(&bytes)
 }
 
-/// Parses events: JSON objects, one per line, or indented as `jq` prints them.
+/// Parses a text of events, as [`document::parse_events`] does.
 pub(crate) fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, Failure> {
     let text = input::text(bytes).map_err(|fault| Failure::Usage(fault.to_string()))?;
-    let mut documents = serde_json::Deserializer::from_str(text).into_iter::<document::Event>();
-    let mut events = Vec::new();
-    loop {
-        let start = text.len() - text[documents.byte_offset()..].trim_start().len();
-        let Some(document) = documents.next() else {
-            return Ok(events);
-        };
-        let event = document
-            .map_err(|fault| fault.to_string())
-            .and_then(convert);
-        events.push(event.map_err(|fault| {
-            Failure::Usage(format!(
-                "line {}: {fault}",
-                1 + input::line_ends(text, 0..start)
-            ))
-        })?);
-    }
-}
-
-fn parse(text: &str) -> Result<proto::Event, String> {
-    convert(serde_json::from_str(text).map_err(|e| e.to_string())?)
-}
-
-fn convert(document: document::Event) -> Result<proto::Event, String> {
-    document
-        .try_into()
-        .map_err(|e: document::DocumentError| e.to_string())
+    document::parse_events(text).map_err(Failure::Usage)
 }
 
 pub(crate) fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, Failure> {

@@ -6,18 +6,14 @@ use huntlog_client::proto::event::Kind;
 use huntlog_client::{Client, event, proto};
 use serde_json::{Value, json};
 
-use super::append_one;
 use super::args::HuntCommand;
-use crate::document::{self, Definition};
+use super::{append_one, scoreboard};
+use crate::document::{self, Definition, DefinitionFile};
 use crate::failure::Failure;
-use crate::input;
 use crate::output::{self, Format};
 use crate::past;
 use crate::security::Destination;
 use crate::time::{format_time, format_time_if};
-
-/// The maximum number of rows to request at once.
-const PAGE: u32 = 10_000;
 
 pub(crate) async fn run(
     destination: &Destination,
@@ -27,17 +23,25 @@ pub(crate) async fn run(
     let (client, session) = (&destination.client()?, &destination.throwaway_session());
     let submitted = match command {
         HuntCommand::Create { hunt, file } => {
-            let created = event::hunt_created(&hunt, read_definition(&file)?);
+            let file = DefinitionFile::read(&file)?;
+            let created = event::hunt_created(&hunt, file.definition.clone());
             let expected = vec![event::expect_no_event(&hunt)];
-            return append_one(client, format, session, vec![created], expected).await;
+            let appended = append_one(client, format, session, vec![created], expected);
+            return submit_definition(&file, appended).await.map_err(|failure| match failure {
+                Failure::Conflict(_) => Failure::Conflict(format!(
+                    "hunt {hunt} exists already (REVISION_MISMATCH); `hunt amend --file` changes it"
+                )),
+                other => other,
+            });
         }
+        HuntCommand::Check { file } => return check(format, &file),
         HuntCommand::Get { hunt, at } => {
-            let at = past::resolve(client, &hunt, at.at).await?;
+            let at = past::resolve(client, &hunt, at).await?;
             return get(client, format, hunt, at).await;
         }
         HuntCommand::History(arguments) => return past::history(client, format, arguments).await,
         HuntCommand::Whatif { change, at } => {
-            return past::what_if(client, format, change, at.at).await;
+            return past::what_if(client, format, change, at).await;
         }
         HuntCommand::Amend(arguments) => {
             return past::amend(client, session, format, arguments).await;
@@ -58,13 +62,7 @@ pub(crate) async fn run(
         HuntCommand::List => return list(client, format).await,
         HuntCommand::Locate { hunt } => return locate(client, format, &hunt).await,
         HuntCommand::Scoreboard { hunt, limit, at } => {
-            let at = past::resolve(client, &hunt, at.at).await?;
-            let (rows, last) = scoreboard(client, &hunt, limit, at).await?;
-            if (rows.len() as u64) < last.total {
-                let (shown, total) = (rows.len(), last.total);
-                output::print_message(&format!("{shown} of {total} rows; show all with --limit 0"));
-            }
-            return print_scoreboard(format, &hunt, &rows, &last);
+            return scoreboard::show(client, format, &hunt, limit, at).await;
         }
         HuntCommand::Open { hunt } => event::hunt_opened(&hunt),
         HuntCommand::Start { hunt } => event::hunt_started(&hunt),
@@ -76,19 +74,50 @@ pub(crate) async fn run(
     append_one(client, format, session, vec![submitted], Vec::new()).await
 }
 
-pub(crate) fn read_definition(path: &Path) -> Result<proto::HuntDefinition, Failure> {
-    let name = path.display();
-    let bytes = std::fs::read(path).map_err(Failure::input(&name))?;
-    let fault = |words: &dyn std::fmt::Display| Failure::Usage(format!("{name}: {words}"));
-    let text = input::text(&bytes).map_err(|e| fault(&e))?;
-    let document: Definition = match path.extension().and_then(|e| e.to_str()) {
-        Some("json") => serde_json::from_str(text).map_err(|e| fault(&e))?,
-        Some("toml") => toml::from_str(text).map_err(|e| fault(&e))?,
-        _ => return Err(fault(&"the name must end in .json or .toml")),
-    };
-    document
-        .try_into()
-        .map_err(|e: document::DocumentError| fault(&e))
+/// Runs `append`, which sends the definition of `file`. If that is refused, the faults are told with
+/// their lines. The node still decides, since its feature level may allow more.
+pub(crate) async fn submit_definition(
+    file: &DefinitionFile,
+    append: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    if let Some(fault) = file.passed_end() {
+        return Err(Failure::Usage(format!("{fault}; nothing was sent")));
+    }
+    output::warn(&file.warnings());
+    append
+        .await
+        .map_err(|failure| match (failure, file.faults()) {
+            (Failure::Refused(why), faults) if why.contains("INVALID") && !faults.is_empty() => {
+                Failure::Refused(format!(
+                    "the definition is not valid (INVALID):\n{}",
+                    faults.join("\n")
+                ))
+            }
+            (failure, _) => failure,
+        })
+}
+
+/// Checks a definition's file without a cluster.
+pub(crate) fn check(format: Format, path: &Path) -> Result<(), Failure> {
+    let file = DefinitionFile::read(path)?;
+    let faults = [file.faults(), Vec::from_iter(file.passed_end())].concat();
+    if !faults.is_empty() {
+        return Err(Failure::Usage(faults.join("\n")));
+    }
+    let warnings = file.warnings();
+    output::warn(&warnings);
+    let (clues, treasures) = (file.definition.clues.len(), file.definition.treasures.len());
+    let name = path.display().to_string();
+    match format {
+        Format::Json => output::json(
+            &json!({"file": name, "clues": clues, "treasures": treasures, "warnings": warnings}),
+        ),
+        Format::Table => output::line(&format!(
+            "{name} is valid: {}, {}",
+            output::counted(clues, "clue"),
+            output::counted(treasures, "treasure")
+        )),
+    }
 }
 
 async fn locate(client: &Client, format: Format, hunt: &str) -> Result<(), Failure> {
@@ -227,94 +256,11 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
     output::table(&["HUNT", "STATE", "REVISION#", "PLAYERS#", "TITLE"], rows)
 }
 
-/// Fetches the best `limit` rows (all when 0). Returns them and the last page.
-pub(crate) async fn scoreboard(
-    client: &Client,
-    hunt: &str,
-    limit: u64,
-    at: Option<proto::Moment>,
-) -> Result<(Vec<proto::ScoreboardRow>, proto::GetScoreboardResponse), Failure> {
-    let wanted = if limit == 0 { u64::MAX } else { limit };
-    let mut rows = Vec::new();
-    loop {
-        let left = wanted - rows.len() as u64;
-        let request = proto::GetScoreboardRequest {
-            partition: client.partition(),
-            hunt: hunt.to_owned(),
-            page_size: u32::try_from(left).unwrap_or(PAGE).min(PAGE),
-            skip: rows.len() as u64,
-            consistency: None,
-            at,
-        };
-        let mut page = client.scoreboard(request).await?;
-        let got = page.rows.len();
-        rows.append(&mut page.rows);
-        if got == 0 || rows.len() as u64 >= wanted.min(page.total) {
-            return Ok((rows, page));
-        }
-    }
-}
-
-fn print_scoreboard(
-    format: Format,
-    hunt: &str,
-    rows: &[proto::ScoreboardRow],
-    last: &proto::GetScoreboardResponse,
-) -> Result<(), Failure> {
-    if format == Format::Json {
-        let rows = rows.iter().map(row_to_json);
-        return output::json(&json!({
-            "hunt": hunt,
-            "total": last.total,
-            "rows": rows.collect::<Vec<_>>(),
-            "clues": clue_stats(&last.clues),
-            "as_of": as_of(last.as_of.as_ref()),
-        }));
-    }
-    note_moment(last.as_of);
-    let rows = rows.iter().map(|row| {
-        let time = row
-            .last_solve_occurred_at
-            .as_ref()
-            .or(row.last_solve_at.as_ref());
-        vec![
-            row.rank.to_string(),
-            row.player.clone(),
-            row.points.to_string(),
-            row.solved.to_string(),
-            row.last_solve_offset
-                .map_or_else(|| "-".to_owned(), |o| o.to_string()),
-            time.map_or_else(|| "-".to_owned(), format_time),
-        ]
-    });
-    let columns = [
-        "RANK#",
-        "PLAYER",
-        "POINTS#",
-        "SOLVED#",
-        "LAST SOLVE OFFSET#",
-        "LAST SOLVE",
-    ];
-    output::table(&columns, rows)
-}
-
-fn clue_stats(clues: &[proto::ClueStats]) -> Vec<Value> {
+pub(super) fn clue_stats(clues: &[proto::ClueStats]) -> Vec<Value> {
     let clues = clues.iter();
     clues
         .map(|clue| json!({"clue": clue.clue, "attempts": clue.attempts, "solves": clue.solves}))
         .collect()
-}
-
-pub(crate) fn row_to_json(row: &proto::ScoreboardRow) -> Value {
-    json!({
-        "rank": row.rank,
-        "player": row.player,
-        "points": row.points,
-        "solved": row.solved,
-        "last_solve_offset": row.last_solve_offset,
-        "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
-        "last_solve_occurred_at": format_time_if(row.last_solve_occurred_at.as_ref()),
-    })
 }
 
 /// Says on standard error if a table shows a past moment, or a frozen hunt.

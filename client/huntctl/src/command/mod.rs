@@ -10,6 +10,7 @@ pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod partitions;
 pub(crate) mod player;
+pub(crate) mod scoreboard;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod upgrade;
@@ -24,7 +25,7 @@ use crate::output::{self, Format};
 use crate::time::format_time;
 
 /// Appends a batch under `session` and prints the outcomes.
-async fn append_one(
+pub(crate) async fn append_one(
     client: &Client,
     format: Format,
     session: &str,
@@ -33,9 +34,10 @@ async fn append_one(
 ) -> Result<(), Failure> {
     let producer = open(client, session, &events[0].hunt).await?;
     let count = client.partitions().await?;
+    let total = events.len();
     let ticket = producer.append_batch_expecting(events, expected).await?;
     let appended = ticket.await?;
-    print_outcomes(format, &appended, count)
+    check_none_rejected(print_outcomes(format, &appended, count)?, total)
 }
 
 /// Opens the session to append under, in the partition of the first hunt. In other partitions it is
@@ -69,12 +71,12 @@ pub(crate) async fn open(
         .map_err(|error| failure(error).during(context))
 }
 
-/// Prints the outcome of each event; fails when one was rejected.
+/// Prints the outcome of each event, and returns the number of rejected ones.
 fn print_outcomes(
     format: Format,
     appended: &Appended,
     partition_count: u32,
-) -> Result<(), Failure> {
+) -> Result<usize, Failure> {
     let outcomes = appended.outcomes.as_deref().unwrap_or_default();
     match format {
         Format::Json => output::json(&json!({
@@ -91,17 +93,21 @@ fn print_outcomes(
             }
         }
     }
-    let rejected = outcomes
-        .iter()
-        .filter(|outcome| matches!(outcome.outcome, Some(Outcome::Rejected(_))))
-        .count();
-    if rejected > 0 {
-        return Err(Failure::Refused(format!(
-            "{rejected} of {} events rejected by the rules of the hunt",
-            outcomes.len()
-        )));
+    Ok(count_rejected(appended))
+}
+
+pub(crate) fn count_rejected(appended: &Appended) -> usize {
+    let outcomes = appended.outcomes.iter().flatten();
+    (outcomes.filter(|outcome| matches!(outcome.outcome, Some(Outcome::Rejected(_))))).count()
+}
+
+pub(crate) fn check_none_rejected(rejected: usize, total: usize) -> Result<(), Failure> {
+    match rejected {
+        0 => Ok(()),
+        _ => Err(Failure::Refused(format!(
+            "{rejected} of {total} events rejected by the rules of the hunt"
+        ))),
     }
-    Ok(())
 }
 
 fn describe(outcome: &proto::EventOutcome) -> String {

@@ -1,12 +1,15 @@
 //! Players.
 
+use std::collections::BTreeMap;
+
 use huntlog_client::proto::event::Kind;
-use huntlog_client::{Client, event, proto};
-use serde_json::json;
+use huntlog_client::{CallError, Client, event, proto};
+use serde_json::{Value, json};
 
 use super::append_one;
 use super::args::PlayerCommand;
 use super::hunt::{as_of, note_moment};
+use super::scoreboard::{points, table_of_players};
 use crate::document::short_name;
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -22,8 +25,12 @@ pub(crate) async fn run(
     let (client, session) = (&destination.client()?, &destination.throwaway_session());
     let submitted = match command {
         PlayerCommand::Get { hunt, player, at } => {
-            let at = past::resolve(client, &hunt, at.at).await?;
+            let at = past::resolve(client, &hunt, at).await?;
             return get(client, format, hunt, player, at).await;
+        }
+        PlayerCommand::List { hunt, at } => {
+            let at = past::resolve(client, &hunt, at).await?;
+            return list(client, format, hunt, at).await;
         }
         PlayerCommand::Register {
             hunt,
@@ -32,6 +39,9 @@ pub(crate) async fn run(
             hidden,
             early_by,
         } => {
+            if early_by.is_some() && !hidden {
+                output::warn(&["without --hidden, a tester is on the scoreboard and can take treasures before the start".to_owned()]);
+            }
             let early_by = early_by
                 .map(TryInto::try_into)
                 .transpose()
@@ -69,14 +79,22 @@ pub(crate) async fn run(
             without_points,
             reason,
         } => {
+            let attempted = match attempt {
+                Some(offset) => read_attempt(client, &hunt, &player, offset).await?,
+                None => proto::CommittedEvent::default(),
+            };
             let credited = proto::ClueCredited {
                 clue,
                 attempt_offset: attempt,
+                solved_at: attempted.committed_at,
                 without_points,
                 reason,
                 ..Default::default()
             };
-            event::of_kind(&hunt, &player, Kind::ClueCredited(credited))
+            proto::Event {
+                occurred_at: attempted.event.and_then(|it| it.occurred_at),
+                ..event::of_kind(&hunt, &player, Kind::ClueCredited(credited))
+            }
         }
         PlayerCommand::Revoke {
             hunt,
@@ -110,6 +128,15 @@ pub(crate) async fn run(
             player,
             reason,
         } => event::player_disqualified(&hunt, &player, &reason),
+        PlayerCommand::Reinstate {
+            hunt,
+            player,
+            reason,
+        } => event::of_kind(
+            &hunt,
+            &player,
+            Kind::PlayerReinstated(proto::PlayerReinstated { reason }),
+        ),
     };
     append_one(client, format, session, vec![submitted], Vec::new()).await
 }
@@ -133,59 +160,154 @@ async fn get(
     if player.display_name_cut {
         output::print_message("the player's name is too long, and is cut");
     }
-    let status = short_name(player.status().as_str_name(), "PLAYER_STATUS_");
-    let row = player.row.unwrap_or_default();
-    // Releases before 0.6.0 have the points in the row only.
-    let points = player.points.max(row.points);
-    let lockouts = player.lockouts.iter().map(|it| {
-        (
-            &it.clue,
-            format_time_if(it.until.as_ref()).unwrap_or_default(),
-        )
-    });
-    let lockouts = std::collections::BTreeMap::from_iter(lockouts);
     if format == Format::Json {
-        return output::json(&json!({
-            "player": player.id,
-            "display_name": player.display_name,
-            "status": status,
-            "rank": row.rank,
-            "points": points,
-            "hidden": player.hidden,
-            "lockouts": lockouts,
-            "solved": row.solved,
-            "last_solve_offset": row.last_solve_offset,
-            "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
-            "solved_clues": player.solved_clues,
-            "open_clues": player.open_clues,
-            "treasures": player.treasures,
-            "as_of": as_of(answer.as_of.as_ref()),
-        }));
+        let mut document = to_json(&player);
+        document["as_of"] = as_of(answer.as_of.as_ref());
+        return output::json(&document);
     }
     note_moment(answer.as_of);
-    let lockouts = Vec::from_iter(
-        lockouts
-            .iter()
-            .map(|(clue, until)| format!("{clue} until {until}")),
-    );
+    let lockouts = lockouts(&player).into_iter();
+    let lockouts = Vec::from_iter(lockouts.map(|(clue, until)| format!("{clue} until {until}")));
+    let progress = player.progress.iter();
+    let left = progress
+        .clone()
+        .filter_map(|it| Some(format!("{}: {}", it.clue, it.attempts_left?)));
+    let hints = progress.flat_map(|it| it.hints.iter().map(|hint| format!("{}/{hint}", it.clue)));
     let rows = [
-        ("player", player.id),
-        ("name", player.display_name),
-        (
-            "status",
-            if player.hidden {
-                status + ", hidden"
-            } else {
-                status
-            },
-        ),
-        ("rank", row.rank.to_string()),
-        ("points", points.to_string()),
+        ("player", player.id.clone()),
+        ("name", player.display_name.clone()),
+        ("status", describe_status(&player)),
+        ("rank", rank(&player)),
+        ("points", signed_points(&player).to_string()),
         ("solved", player.solved_clues.join(", ")),
         ("open", player.open_clues.join(", ")),
+        ("attempts left", Vec::from_iter(left).join(", ")),
+        ("hints taken", Vec::from_iter(hints).join(", ")),
         ("treasures", player.treasures.join(", ")),
         ("locked out", lockouts.join(", ")),
     ];
     let rows = rows.map(|(name, value)| vec![name.to_owned(), value]);
     output::table(&["FIELD", "VALUE"], rows)
+}
+
+async fn list(
+    client: &Client,
+    format: Format,
+    hunt: String,
+    at: Option<proto::Moment>,
+) -> Result<(), Failure> {
+    let mut request = proto::ListPlayersRequest {
+        hunt,
+        page_size: 1_000,
+        at,
+        ..Default::default()
+    };
+    let mut players = Vec::new();
+    let as_of = loop {
+        let page = client.players(request.clone()).await?;
+        players.extend(page.players);
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            break page.as_of;
+        }
+    };
+    if format == Format::Json {
+        return output::json(&players.iter().map(to_json).collect());
+    }
+    note_moment(as_of);
+    let rows = players.iter().map(|player| {
+        vec![
+            rank(player),
+            player.id.clone(),
+            player.display_name.clone(),
+            describe_status(player),
+            signed_points(player).to_string(),
+            player.solved_clues.len().to_string(),
+        ]
+    });
+    let columns = ["RANK#", "PLAYER", "NAME", "STATUS", "POINTS#", "SOLVED#"];
+    table_of_players(&columns, rows.collect())
+}
+
+/// Reads the player's attempt at `offset`. Any other offset would break ties at random.
+async fn read_attempt(
+    client: &Client,
+    hunt: &str,
+    player: &str,
+    offset: u64,
+) -> Result<proto::CommittedEvent, Failure> {
+    let filter = proto::Filter {
+        hunts: vec![hunt.to_owned()],
+        players: vec![player.to_owned()],
+        types: vec![proto::EventType::ClueAttempted.into()],
+        ..Default::default()
+    };
+    let request = proto::ReadRequest {
+        from_offset: offset,
+        max_events: 1,
+        filter: Some(filter),
+        ..Default::default()
+    };
+    match client.read(request).next().await {
+        Ok(Some(attempt)) if attempt.offset == offset => Ok(attempt),
+        // An organiser need not have the right to read, and the history need not be kept.
+        Err(CallError::Refused(refusal))
+            if refusal.reason != proto::ErrorReason::OutOfRange
+                || refusal.number("earliest") > Some(offset) =>
+        {
+            output::warn(&[format!("--attempt cannot be checked: {refusal}")]);
+            Ok(proto::CommittedEvent::default())
+        }
+        Err(error) => Err(error.into()),
+        Ok(_) => Err(Failure::Usage(format!(
+            "offset {offset} is no attempt of {player} in {hunt}; `event read --hunt {hunt} --player {player}` lists them"
+        ))),
+    }
+}
+
+fn status(player: &proto::Player) -> String {
+    short_name(player.status().as_str_name(), "PLAYER_STATUS_")
+}
+
+fn describe_status(player: &proto::Player) -> String {
+    status(player) + if player.hidden { ", hidden" } else { "" }
+}
+
+fn rank(player: &proto::Player) -> String {
+    (player.row.as_ref()).map_or_else(|| "-".to_owned(), |row| row.rank.to_string())
+}
+
+fn signed_points(player: &proto::Player) -> i128 {
+    // Releases before 0.6.0 have the points in the row only.
+    let of_row = player.row.as_ref().map_or(0, |row| row.points);
+    points(player.points.max(of_row), player.signed_points)
+}
+
+fn lockouts(player: &proto::Player) -> BTreeMap<&str, String> {
+    let until = |it: &proto::ClueLockout| format_time_if(it.until.as_ref()).unwrap_or_default();
+    (player.lockouts.iter().map(|it| (&*it.clue, until(it)))).collect()
+}
+
+fn to_json(player: &proto::Player) -> Value {
+    let row = player.row.clone().unwrap_or_default();
+    let progress = player.progress.iter().map(|it| {
+        json!({"clue": it.clue, "attempts": it.attempts, "attempts_left": it.attempts_left, "hints": it.hints})
+    });
+    json!({
+        "player": player.id,
+        "display_name": player.display_name,
+        "status": status(player),
+        "rank": row.rank,
+        "points": signed_points(player).max(0),
+        "signed_points": signed_points(player),
+        "hidden": player.hidden,
+        "lockouts": lockouts(player),
+        "solved": row.solved,
+        "last_solve_offset": row.last_solve_offset,
+        "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
+        "solved_clues": player.solved_clues,
+        "open_clues": player.open_clues,
+        "progress": Vec::from_iter(progress),
+        "treasures": player.treasures,
+    })
 }

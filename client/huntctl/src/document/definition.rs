@@ -1,25 +1,10 @@
 //! A hunt's definition as TOML or JSON.
 
 use huntlog_client::proto;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use super::{DocumentError, bytes, duration, format_duration, is_default, time};
 use crate::time::format_time_if;
-
-/// Reads a time as text. TOML has a type for times, which is accepted as well as a string.
-fn time_as_text<'de, D: Deserializer<'de>>(time: D) -> Result<Option<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "a time is needed, such as 2027-01-01T10:00:00Z")]
-    enum Time {
-        Text(String),
-        Toml(toml::value::Datetime),
-    }
-    let time = Option::deserialize(time)?;
-    Ok(time.map(|time| match time {
-        Time::Text(text) => text,
-        Time::Toml(time) => time.to_string(),
-    }))
-}
 
 /// A hunt's definition.
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,28 +15,18 @@ pub struct Definition {
     clues: Vec<Clue>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     treasures: Vec<Treasure>,
-    #[serde(
-        default,
-        deserialize_with = "time_as_text",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     starts_at: Option<String>,
-    #[serde(
-        default,
-        deserialize_with = "time_as_text",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     ends_at: Option<String>,
-    #[serde(
-        default,
-        deserialize_with = "time_as_text",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     freeze_at: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     time_per_solve: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     max_players: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    allow_negative_points: bool,
     /// The rule by which answers are compared; 0 lets the node choose.
     #[serde(default, skip_serializing_if = "is_default")]
     answer_rule: u32,
@@ -87,6 +62,16 @@ struct Clue {
     unlock_after: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     requires_count: Option<RequiredCount>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    r#match: Match,
+}
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Match {
+    #[default]
+    Normal,
+    Exact,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -133,7 +118,7 @@ impl TryFrom<Definition> for proto::HuntDefinition {
     type Error = DocumentError;
 
     fn try_from(document: Definition) -> Result<Self, DocumentError> {
-        let clues = document.clues.into_iter().map(|clue| {
+        let convert = |clue: Clue| {
             let hashes = clue.answer_hashes.iter();
             let lockout = clue.lockout.map(|it| {
                 Ok(proto::Lockout {
@@ -159,6 +144,10 @@ impl TryFrom<Definition> for proto::HuntDefinition {
                     .collect::<Result<_, _>>()?,
                 answer_salt: bytes("answer_salt", &clue.answer_salt)?.into(),
                 max_attempts: clue.max_attempts,
+                r#match: match clue.r#match {
+                    Match::Normal => proto::AnswerMatch::Unspecified.into(),
+                    Match::Exact => proto::AnswerMatch::Exact.into(),
+                },
                 hints: clue
                     .hints
                     .into_iter()
@@ -168,6 +157,9 @@ impl TryFrom<Definition> for proto::HuntDefinition {
                     })
                     .collect(),
             })
+        };
+        let clues = document.clues.into_iter().enumerate().map(|(index, clue)| {
+            convert(clue).map_err(|it: DocumentError| it.within(&format!("clues[{index}]")))
         });
         let treasures = document.treasures.into_iter();
         Ok(Self {
@@ -187,6 +179,7 @@ impl TryFrom<Definition> for proto::HuntDefinition {
             freeze_at: time("freeze_at", document.freeze_at)?,
             time_per_solve: duration("time_per_solve", document.time_per_solve)?,
             max_players: document.max_players,
+            allow_negative_points: document.allow_negative_points,
             answer_rule: document.answer_rule,
             answers_cut: document.answers_cut,
         })
@@ -201,6 +194,10 @@ impl From<&proto::HuntDefinition> for Definition {
             requires: clue.requires.clone(),
             points: clue.points,
             answers: clue.answers.clone(),
+            r#match: match clue.r#match() {
+                proto::AnswerMatch::Unspecified => Match::Normal,
+                proto::AnswerMatch::Exact => Match::Exact,
+            },
             lockout: clue.lockout.map(|it| Lockout {
                 after: it.after,
                 initial: format_duration(it.initial).unwrap_or_default(),
@@ -240,47 +237,9 @@ impl From<&proto::HuntDefinition> for Definition {
             freeze_at: format_time_if(definition.freeze_at.as_ref()),
             time_per_solve: format_duration(definition.time_per_solve),
             max_players: definition.max_players,
+            allow_negative_points: definition.allow_negative_points,
             answer_rule: definition.answer_rule,
             answers_cut: definition.answers_cut,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn starts_at(time: &str) -> Result<String, String> {
-        let text = format!("starts_at = {time}\n[[clues]]\nid = \"c\"\n");
-        let document: Definition = toml::from_str(&text).map_err(|e| e.to_string())?;
-        let definition = proto::HuntDefinition::try_from(document).map_err(|e| e.to_string())?;
-        Ok(format_time_if(definition.starts_at.as_ref()).expect("it was given"))
-    }
-
-    #[test]
-    fn times_are_taken_with_quotes_and_without() {
-        for time in [
-            "2027-01-01T10:00:00Z",
-            "\"2027-01-01T10:00:00Z\"",
-            "2027-01-01 12:00:00+02:00",
-        ] {
-            assert_eq!(
-                starts_at(time).as_deref(),
-                Ok("2027-01-01T10:00:00Z"),
-                "{time}"
-            );
-        }
-        for (time, words) in [
-            (
-                "2027-01-01T10:00:00",
-                "starts_at: \"2027-01-01T10:00:00\" does not say",
-            ),
-            ("2027-01-01T10:00:00", "write 2027-01-01T10:00:00Z"),
-            ("2027-01-01", "starts_at: \"2027-01-01\" is not"),
-            ("20270101", "a time is needed"),
-        ] {
-            let error = starts_at(time).expect_err(time);
-            assert!(error.contains(words), "{time}: {error}");
         }
     }
 }

@@ -67,6 +67,16 @@ pub struct Event {
     scoreboard_thawed: Option<ruling::ScoreboardThawed>,
     #[serde(skip_serializing_if = "Option::is_none")]
     clue_released: Option<ruling::ClueReleased>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    player_reinstated: Option<ruling::PlayerReinstated>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    progress_corrected: Option<ruling::ProgressCorrected>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    treasure_corrected: Option<ruling::TreasureCorrected>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hunt_rescheduled: Option<ruling::HuntRescheduled>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    definition_replaced: Option<Created>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -144,9 +154,19 @@ impl TryFrom<Event> for proto::Event {
     fn try_from(document: Event) -> Result<Self, DocumentError> {
         // Collect every kind that the document sets. Exactly one is allowed.
         let mut kinds = Vec::new();
+        let definition = |Created { definition }, field: &str| {
+            let definition = proto::HuntDefinition::try_from(definition);
+            (definition.map(Some)).map_err(|it| it.within(&format!("{field}.definition")))
+        };
         if let Some(created) = document.hunt_created {
-            let definition = Some(created.definition.try_into()?);
+            let definition = definition(created, "hunt_created")?;
             kinds.push(Kind::HuntCreated(proto::HuntCreated { definition }));
+        }
+        if let Some(replaced) = document.definition_replaced {
+            let definition = definition(replaced, "definition_replaced")?;
+            kinds.push(Kind::DefinitionReplaced(proto::DefinitionReplaced {
+                definition,
+            }));
         }
         let simple = [
             (document.hunt_opened, Kind::HuntOpened(proto::HuntOpened {})),
@@ -207,7 +227,10 @@ impl TryFrom<Event> for proto::Event {
         );
         if let Some(custom) = document.custom {
             let payload = match (custom.text, custom.hex) {
-                (Some(_), Some(_)) => return Err(DocumentError::Payload),
+                (Some(_), Some(_)) => {
+                    let message = r#"give the payload as "text" or as "hex", not both"#;
+                    return Err(DocumentError::new("custom", message));
+                }
                 (Some(text), None) => text.into_bytes(),
                 (None, Some(hex)) => bytes("custom.hex", &hex)?,
                 (None, None) => Vec::new(),
@@ -223,23 +246,29 @@ impl TryFrom<Event> for proto::Event {
                 .map(|Announced { clue, text }| Kind::Announced(proto::Announced { clue, text })),
         );
         let rulings = [
-            document.answers_changed.map(Kind::try_from).transpose()?,
-            document.clue_changed.map(Kind::from),
-            document.clue_credited.map(Kind::try_from).transpose()?,
-            document.clue_revoked.map(Kind::from),
-            document.points_adjusted.map(Kind::from),
-            document.attempts_granted.map(Kind::from),
-            document.player_visibility_changed.map(Kind::from),
-            document.scoreboard_frozen.map(Kind::from),
-            document.scoreboard_thawed.map(Kind::from),
-            document.clue_released.map(Kind::from),
+            document.answers_changed.map(Kind::try_from),
+            document.clue_changed.map(Kind::try_from),
+            document.clue_credited.map(Kind::try_from),
+            document.clue_revoked.map(Kind::try_from),
+            document.points_adjusted.map(Kind::try_from),
+            document.attempts_granted.map(Kind::try_from),
+            document.player_visibility_changed.map(Kind::try_from),
+            document.scoreboard_frozen.map(Kind::try_from),
+            document.scoreboard_thawed.map(Kind::try_from),
+            document.clue_released.map(Kind::try_from),
+            document.player_reinstated.map(Kind::try_from),
+            document.progress_corrected.map(Kind::try_from),
+            document.treasure_corrected.map(Kind::try_from),
+            document.hunt_rescheduled.map(Kind::try_from),
         ];
-        kinds.extend(rulings.into_iter().flatten());
+        for ruling in rulings.into_iter().flatten() {
+            kinds.push(ruling?);
+        }
         let count = kinds.len();
-        let kind = kinds
-            .pop()
-            .filter(|_| count == 1)
-            .ok_or(DocumentError::Kinds(count))?;
+        let kind = kinds.pop().filter(|_| count == 1).ok_or_else(|| {
+            let needed = r#"an event needs exactly one kind, such as "clue_attempted""#;
+            DocumentError::new("", format!("{needed}; this one has {count}"))
+        })?;
         Ok(Self {
             hunt: document.hunt,
             player: document.player,
@@ -319,6 +348,15 @@ impl From<&proto::Event> for Event {
             Some(Kind::ScoreboardFrozen(it)) => document.scoreboard_frozen = Some(it.into()),
             Some(Kind::ScoreboardThawed(it)) => document.scoreboard_thawed = Some(it.into()),
             Some(Kind::ClueReleased(it)) => document.clue_released = Some(it.into()),
+            Some(Kind::PlayerReinstated(it)) => document.player_reinstated = Some(it.into()),
+            Some(Kind::ProgressCorrected(it)) => document.progress_corrected = Some(it.into()),
+            Some(Kind::TreasureCorrected(it)) => document.treasure_corrected = Some(it.into()),
+            Some(Kind::HuntRescheduled(it)) => document.hunt_rescheduled = Some(it.into()),
+            Some(Kind::DefinitionReplaced(replaced)) => {
+                document.definition_replaced = Some(Created {
+                    definition: (&replaced.definition.unwrap_or_default()).into(),
+                });
+            }
             None => {}
         }
         document

@@ -2,72 +2,68 @@
 //! TOML or JSON of a hunt's definition. Field names are those of the .proto files.
 
 mod definition;
+mod definition_file;
 mod event;
 mod ruling;
+mod source;
 
 use huntlog_client::proto;
 use huntlog_client::proto::event::Kind;
 use serde_json::{Value, json};
 
-use crate::time::{TimeError, format_time, format_time_if, parse_time};
+use crate::time::{format_time, format_time_if, parse_signed_duration, parse_time};
 pub(crate) use definition::Definition;
+pub(crate) use definition_file::DefinitionFile;
 pub(crate) use event::Event;
+pub(crate) use source::parse_events;
 
 /// A part of a document that cannot be converted to a message.
-#[derive(Debug, thiserror::Error)]
-pub enum DocumentError {
-    /// Text that is not a time.
-    #[error("{field}: {source}")]
-    Time {
-        /// The field that has the time.
-        field: &'static str,
-        /// The fault.
-        source: TimeError,
-    },
-    /// Text that is not a duration.
-    #[error("{field}: {text:?} is no duration such as \"90m\" or \"1h 30s\"")]
-    Duration {
-        /// The field that has the duration.
-        field: &'static str,
-        /// The text given.
-        text: String,
-    },
-    /// Bytes that are not hexadecimal.
-    #[error("{field}: {source}")]
-    Hex {
-        /// The field that has the bytes.
-        field: &'static str,
-        /// The fault.
-        source: hex::FromHexError,
-    },
-    /// An event of no kind, or of several.
-    #[error("an event needs exactly one kind, such as \"clue_attempted\"; this one has {0}")]
-    Kinds(usize),
-    /// A payload given both as `text` and as `hex`.
-    #[error("custom: give the payload as \"text\" or as \"hex\", not both")]
-    Payload,
+#[derive(Debug)]
+pub struct DocumentError {
+    /// The field, such as `clues[3].points`; empty for the whole document.
+    path: String,
+    message: String,
+}
+
+impl DocumentError {
+    fn new(path: &str, message: impl ToString) -> Self {
+        Self {
+            path: path.to_owned(),
+            message: message.to_string(),
+        }
+    }
+
+    /// Puts the field that holds this one in front of the path.
+    fn within(self, outer: &str) -> Self {
+        Self::new(&format!("{outer}.{}", self.path), self.message)
+    }
+}
+
+impl std::fmt::Display for DocumentError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let colon = if self.path.is_empty() { "" } else { ": " };
+        write!(f, "{}{colon}{}", self.path, self.message)
+    }
 }
 
 fn time(
-    field: &'static str,
+    field: &str,
     text: Option<String>,
 ) -> Result<Option<prost_types::Timestamp>, DocumentError> {
-    text.map(|text| parse_time(&text).map_err(|source| DocumentError::Time { field, source }))
+    text.map(|text| parse_time(&text).map_err(|error| DocumentError::new(field, error)))
         .transpose()
 }
 
 fn duration(
-    field: &'static str,
+    field: &str,
     text: Option<String>,
 ) -> Result<Option<prost_types::Duration>, DocumentError> {
-    let parse = |text: &str| {
-        std::time::Duration::try_from(text.parse::<jiff::SignedDuration>().ok()?)
-            .ok()?
-            .try_into()
-            .ok()
+    let parse = |text: String| {
+        let duration = std::time::Duration::try_from(parse_signed_duration(&text)?).ok();
+        let duration = duration.and_then(|it| it.try_into().ok());
+        duration.ok_or_else(|| format!("{text:?} is negative"))
     };
-    text.map(|text| parse(&text).ok_or(DocumentError::Duration { field, text }))
-        .transpose()
+    (text.map(parse).transpose()).map_err(|message| DocumentError::new(field, message))
 }
 
 fn format_duration(duration: Option<prost_types::Duration>) -> Option<String> {
@@ -78,8 +74,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-fn bytes(field: &'static str, text: &str) -> Result<Vec<u8>, DocumentError> {
-    hex::decode(text).map_err(|source| DocumentError::Hex { field, source })
+fn bytes(field: &str, text: &str) -> Result<Vec<u8>, DocumentError> {
+    hex::decode(text).map_err(|error| DocumentError::new(field, error))
 }
 
 /// Returns the field name of the event's kind.
@@ -110,6 +106,11 @@ pub(crate) fn kind_name(event: &proto::Event) -> &'static str {
         Some(Kind::ScoreboardFrozen(_)) => "scoreboard_frozen",
         Some(Kind::ScoreboardThawed(_)) => "scoreboard_thawed",
         Some(Kind::ClueReleased(_)) => "clue_released",
+        Some(Kind::PlayerReinstated(_)) => "player_reinstated",
+        Some(Kind::ProgressCorrected(_)) => "progress_corrected",
+        Some(Kind::TreasureCorrected(_)) => "treasure_corrected",
+        Some(Kind::HuntRescheduled(_)) => "hunt_rescheduled",
+        Some(Kind::DefinitionReplaced(_)) => "definition_replaced",
         None => "unknown",
     }
 }
@@ -134,6 +135,9 @@ pub(crate) fn effect(effect: &proto::Effect) -> Value {
         }
         Some(Effect::FurtherCluesUnlocked(e)) => {
             json!({"further_clues_unlocked": {"count": e.count}})
+        }
+        Some(Effect::DeductionCut(e)) => {
+            json!({"deduction_cut": {"requested": e.requested, "applied": e.applied}})
         }
         None => json!({"unknown": {}}),
     }

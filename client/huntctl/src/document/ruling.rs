@@ -6,39 +6,60 @@ use serde::{Deserialize, Serialize};
 use super::{DocumentError, bytes, is_default, time};
 use crate::time::format_time_if;
 
-/// Defines documents whose fields are those of the message of the same name.
+/// Defines documents whose fields are those of the message of the same name. A field after the
+/// braces is a time.
 macro_rules! mirrors {
-    ($($name:ident { $($field:ident: $type:ty),* })*) => {$(
+    ($($name:ident { $($field:ident: $type:ty),* } $($time:ident)?;)*) => {$(
         #[derive(Debug, Default, Serialize, Deserialize)]
         #[serde(deny_unknown_fields, default)]
-        pub(super) struct $name {$(
-            #[serde(skip_serializing_if = "is_default")]
-            $field: $type,
-        )*}
+        pub(super) struct $name {
+            $(#[serde(skip_serializing_if = "is_default")]
+            $field: $type,)*
+            $(#[serde(skip_serializing_if = "is_default")]
+            $time: Option<String>,)?
+        }
 
-        impl From<$name> for Kind {
-            fn from($name { $($field),* }: $name) -> Self {
-                Self::$name(proto::$name { $($field),* })
+        impl TryFrom<$name> for Kind {
+            type Error = DocumentError;
+
+            fn try_from($name { $($field,)* $($time)? }: $name) -> Result<Self, DocumentError> {
+                $(let $time = time(stringify!($time), $time)?;)?
+                Ok(Self::$name(proto::$name { $($field,)* $($time)? }))
             }
         }
 
         impl From<proto::$name> for $name {
-            fn from(proto::$name { $($field),* }: proto::$name) -> Self {
-                Self { $($field),* }
+            fn from(proto::$name { $($field,)* $($time)? }: proto::$name) -> Self {
+                $(let $time = format_time_if($time.as_ref());)?
+                Self { $($field,)* $($time)? }
             }
         }
     )*};
 }
 
 mirrors! {
-    ClueChanged { clue: String, points: Option<u32>, max_attempts: Option<u32>, of_amendment: bool }
-    ClueRevoked { clue: String, reason: String, of_amendment: bool }
-    PointsAdjusted { delta: i64, reason: String, of_amendment: bool }
-    AttemptsGranted { clue: String, extra: u32 }
-    PlayerVisibilityChanged { hidden: bool }
-    ScoreboardFrozen {}
-    ScoreboardThawed {}
-    ClueReleased { clue: String }
+    ClueChanged { clue: String, points: Option<u32>, max_attempts: Option<u32>, of_amendment: bool };
+    ClueCredited {
+        clue: String, attempt_offset: Option<u64>, rejected_position: u32, without_points: bool,
+        reason: String, of_amendment: bool
+    } solved_at;
+    ClueRevoked { clue: String, reason: String, of_amendment: bool };
+    PointsAdjusted { delta: i64, reason: String, of_amendment: bool };
+    AttemptsGranted { clue: String, extra: u32 };
+    PlayerVisibilityChanged { hidden: bool };
+    ScoreboardFrozen {};
+    ScoreboardThawed {};
+    ClueReleased { clue: String };
+    PlayerReinstated { reason: String };
+    ProgressCorrected {
+        clue: String, attempts: u32, hints: Vec<String>, solve_points: u32, reason: String,
+        of_amendment: bool
+    } locked_until;
+    TreasureCorrected {
+        treasure: String, won: bool, place: u32, claim_offset: u64, rejected_position: u32,
+        reason: String, of_amendment: bool
+    };
+    HuntRescheduled { reason: String, of_amendment: bool } ends_at;
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -88,74 +109,6 @@ impl From<proto::AnswersChanged> for AnswersChanged {
             add: changed.add,
             remove: changed.remove,
             of_amendment: changed.of_amendment,
-        }
-    }
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub(super) struct ClueCredited {
-    clue: String,
-    #[serde(skip_serializing_if = "is_default")]
-    attempt_offset: Option<u64>,
-    #[serde(skip_serializing_if = "is_default")]
-    rejected_position: u32,
-    #[serde(skip_serializing_if = "is_default")]
-    solved_at: Option<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    without_points: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    reason: String,
-    #[serde(skip_serializing_if = "is_default")]
-    of_amendment: bool,
-}
-
-impl TryFrom<ClueCredited> for Kind {
-    type Error = DocumentError;
-
-    fn try_from(document: ClueCredited) -> Result<Self, DocumentError> {
-        let ClueCredited {
-            clue,
-            attempt_offset,
-            rejected_position,
-            solved_at,
-            without_points,
-            reason,
-            of_amendment,
-        } = document;
-        let solved_at = time("solved_at", solved_at)?;
-        Ok(Self::ClueCredited(proto::ClueCredited {
-            clue,
-            attempt_offset,
-            rejected_position,
-            solved_at,
-            without_points,
-            reason,
-            of_amendment,
-        }))
-    }
-}
-
-impl From<proto::ClueCredited> for ClueCredited {
-    fn from(credited: proto::ClueCredited) -> Self {
-        let proto::ClueCredited {
-            clue,
-            attempt_offset,
-            rejected_position,
-            solved_at,
-            without_points,
-            reason,
-            of_amendment,
-        } = credited;
-        let solved_at = format_time_if(solved_at.as_ref());
-        Self {
-            clue,
-            attempt_offset,
-            rejected_position,
-            solved_at,
-            without_points,
-            reason,
-            of_amendment,
         }
     }
 }

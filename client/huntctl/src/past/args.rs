@@ -9,12 +9,24 @@ use clap::Args;
 use super::At;
 use crate::time::{parse_duration, parse_time};
 
-#[derive(Debug, Args)]
+/// The clock that times refer to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Clock {
+    /// The time at which the cluster logged an event.
+    Log,
+    /// The events' own `occurred_at`, such as the times of a replayed file. They must be in order.
+    Occurred,
+}
+
+#[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct AtArgument {
     /// A past moment: a time such as 2026-11-20T10:00Z, a time after the hunt's start such as
     /// +90m (pauses count), offset:N (after the events below N), or rev:N.
     #[arg(long, value_name = "MOMENT")]
     pub at: Option<At>,
+    /// The clock that times refer to.
+    #[arg(long, value_enum, default_value_t = Clock::Log)]
+    pub clock: Clock,
 }
 
 #[derive(Debug, Args)]
@@ -26,6 +38,9 @@ pub(crate) struct HistoryArguments {
     /// The last moment [default: the hunt's last change].
     #[arg(long, value_name = "MOMENT")]
     pub to: Option<At>,
+    /// The clock that times refer to.
+    #[arg(long, value_enum, default_value_t = Clock::Log)]
+    pub clock: Clock,
     /// The number of frames, evenly spaced in time [default: 20; for --plot: 200].
     #[arg(long, group = "spacing", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub frames: Option<u32>,
@@ -42,7 +57,7 @@ pub(crate) struct HistoryArguments {
     #[arg(long)]
     pub player: Vec<String>,
     /// Draw the ranks over time of those who end at the top, as SVG.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_parser = parse_plot, value_name = "FILE")]
     pub plot: Option<PathBuf>,
 }
 
@@ -71,10 +86,10 @@ pub(crate) struct ChangeArguments {
     /// Start the hunt at this time.
     #[arg(long, value_parser = parse_time, value_name = "TIME")]
     pub starts_at: Option<prost_types::Timestamp>,
-    /// End the hunt at this time.
+    /// End the hunt at this time. `amend` moves an end that is still to come.
     #[arg(long, value_parser = parse_time, value_name = "TIME")]
     pub ends_at: Option<prost_types::Timestamp>,
-    /// A whole definition, .json or .toml, instead of single changes.
+    /// A whole definition, in TOML or JSON, instead of single changes.
     #[arg(long, conflicts_with_all = ["accept", "reject", "points", "attempts", "treasure_limit", "treasure_points", "starts_at", "ends_at"])]
     pub file: Option<PathBuf>,
     /// The most changed outcomes to list.
@@ -97,7 +112,16 @@ pub(crate) struct AmendArguments {
     pub yes: bool,
 }
 
-/// Splits at the last `=`: an id may have one, and answers are compared without it.
+fn parse_plot(name: &str) -> Result<PathBuf, String> {
+    let lower = name.to_lowercase();
+    let others = [".png", ".jpg", ".jpeg", ".gif", ".webp", ".pdf"];
+    match others.iter().any(|ending| lower.ends_with(ending)) {
+        true => Err("a plot is written as SVG, so end its name in .svg".to_owned()),
+        false => Ok(name.into()),
+    }
+}
+
+/// Splits at the last `=`, since an id may have one. An answer may too, but only the hunt can tell.
 fn parse_pair<T: FromStr<Err: ToString>>(text: &str) -> Result<(String, T), String> {
     let (id, value) = text
         .rsplit_once('=')

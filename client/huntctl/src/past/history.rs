@@ -1,18 +1,25 @@
 //! `hunt history`: the scoreboard over time.
 
-use std::collections::BTreeMap;
-
 use huntlog_client::proto::get_scoreboard_history_request::Frames;
+use huntlog_client::proto::moment::Moment;
 use huntlog_client::{Client, proto};
 use serde_json::json;
+use unicode_width::UnicodeWidthStr as _;
 
-use super::args::HistoryArguments;
-use super::{plot, resolve};
-use crate::command::hunt::{as_of, row_to_json, scoreboard};
+use super::args::{Clock, HistoryArguments};
+use super::frames::{by_occurred_times, make_whole};
+use super::moment::resolve_by;
+use super::plot;
+use crate::command::hunt::as_of;
+use crate::command::scoreboard::{self, name_of, points, row_to_json};
 use crate::document::event_type;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::time::format_time_if;
+
+/// The widths of a name and of a line of places in the table, in columns.
+const NAME_WIDTH: usize = 24;
+const PLACES_WIDTH: usize = 76;
 
 pub(crate) async fn history(
     client: &Client,
@@ -20,7 +27,7 @@ pub(crate) async fn history(
     arguments: HistoryArguments,
 ) -> Result<(), Failure> {
     let HistoryArguments { hunt, top, .. } = &arguments;
-    let frames = match arguments.every {
+    let spacing = match arguments.every {
         Some(every) => Frames::Every(
             every
                 .try_into()
@@ -33,27 +40,53 @@ pub(crate) async fn history(
             20
         })),
     };
+    for player in &arguments.player {
+        let request = proto::GetPlayerRequest {
+            hunt: hunt.clone(),
+            player: player.clone(),
+            ..Default::default()
+        };
+        client.player(request).await?;
+    }
+    let timeline = match arguments.clock {
+        Clock::Log => None,
+        Clock::Occurred => Some(client.timeline(hunt).await?),
+    };
+    let timeline = timeline.as_ref();
+    let first = arguments
+        .from
+        .or(timeline.map(|it| Moment::Time(it.first()).into()));
     let mut request = proto::GetScoreboardHistoryRequest {
         hunt: hunt.clone(),
-        first: resolve(client, hunt, arguments.from).await?,
-        last: resolve(client, hunt, arguments.to).await?,
-        frames: Some(frames),
+        first: resolve_by(client, hunt, first, timeline).await?,
+        last: resolve_by(client, hunt, arguments.to, timeline).await?,
+        // A node knows only the log's time, so frames by another clock are made here.
+        frames: Some(timeline.map_or(spacing, |_| Frames::Changes(()))),
         top: *top,
         players: arguments.player.clone(),
         consistency: None,
     };
+    let fetch = async |request| {
+        let mut frames = client.scoreboard_history(request).await?;
+        // The last frame is at the end of the range, also if that is the last change.
+        if arguments.changes && arguments.to.is_none() {
+            frames.pop_if(|it| !it.whole && it.rows.len() + it.gone.len() + it.marks.len() == 0);
+        }
+        let Some(timeline) = timeline else {
+            return Ok(make_whole(frames));
+        };
+        let ends = [first, arguments.to].map(|at| at?.occurred_time(timeline));
+        by_occurred_times(frames, timeline, ends, spacing)
+    };
 
     let Some(file) = &arguments.plot else {
-        return print_frames(
-            format,
-            &whole_frames(client.scoreboard_history(request).await?),
-        );
+        return print_frames(format, &fetch(request).await?);
     };
     // Those who end at the top are followed from the start, wherever they stand.
     let room = 100_usize
         .saturating_sub(request.players.len())
         .clamp(1, *top as usize);
-    let (winners, _) = scoreboard(client, hunt, room as u64, request.last).await?;
+    let (winners, _) = scoreboard::fetch(client, hunt, room as u64, request.last).await?;
     request
         .players
         .retain(|player| winners.iter().all(|row| row.player != *player));
@@ -62,8 +95,8 @@ pub(crate) async fn history(
         .splice(0..0, winners.into_iter().map(|row| row.player));
     request.top = 1;
     let players = request.players.clone();
-    let frames = whole_frames(client.scoreboard_history(request).await?);
-    let svg = plot::draw_ranks(hunt, &players, &frames)
+    let frames = fetch(request).await?;
+    let svg = plot::draw_ranks(hunt, &players, &frames, arguments.clock)
         .map_err(|error| Failure::Other(format!("drawing the plot: {error}")))?;
     std::fs::write(file, svg).map_err(Failure::io(format!("writing {}", file.display())))?;
     match format {
@@ -77,20 +110,6 @@ pub(crate) async fn history(
             frames.len()
         )),
     }
-}
-
-/// Gives each frame all its rows, by rank, in place of those that have changed.
-fn whole_frames(mut frames: Vec<proto::ScoreboardFrame>) -> Vec<proto::ScoreboardFrame> {
-    let mut rows = BTreeMap::new();
-    for frame in &mut frames {
-        for player in &frame.gone {
-            rows.remove(player);
-        }
-        rows.extend(frame.rows.drain(..).map(|row| (row.player.clone(), row)));
-        frame.rows.extend(rows.values().cloned());
-        frame.rows.sort_unstable_by_key(|row| row.rank);
-    }
-    frames
 }
 
 fn print_frames(format: Format, frames: &[proto::ScoreboardFrame]) -> Result<(), Failure> {
@@ -115,18 +134,25 @@ fn print_frames(format: Format, frames: &[proto::ScoreboardFrame]) -> Result<(),
             }))
         });
     }
-    let rows = frames.iter().map(|frame| {
-        let places = frame
-            .rows
-            .iter()
-            .map(|row| format!("{}. {} ({})", row.rank, row.player, row.points));
-        vec![
+    let mut rows = Vec::new();
+    for frame in frames {
+        let mut cells = vec![
             format_time_if(frame.time.as_ref()).unwrap_or_default(),
             frame.as_of.unwrap_or_default().revision.to_string(),
             (frame.marks.len() as u64 + frame.marks_left_out).to_string(),
-            Vec::from_iter(places).join("  "),
-        ]
-    });
+            String::new(),
+        ];
+        for row in &frame.rows {
+            let name = output::fitted(name_of(row), NAME_WIDTH);
+            let points = points(row.points, row.signed_points);
+            let place = format!("{}. {name} ({points})  ", row.rank);
+            if cells[3].width() + place.width() > PLACES_WIDTH {
+                rows.push(std::mem::replace(&mut cells, vec![String::new(); 4]));
+            }
+            cells[3] += &place;
+        }
+        rows.push(cells);
+    }
     output::table(
         &["TIME", "REVISION#", "MARKS#", "RANK. PLAYER (POINTS)"],
         rows,

@@ -1,11 +1,14 @@
 //! The commands about a hunt's past: moments, the scoreboard's history, what-if and amend.
 
+mod amend;
 pub(crate) mod args;
+mod frames;
 mod history;
 mod moment;
 mod plot;
 mod what_if;
 
+pub(crate) use amend::amend;
 pub(crate) use history::history;
 pub(crate) use moment::{At, resolve};
-pub(crate) use what_if::{amend, what_if};
+pub(crate) use what_if::what_if;

@@ -4,11 +4,12 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
 use huntlog_client::proto::moment::Moment;
-use huntlog_client::{Client, proto};
-use jiff::SignedDuration;
+use huntlog_client::{Client, Timeline, proto};
+use prost_types::Timestamp;
 
+use super::args::{AtArgument, Clock};
 use crate::failure::Failure;
-use crate::time::parse_time;
+use crate::time::{ns_of, parse_signed_duration, parse_time, timestamp_of_ns};
 
 /// A moment of a hunt.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -52,10 +53,7 @@ impl FromStr for At {
             }));
         }
         if text.starts_with(['+', '-']) {
-            let duration: SignedDuration = text
-                .parse()
-                .map_err(|error: jiff::Error| error.to_string())?;
-            return duration
+            return parse_signed_duration(text)?
                 .try_into()
                 .map(Self::AfterStart)
                 .map_err(|_| "it is before the hunt's start".to_owned());
@@ -66,12 +64,46 @@ impl FromStr for At {
     }
 }
 
-/// Converts a moment for a request. One after the start needs a look at the hunt.
+impl At {
+    /// Returns the time that this names by the events' own clock, which starts with the first one.
+    pub(super) fn occurred_time(self, timeline: &Timeline) -> Option<Timestamp> {
+        match self {
+            Self::Exactly(moment) => match moment.moment? {
+                Moment::Time(time) => Some(time),
+                Moment::Offset(_) | Moment::Revision(_) => None,
+            },
+            Self::AfterStart(after) => {
+                timestamp_of_ns(ns_of(timeline.first()) + after.as_nanos().cast_signed())
+            }
+        }
+    }
+}
+
+/// Converts a moment for a request.
 pub(crate) async fn resolve(
     client: &Client,
     hunt: &str,
-    at: Option<At>,
+    AtArgument { at, clock }: AtArgument,
 ) -> Result<Option<proto::Moment>, Failure> {
+    let timeline = match (at, clock) {
+        (Some(_), Clock::Occurred) => Some(client.timeline(hunt).await?),
+        _ => None,
+    };
+    resolve_by(client, hunt, at, timeline.as_ref()).await
+}
+
+/// Converts a moment by `timeline`, or else by the log's time.
+pub(super) async fn resolve_by(
+    client: &Client,
+    hunt: &str,
+    at: Option<At>,
+    timeline: Option<&Timeline>,
+) -> Result<Option<proto::Moment>, Failure> {
+    if let Some(timeline) = timeline
+        && let Some(time) = at.and_then(|at| at.occurred_time(timeline))
+    {
+        return Ok(Some(timeline.moment(time)));
+    }
     let after = match at {
         None => return Ok(None),
         Some(At::Exactly(moment)) => return Ok(Some(moment)),
@@ -92,10 +124,7 @@ pub(crate) async fn resolve(
     }))
 }
 
-async fn started_at(
-    client: &Client,
-    hunt: &str,
-) -> Result<Option<prost_types::Timestamp>, Failure> {
+async fn started_at(client: &Client, hunt: &str) -> Result<Option<Timestamp>, Failure> {
     let request = proto::GetHuntRequest {
         hunt: hunt.to_owned(),
         ..Default::default()
@@ -129,7 +158,7 @@ mod tests {
 
     #[test]
     fn every_form_of_a_moment_is_read() {
-        let time = prost_types::Timestamp {
+        let time = Timestamp {
             seconds: 1_795_168_800,
             nanos: 0,
         };
@@ -138,6 +167,7 @@ mod tests {
             Ok(At::from(Moment::Time(time)))
         );
         assert_eq!("+90m".parse(), Ok(At::AfterStart(Duration::from_mins(90))));
+        assert_eq!("+2d".parse(), Ok(At::AfterStart(Duration::from_hours(48))));
         assert_eq!("+0s".parse(), Ok(At::AfterStart(Duration::ZERO)));
         assert_eq!("offset:7".parse(), Ok(At::from(Moment::Offset(7))));
         assert_eq!("rev:7".parse(), Ok(At::from(Moment::Revision(7))));

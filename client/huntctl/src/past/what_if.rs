@@ -1,23 +1,20 @@
-//! `hunt whatif` and `hunt amend`.
+//! `hunt whatif`: its request, and its answer as tables or JSON.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal as _, Write as _};
 
-use huntlog_client::proto::{self, event::Kind, what_if_request::Change};
-use huntlog_client::{Client, event};
+use huntlog_client::Client;
+use huntlog_client::proto::{self, what_if_request::Change};
 use serde_json::{Value, json};
 
-use super::args::{AmendArguments, ChangeArguments};
-use super::{At, resolve};
-use crate::command::hunt::{as_of, read_definition};
-use crate::command::open;
-use crate::document::{self, event_type, kind_name, reject_reason, short_name};
+use super::args::{AtArgument, ChangeArguments};
+use super::resolve;
+use crate::command::hunt::as_of;
+use crate::command::scoreboard::points;
+use crate::document::{self, DefinitionFile, event_type, kind_name, reject_reason, short_name};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::time::format_time_if;
 
-/// The most times in a row that an amendment is computed again because the hunt has moved on.
-const TRIES_MAX: u32 = 20;
 /// The most changed ranks in a table.
 const RANKS_SHOWN: usize = 20;
 
@@ -25,9 +22,14 @@ pub(crate) async fn what_if(
     client: &Client,
     format: Format,
     change: ChangeArguments,
-    at: Option<At>,
+    at: AtArgument,
 ) -> Result<(), Failure> {
-    let mut request = request_of(change)?;
+    let file = change
+        .file
+        .as_deref()
+        .map(DefinitionFile::read)
+        .transpose()?;
+    let mut request = request_of(client, change, file).await?;
     request.at = resolve(client, &request.hunt, at).await?;
     let skipped = request.outcomes_skip;
     let answer = client.what_if(request).await?;
@@ -40,7 +42,7 @@ pub(crate) async fn what_if(
 }
 
 /// Says which lists of a what-if were not printed to their end.
-fn note_cuts(answer: &proto::WhatIfResponse, format: Format, skipped: u64) {
+pub(super) fn note_cuts(answer: &proto::WhatIfResponse, format: Format, skipped: u64) {
     let next = skipped + answer.outcomes.len() as u64;
     if next < answer.outcome_count {
         let total = answer.outcome_count;
@@ -63,124 +65,35 @@ fn note_cuts(answer: &proto::WhatIfResponse, format: Format, skipped: u64) {
     }
 }
 
-/// Shows a what-if, and appends its events once they are confirmed. If the hunt has moved on
-/// meanwhile, the events are computed again, and confirmed again unless they are the same.
-pub(crate) async fn amend(
-    client: &Client,
-    session: &str,
-    format: Format,
-    arguments: AmendArguments,
-) -> Result<(), Failure> {
-    let AmendArguments {
-        change,
-        reason,
-        yes,
-    } = arguments;
-    if !yes && (format == Format::Json || !std::io::stdin().is_terminal()) {
-        return Err(Failure::Usage(
-            "nobody can be asked here: look at `hunt whatif`, then give --yes".to_owned(),
-        ));
-    }
-    let request = request_of(change)?;
-    let hunt = &request.hunt;
-    let (mut producer, mut confirmed) = (None, Vec::new());
-    let (mut appended, mut conflicts) = (0, 0);
-    let answer = loop {
-        let answer = client.what_if(request.clone()).await?;
-        if answer.events.is_empty() || answer.events != confirmed {
-            if format == Format::Table {
-                print(&answer)?;
-                note_cuts(&answer, format, request.outcomes_skip);
-            }
-            if answer.events.is_empty() {
-                break answer;
-            }
-            if !yes
-                && !ask(&format!(
-                    "Append these {} events to {hunt}?",
-                    answer.events.len()
-                ))
-                .await?
-            {
-                return Err(Failure::Refused(format!(
-                    "not confirmed; {appended} events were appended"
-                )));
-            }
-            confirmed.clone_from(&answer.events);
-        }
-
-        let producer = match &producer {
-            Some(producer) => producer,
-            None => producer.insert(open(client, session, hunt).await?),
-        };
-        let events = answer
-            .events
-            .iter()
-            .map(|event| with_reason(event.clone(), &reason))
-            .collect();
-        let expected = vec![event::expect_state_revision(hunt, answer.state_revision)];
-        match producer
-            .append_batch_expecting(events, expected)
-            .await?
-            .await
-            .map_err(Failure::from)
-        {
-            Ok(_) => (appended, conflicts) = (appended + answer.events.len(), 0),
-            Err(Failure::Conflict(_)) if conflicts + 1 < TRIES_MAX => {
-                output::print_message("the hunt has moved on; the amendment is computed again");
-                conflicts += 1;
-                continue;
-            }
-            Err(Failure::Conflict(why)) => {
-                return Err(Failure::Conflict(format!(
-                    "the hunt moved on {TRIES_MAX} times; pause it, and amend it then: {why}"
-                )));
-            }
-            Err(failure) => return Err(failure),
-        }
-        if answer.event_count == answer.events.len() as u64 {
-            break answer;
-        }
+pub(super) async fn get_hunt(client: &Client, hunt: &str) -> Result<proto::Hunt, Failure> {
+    let request = proto::GetHuntRequest {
+        hunt: hunt.to_owned(),
+        ..Default::default()
     };
-    match format {
-        Format::Json => output::json(&json!({"appended": appended, "what_if": to_json(&answer)})),
-        Format::Table => output::line(&format!("{hunt}: {appended} events appended")),
+    Ok(client.hunt(request).await?.hunt.unwrap_or_default())
+}
+
+/// Moves the end of an id to its answer, up to the `=` before which the hunt has a clue.
+async fn split_at_clues(client: &Client, arguments: &mut ChangeArguments) -> Result<(), Failure> {
+    let pairs = arguments.accept.iter_mut().chain(&mut arguments.reject);
+    for (id, answer) in pairs.filter(|(id, _)| id.contains('=')) {
+        let clues = get_hunt(client, &arguments.hunt).await?.clues;
+        while clues.iter().all(|it| it.clue != *id)
+            && let Some((shorter, rest)) = id.rsplit_once('=')
+        {
+            (*answer, *id) = (format!("{rest}={answer}"), shorter.to_owned());
+        }
     }
+    Ok(())
 }
 
-#[expect(clippy::print_stderr, reason = "a prompt is no part of the output")]
-async fn ask(question: &str) -> Result<bool, Failure> {
-    eprint!("{question} [y/N] ");
-    let read = tokio::task::spawn_blocking(|| {
-        let mut line = String::new();
-        std::io::stderr()
-            .flush()
-            .and_then(|()| std::io::stdin().read_line(&mut line))
-            .map(|_| line)
-    });
-    let line = read
-        .await
-        .unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
-    let line = line.map_err(Failure::io("reading the answer"))?;
-    Ok(matches!(
-        line.trim().to_ascii_lowercase().as_str(),
-        "y" | "yes"
-    ))
-}
-
-fn with_reason(mut event: proto::Event, why: &str) -> proto::Event {
-    if let Some(
-        Kind::ClueCredited(proto::ClueCredited { reason, .. })
-        | Kind::ClueRevoked(proto::ClueRevoked { reason, .. })
-        | Kind::PointsAdjusted(proto::PointsAdjusted { reason, .. }),
-    ) = &mut event.kind
-    {
-        why.clone_into(reason);
-    }
-    event
-}
-
-fn request_of(arguments: ChangeArguments) -> Result<proto::WhatIfRequest, Failure> {
+/// Returns the request for the changes in `arguments`, or for their `file`.
+pub(super) async fn request_of(
+    client: &Client,
+    mut arguments: ChangeArguments,
+    file: Option<DefinitionFile>,
+) -> Result<proto::WhatIfRequest, Failure> {
+    split_at_clues(client, &mut arguments).await?;
     let of_clue = |clue| proto::ClueChange {
         clue,
         ..Default::default()
@@ -231,8 +144,8 @@ fn request_of(arguments: ChangeArguments) -> Result<proto::WhatIfRequest, Failur
             points: Some(points),
             ..of_treasure(id)
         });
-    let change = match &arguments.file {
-        Some(file) => Change::Definition(read_definition(file)?),
+    let change = match file {
+        Some(file) => Change::Definition(file.definition),
         None => Change::Changes(proto::Changes {
             clues: accepted
                 .chain(rejected)
@@ -262,9 +175,9 @@ fn verdict(verdict: Option<proto::Verdict>) -> String {
     }
 }
 
-fn to_json(answer: &proto::WhatIfResponse) -> Value {
+pub(super) fn to_json(answer: &proto::WhatIfResponse) -> Value {
     let place = |place: Option<proto::Place>| {
-        place.map(|it| json!({"rank": it.rank, "points": it.points, "solved": it.solved}))
+        place.map(|it| json!({"rank": it.rank, "points": it.points, "signed_points": points(it.points, it.signed_points), "solved": it.solved}))
     };
     let rank = |it: &proto::RankChange| json!({"player": it.player, "before": place(it.before), "after": place(it.after)});
     json!({
@@ -303,7 +216,7 @@ fn outcomes(answer: &proto::WhatIfResponse) -> Vec<Value> {
     answer.outcomes.iter().map(outcome).collect()
 }
 
-fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
+pub(super) fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
     output::warn(&answer.caveats);
     if answer.outcome_count + answer.rank_count + answer.event_count == 0 {
         return output::line("nothing would change");
@@ -333,15 +246,15 @@ fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
 
     output::lines(&format!("\n{} players' places change", answer.rank_count))?;
     let row = |change: &proto::RankChange| {
-        let moved = |part: fn(proto::Place) -> u64| {
+        let moved = |part: fn(proto::Place) -> i128| {
             let [before, after] = [change.before, change.after]
                 .map(|place| place.map_or("-".to_owned(), |it| part(it).to_string()));
             format!("{before} -> {after}")
         };
         vec![
             change.player.clone(),
-            moved(|it| it.rank),
-            moved(|it| it.points),
+            moved(|it| it.rank.into()),
+            moved(|it| points(it.points, it.signed_points)),
             moved(|it| it.solved.into()),
         ]
     };
@@ -357,6 +270,12 @@ fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
         .events
         .iter()
         .for_each(|event| *kinds.entry(kind_name(event)).or_default() += 1);
+    if let Some(count) = kinds.get("clue_revoked") {
+        output::warn(&[format!(
+            "this takes {} away",
+            output::counted(count, "solve")
+        )]);
+    }
     let kinds =
         Vec::from_iter(kinds.iter().map(|(kind, count)| format!("{count} {kind}"))).join(", ");
     let part = if answer.event_count > answer.events.len() as u64 {

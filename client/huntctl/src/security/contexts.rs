@@ -65,7 +65,7 @@ impl ContextsFile {
             let (path, place) = (path.display(), LineColumn::of(&text, offset));
             Failure::Usage(format!(
                 "{path}: {place}: {}; correct the file, or remove it",
-                error.message()
+                huntlog_access::describe_toml_error(&text, &error)
             ))
         })?;
         Ok(Self { path, ..file })

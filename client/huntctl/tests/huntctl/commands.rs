@@ -186,10 +186,7 @@ async fn a_faulty_file_sends_nothing() {
     let good = "time,team,puzzle,guess,verdict\n2020-02-02T00:00:00Z,a,b,c,Y\n";
     let row = |letters| format!("2020-02-02T00:00:00Z,a,b,{},N\n", "x".repeat(letters));
     for (text, fault) in [
-        (
-            "time,team,guess,verdict\n",
-            "line 1: needed are the columns",
-        ),
+        ("time,team,guess,verdict\n", "has no column `puzzle`"),
         (
             "time,team,puzzle,guess,verdict\nnoon,a,b,c,Y\n",
             "line 2: time \"noon\"",

@@ -444,6 +444,13 @@ impl proto::hunt_service_server::HuntService for Service {
         Err(Status::unimplemented("the library computes it"))
     }
 
+    async fn list_players(
+        &self,
+        _: Request<proto::ListPlayersRequest>,
+    ) -> Result<Response<proto::ListPlayersResponse>, Status> {
+        Err(status(&failure(Code::NotFound, "NOT_FOUND", true)))
+    }
+
     async fn get_player(
         &self,
         _: Request<proto::GetPlayerRequest>,

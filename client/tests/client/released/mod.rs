@@ -15,6 +15,7 @@ mod v0_4;
 mod v0_5;
 mod v0_6;
 mod v0_7;
+mod v0_8;
 
 use huntlog_client::Reason;
 

@@ -122,7 +122,8 @@ async fn a_worker_ends_when_its_name_is_taken_or_its_group_is_deleted() {
     let held = old.next().await;
     let mut new = stage.worker("w");
     let again = new.next().await;
-    assert!(again.seen() == ("one", 2) && again.delivery.fence > held.delivery.fence);
+    // The first attempt counts only if its start was announced before the name was taken.
+    assert!(matches!(again.seen(), ("one", 1 | 2)) && again.delivery.fence > held.delivery.fence);
     assert!(old.refusal().await.contains("WORKER_FENCED"));
 
     stage.order("delete g").await;

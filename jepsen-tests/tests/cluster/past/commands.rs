@@ -48,7 +48,7 @@ async fn every_form_of_a_moment_names_the_same_past() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_frame_of_a_history_is_the_scoreboard_of_its_moment() {
     let played = Played::start(1, "").await;
-    for (spacing, count) in [("--frames=5", 5), ("--changes", 4), ("--every=1h", 2)] {
+    for (spacing, count) in [("--frames=5", 5), ("--changes", 3), ("--every=1h", 2)] {
         let mut history = huntctl(&played.cluster.endpoints());
         history.args([
             "-o",
@@ -104,7 +104,7 @@ async fn an_answer_that_should_have_counted_is_amended_after_the_end() {
     );
 
     let amend = "hunt amend h --accept a=aye --reason typo --yes";
-    assert_eq!(played.ask(amend).await.done()["appended"], 3);
+    assert_eq!(played.ask(amend).await.done()["appended"], 4);
     assert_eq!(played.scoreboard("").await, "ann=2 bob=2", "ann was first");
     assert_eq!(played.scoreboard("--at offset:10").await, "bob=2 ann=0");
     assert_eq!(played.ask(amend).await.done()["appended"], 0);
@@ -237,7 +237,7 @@ async fn a_what_if_takes_treasures_and_times_and_lists_its_outcomes_in_parts() {
     assert_eq!(what_if["outcomes"][0]["before"], "treasure_exhausted");
     assert_eq!(
         what_if["ranks"][1]["after"],
-        json!({"rank": 2, "points": 7, "solved": 0})
+        json!({"rank": 2, "points": 7, "signed_points": 7, "solved": 0})
     );
 
     let ended = "hunt whatif h --ends-at 2001-01-01T00:00Z";
@@ -300,7 +300,8 @@ async fn an_amendment_is_computed_again_after_a_conflict_and_for_each_batch() {
         .stdout;
     assert_eq!(
         serde_json::from_slice::<Value>(&told).expect("JSON")["appended"],
-        4_201
+        4_202,
+        "4,200 credits, the attempts of p0, and the answer"
     );
     assert_eq!(played.ask("player get big p999").await.done()["points"], 1);
 }

@@ -3,6 +3,7 @@
 mod bad_input;
 mod commands;
 mod moments;
+mod scores;
 
 use huntlog_client::proto::{self, Event};
 use huntlog_client::{Client, ClientOptions, event};

@@ -27,6 +27,7 @@ fn limits_of(method: &str) -> Option<(bool, bool)> {
         | "GetScoreboard"
         | "ListHunts"
         | "GetPlayer"
+        | "ListPlayers"
         | "GetScoreboardHistory"
         | "WhatIf"
         | "LocateHunt"
@@ -121,6 +122,7 @@ async fn is_allowed(
             player: "ann"
         }),
         "GetScoreboardHistory" => call!(GetScoreboardHistoryRequest { hunt: name }),
+        "ListPlayers" => call!(ListPlayersRequest { hunt: name }),
         "WhatIf" => call!(WhatIfRequest { hunt: name }),
         "LocateHunt" => {
             call_method(

@@ -18,7 +18,7 @@ use crate::groups::GroupCommand;
 use crate::history::changes::Judged;
 use crate::history::record::RecordWriter;
 use crate::hunt::{Hunt, Position, Rules, UnlockedNames};
-use crate::level::{RELEASE_0_5, RELEASE_0_6};
+use crate::level::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_8};
 use crate::names::Names;
 use crate::outcome::StoredOutcome;
 use crate::reject::Rejection;
@@ -151,6 +151,7 @@ impl<'e> Application<'_, 'e> {
             time_ms: self.view.time_ms,
             rejected_position: 0,
             is_counted: self.is_counted(),
+            is_level_8: (self.view.level_8_from).is_some_and(|first| first <= self.log_id.index),
         }
     }
 
@@ -281,6 +282,9 @@ impl<'e> Application<'_, 'e> {
         }
         if self.view.level >= RELEASE_0_6 {
             self.view.counted_from.get_or_insert(self.log_id.index + 1);
+        }
+        if self.view.level >= RELEASE_0_8 {
+            self.view.level_8_from.get_or_insert(self.log_id.index + 1);
         }
         self.scratch.record.level(self.view.level);
         CommandResult::Level(self.view.level)

@@ -4,11 +4,12 @@ use bytes::Bytes;
 
 use super::{DecodeError, Put, Reader};
 use crate::{
-    AnswerRule, Clue, Hint, HuntDefinition, Lockout, RELEASE_0_6, RequiredCount, Treasure,
+    AnswerRule, Clue, Hint, HuntDefinition, Lockout, RELEASE_0_6, RELEASE_0_8, RequiredCount,
+    Treasure,
 };
 
-/// The mark before the fields of feature level 6. It stands where a rule of answers can, and is
-/// the number of none.
+/// The mark before the fields of feature level 6, and again before those of level 8. It stands
+/// where a rule of answers can, and is the number of none.
 const EXTENDED: u8 = 0;
 
 /// A definition, not yet decoded.
@@ -88,6 +89,13 @@ fn put_extension(out: &mut Vec<u8>, definition: &HuntDefinition) {
             put_strings(out, &required.of);
         });
     }
+    if definition.level() >= RELEASE_0_8 {
+        out.put_u8(EXTENDED);
+        out.put_flag(definition.allow_negative_points);
+        for clue in &definition.clues {
+            out.put_flag(clue.is_exact);
+        }
+    }
 }
 
 fn read_extension(
@@ -115,10 +123,19 @@ fn read_extension(
             })
         })?;
     }
+    let mut level = RELEASE_0_6;
+    if reader.rest().first() == Some(&EXTENDED) {
+        reader.u8(what)?;
+        level = RELEASE_0_8;
+        definition.allow_negative_points = reader.flag(what)?;
+        for clue in &mut definition.clues {
+            clue.is_exact = reader.flag(what)?;
+        }
+    }
     // An empty extension is refused, so that each definition has only one encoding.
-    match definition.level() {
-        RELEASE_0_6 => Ok(()),
-        _ => Err(DecodeError::Contradiction { what }),
+    match definition.level() == level {
+        true => Ok(()),
+        false => Err(DecodeError::Contradiction { what }),
     }
 }
 

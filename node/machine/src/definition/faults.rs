@@ -68,6 +68,13 @@ impl HuntDefinition {
         faults.times(self);
         faults.0
     }
+
+    /// Returns whether the times alone have no faults.
+    pub(crate) fn has_valid_times(&self) -> bool {
+        let mut faults = Faults(Vec::new());
+        faults.times(self);
+        faults.0.is_empty()
+    }
 }
 
 /// A collector of faults. A part's path is formatted only if the part has a fault, because a
@@ -148,7 +155,10 @@ impl Faults {
             if !(1..=available).contains(&(required.count as usize)) {
                 self.add(
                     format_args!("{path}.requires_count.count"),
-                    format!("1 to {available} solves are possible"),
+                    match available {
+                        0 => "there is no other clue to solve".to_owned(),
+                        _ => format!("1 to {available} solves are possible"),
+                    },
                 );
             }
         }

@@ -7,7 +7,7 @@ pub use faults::DefinitionFault;
 
 use bytes::Bytes;
 
-use crate::{AnswerRule, RELEASE_0_6, Timestamp};
+use crate::{AnswerRule, RELEASE_0_6, RELEASE_0_8, Timestamp};
 
 /// The definition of a hunt.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -24,7 +24,7 @@ pub struct HuntDefinition {
     /// than `starts_at`.
     pub ends_at: Option<Timestamp>,
     /// The most players that may register, including those who withdraw later; 0 means no
-    /// limit.
+    /// limit. In hunts created from feature level 8 on, hidden and disqualified ones do not count.
     pub max_players: u32,
     /// The rule for comparing attempts with the right answers.
     pub answer_rule: AnswerRule,
@@ -32,12 +32,17 @@ pub struct HuntDefinition {
     pub freeze_at: Option<Timestamp>,
     /// The time by which each solve brings a player's timed clues forward, in milliseconds.
     pub time_per_solve_ms: u64,
+    /// Whether a player's points can fall below 0.
+    pub allow_negative_points: bool,
 }
 
 impl HuntDefinition {
     /// Returns the lowest feature level at which a log may hold the definition.
     #[must_use]
     pub fn level(&self) -> u32 {
+        if self.allow_negative_points || self.clues.iter().any(|clue| clue.is_exact) {
+            return RELEASE_0_8;
+        }
         let is_extended = |clue: &Clue| {
             clue.lockout.is_some()
                 || clue.unlock_after_ms.is_some()
@@ -79,6 +84,19 @@ pub struct Clue {
     pub unlock_after_ms: Option<u64>,
     /// A number of solves that the clue requires, besides `requires`.
     pub requires_count: Option<RequiredCount>,
+    /// Whether answers are compared by [`AnswerRule::Exact`] instead of the hunt's rule.
+    pub is_exact: bool,
+}
+
+impl Clue {
+    /// Returns the rule for this clue's answers, in a hunt with the rule `of_hunt`.
+    #[must_use]
+    pub fn answer_rule(&self, of_hunt: AnswerRule) -> AnswerRule {
+        match self.is_exact {
+            true => AnswerRule::Exact,
+            false => of_hunt,
+        }
+    }
 }
 
 /// Pauses that grow with each wrong attempt at a clue.
@@ -116,7 +134,7 @@ pub struct RequiredCount {
 pub struct Hint {
     /// The hint's id, unique in the clue; 1 to 128 bytes.
     pub id: String,
-    /// Points taken from a player who takes the hint, never more than the player has.
+    /// Points taken from a player who takes the hint.
     pub cost: u32,
 }
 

@@ -2,6 +2,7 @@
 //! events.
 
 mod entry_index;
+mod places;
 mod play;
 mod player;
 mod ranking;
@@ -13,13 +14,14 @@ mod view;
 
 pub use entry_index::EntryIndex;
 pub use player::{LastSolve, PlayerStatus};
-pub use view::{ClueStats, PlayerRef, Scoreboard, ScoreboardRow, TreasureStats};
+pub use view::{ClueProgress, ClueStats, PlayerRef, Scoreboard, ScoreboardRow, TreasureStats};
 
-pub(crate) use player::{Allowance, PLAYER_BYTES, Player, Solve};
+pub(crate) use places::Ranks;
+pub(crate) use player::{Allowance, Gains, LogOrder, PLAYER_BYTES, Player, Solve};
 pub(crate) use ranking::Ranking;
 pub(crate) use rules::{ClueIndex, Rules};
 pub(crate) use rulings::Freeze;
-pub use rulings::{CluePart, Frozen};
+pub use rulings::Frozen;
 pub(crate) use schedule::Schedule;
 pub(crate) use unlocked::{JUST_PUT, Length, UnlockedNames, without_names};
 
@@ -52,9 +54,14 @@ pub struct Hunt {
     /// The number of players who have solved every clue.
     pub(crate) finishers: u32,
     pub(crate) hidden_players: u32,
+    /// `None` in hunts from before feature level 8, which keep the earlier rules for ties, ranks
+    /// and places.
+    pub(crate) ranks: Option<Ranks>,
+    /// The number of players who hold no places. It matters only if there are `ranks`.
+    pub(crate) placeless_players: u32,
     pub(crate) schedule: Schedule,
     pub(crate) freeze: Freeze,
-    /// A bit for each [`CluePart`] of each clue that an amendment has changed.
+    /// A bit for each part of each clue that an amendment has changed. Empty until the first one.
     pub(crate) amended: Vec<u64>,
     pub(crate) entries: EntryIndex,
     /// The entries with an event of this hunt that is not `Custom`, whether it was accepted or
@@ -72,6 +79,14 @@ pub(crate) struct Position {
     pub(crate) rejected_position: u32,
     /// Whether feature level 6 is in force.
     pub(crate) is_counted: bool,
+    /// Whether feature level 8 is in force.
+    pub(crate) is_level_8: bool,
+}
+
+impl Position {
+    pub(crate) fn order(self) -> LogOrder {
+        LogOrder::new(self.offset, self.rejected_position)
+    }
 }
 
 impl Hunt {
@@ -92,6 +107,8 @@ impl Hunt {
             finishers: 0,
             state_revision: 0,
             hidden_players: 0,
+            ranks: None,
+            placeless_players: 0,
             schedule: Schedule::default(),
             freeze: Freeze::Ahead,
             amended: Vec::new(),
@@ -105,6 +122,7 @@ impl Hunt {
     pub(crate) fn created(id: Arc<str>, rules: Rules, at: Position) -> Self {
         Self {
             state_revision: at.is_counted.into(),
+            ranks: at.is_level_8.then(|| Ranks::new(&rules)),
             ..Self::new(id, rules)
         }
     }
@@ -160,6 +178,11 @@ impl Hunt {
                 early_by_ms,
             } => self.register(event.player, display_name, hidden, early_by_ms, limits)?,
             KindRef::PlayerWithdrawn => self.put_out(event.player, PlayerStatus::Withdrawn)?,
+            KindRef::PlayerDisqualified { .. }
+                if self.state == HuntState::Finished && !at.is_level_8 =>
+            {
+                return Err(RejectReason::HuntOver.into());
+            }
             KindRef::PlayerDisqualified { .. } => {
                 self.put_out(event.player, PlayerStatus::Disqualified)?
             }
@@ -167,14 +190,12 @@ impl Hunt {
                 clue,
                 answer,
                 normalised,
-            } => {
-                let rule = self.rules.definition.answer_rule;
-                let answer = rule.of_attempt(answer, normalised);
-                self.attempt(event, clue, &answer, at, names, effects)?;
+            } => self.attempt(event, clue, [answer, normalised], at, names, effects)?,
+            KindRef::TreasureClaimed { treasure } => {
+                self.claim(event.player, treasure, at, effects)?
             }
-            KindRef::TreasureClaimed { treasure } => self.claim(event.player, treasure, effects)?,
             KindRef::HintTaken { clue, hint } => {
-                self.take_hint(event.player, clue, hint, at.time_ms, effects)?
+                self.take_hint(event.player, clue, hint, at, effects)?
             }
             KindRef::Announced { clue, .. } if !clue.is_empty() => {
                 self.rules.clue(clue).ok_or(RejectReason::ClueUnknown)?;
@@ -188,57 +209,15 @@ impl Hunt {
         }
         Ok(())
     }
+}
 
-    fn register(
-        &mut self,
-        id: &str,
-        display_name: &str,
-        hidden: bool,
-        early_by_ms: u64,
-        limits: &Limits,
-    ) -> Result<(), RejectReason> {
-        if id.is_empty() {
-            return Err(RejectReason::PlayerUnknown);
-        }
-        if let Some(player) = self.players.get(id) {
-            return Err(match player.status {
-                PlayerStatus::Active => RejectReason::PlayerExists,
-                PlayerStatus::Withdrawn => RejectReason::PlayerWithdrawn,
-                PlayerStatus::Disqualified => RejectReason::PlayerDisqualified,
-            });
-        }
-        let max = match self.rules.definition.max_players {
-            0 => limits.players_per_hunt_max,
-            max => max.min(limits.players_per_hunt_max),
-        };
-        if self.players.len() >= max as usize {
-            return Err(RejectReason::HuntFull);
-        }
-        let id: Arc<str> = id.into();
-        let mut player = Player::new(Arc::clone(&id), display_name, self.players.len() as u64);
-        (player.hidden, player.early_by_ms) = (hidden, early_by_ms);
-        self.hidden_players += u32::from(hidden);
-        if player.is_ranked() {
-            self.ranking.insert(player.standing());
-        }
-        self.players.insert(id, Arc::new(player));
-        Ok(())
-    }
-
-    fn put_out(&mut self, id: &str, status: PlayerStatus) -> Result<(), RejectReason> {
-        let player = self
-            .players
-            .get_mut(id)
-            .ok_or(RejectReason::PlayerUnknown)?;
-        match (player.status, status) {
-            (PlayerStatus::Disqualified, _) => return Err(RejectReason::PlayerDisqualified),
-            (PlayerStatus::Withdrawn, PlayerStatus::Withdrawn) => {
-                return Err(RejectReason::PlayerWithdrawn);
-            }
-            _ => {}
-        }
-        self.ranking.remove(&player.standing());
-        Arc::make_mut(player).status = status;
-        Ok(())
-    }
+/// Finds a player of any status: a correction also holds for a player who has left.
+fn registered<'p>(
+    players: &'p mut OrdMap<Arc<str>, Arc<Player>>,
+    id: &str,
+) -> Result<&'p mut Player, RejectReason> {
+    players
+        .get_mut(id)
+        .map(Arc::make_mut)
+        .ok_or(RejectReason::PlayerUnknown)
 }

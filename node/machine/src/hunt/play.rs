@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use huntlog_planted::machine as planted;
 use imbl::OrdMap;
 
+use super::places::next_rank;
 use super::rules::ClueIndex;
 use super::{Hunt, LastSolve, Player, PlayerStatus, Position, Solve, UnlockedNames};
 use crate::RejectReason;
@@ -17,7 +17,7 @@ impl Hunt {
         &mut self,
         event: &EventRef<'_>,
         clue: &str,
-        normalised: &str,
+        [answer, normalised]: [&str; 2],
         at: Position,
         names: &mut UnlockedNames,
         effects: &mut Vec<u8>,
@@ -46,9 +46,9 @@ impl Hunt {
 
         // Count the attempt, whether or not it is correct.
         let player = Arc::make_mut(player);
-        player.add_attempt(index);
+        player.set_attempts(index, player.attempts(index).saturating_add(1));
         self.clues[index].0 += u64::from(!player.hidden);
-        if !self.rules.is_right(index, normalised) {
+        if !self.rules.is_right(index, answer, normalised) {
             let wrong = || player.attempts(index).saturating_sub(allowance.extra);
             if let Some(duration_ms) = definition.lockout.and_then(|it| it.duration_ms(wrong())) {
                 player.allowance_mut(index).locked_until_ms =
@@ -101,16 +101,21 @@ impl Hunt {
                 player.positions.clear();
             }
             player.add_solve(index, solve);
-            player.points = player.points.saturating_add(solve.points.into());
+            player.add_points(solve.points, rules);
         });
 
-        // The effects. A hidden player has rank 0, and takes no rank from others.
-        let is_seen = !player.hidden;
+        // The effects. Without `ranks`, the statistics serve as ranks.
+        let (is_seen, is_placed) = (!player.hidden, player.holds_places());
         let solves = &mut self.clues[index].1;
         *solves += u64::from(is_seen);
+        let rank = match &mut self.ranks {
+            _ if !is_placed => 0,
+            Some(ranks) => next_rank(&mut ranks.clues[index]),
+            None => u32::try_from(*solves).unwrap_or(u32::MAX),
+        };
         let solved = Effect::ClueSolved {
             clue: &rules.definition.clues[index].id,
-            rank: u32::try_from(*solves).unwrap_or(u32::MAX) * u32::from(is_seen),
+            rank,
             points: solve.points,
         };
         put_effect(effects, &solved);
@@ -121,57 +126,34 @@ impl Hunt {
         );
         if player.has_finished(rules) {
             self.finishers = self.finishers.saturating_add(is_seen.into());
-            let rank = self.finishers * u32::from(is_seen);
+            let rank = match &mut self.ranks {
+                _ if !is_placed => 0,
+                Some(ranks) => next_rank(&mut ranks.finishers),
+                None => self.finishers,
+            };
             put_effect(effects, &Effect::HuntWon { rank });
         }
     }
 
     pub(super) fn claim(
         &mut self,
-        player: &str,
+        id: &str,
         treasure: &str,
+        at: Position,
         effects: &mut Vec<u8>,
     ) -> Result<(), RejectReason> {
-        let player = active(&mut self.players, player)?;
+        let player = active(&mut self.players, id)?;
         let index = self
             .rules
             .treasure(treasure)
             .ok_or(RejectReason::TreasureUnknown)?;
-        let definition = &self.rules.definition.treasures[index];
         if player.treasures.contains(&index) {
             return Err(RejectReason::TreasureAlreadyWon);
         }
         if !player.has_solved_all(self.rules.treasure_requires(index)) {
             return Err(RejectReason::TreasureLocked);
         }
-
-        // A hidden player takes none of the treasure's places.
-        let mut rank = 0;
-        if !player.hidden {
-            let winners = &mut self.winners[index];
-            let mut limit = definition.limit;
-            planted::claim_counted_twice(&mut limit);
-            if winners.len() >= limit as usize {
-                return Err(RejectReason::TreasureExhausted);
-            }
-            winners.push_back(Arc::clone(&player.id));
-            rank = u32::try_from(winners.len()).expect("at most the limit");
-        }
-
-        let points = definition.points;
-        Arc::make_mut(player).rerank(&mut self.ranking, |player| {
-            player.treasures.push(index);
-            player.points = player.points.saturating_add(points.into());
-        });
-        put_effect(
-            effects,
-            &Effect::TreasureWon {
-                treasure,
-                rank,
-                points,
-            },
-        );
-        Ok(())
+        self.win(id, index, usize::MAX, at.order(), effects)
     }
 
     pub(super) fn take_hint(
@@ -179,7 +161,7 @@ impl Hunt {
         player: &str,
         clue: &str,
         hint: &str,
-        time_ms: u64,
+        at: Position,
         effects: &mut Vec<u8>,
     ) -> Result<(), RejectReason> {
         let player = active(&mut self.players, player)?;
@@ -195,7 +177,7 @@ impl Hunt {
         }
         if !self
             .schedule
-            .is_unlocked(&self.rules, player, clue_index, time_ms)
+            .is_unlocked(&self.rules, player, clue_index, at.time_ms)
         {
             return Err(RejectReason::ClueLocked);
         }
@@ -203,13 +185,13 @@ impl Hunt {
             return Err(RejectReason::HintAlreadyTaken);
         };
 
-        let cost = u64::from(hints[hint_index].cost).min(player.points);
-        Arc::make_mut(player).rerank(&mut self.ranking, |player| {
+        let paid = Arc::make_mut(player).rerank(&mut self.ranking, |player| {
             player.hints.insert(position, (clue_index, hint_index));
-            player.points -= cost;
+            player.deduct(hints[hint_index].cost, &self.rules)
         });
-        let cost = u32::try_from(cost).expect("at most the hint's cost");
+        let cost = u32::try_from(paid.applied).expect("at most the hint's cost");
         put_effect(effects, &Effect::HintRevealed { clue, hint, cost });
+        paid.report(at, effects);
         Ok(())
     }
 }

@@ -3,9 +3,10 @@
 use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
 
-use super::Ranking;
-use super::rules::{ClueIndex, ClueSet, Rules, has_bit, set_bit};
-use crate::Timestamp;
+use super::rules::{ClueIndex, ClueSet, Rules, clear_bit, has_bit, set_bit};
+use super::{Position, Ranking};
+use crate::effect::{Effect, put_effect};
+use crate::{Progress, Timestamp};
 
 /// The status of a player.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,10 +43,42 @@ pub(crate) struct Solve {
 }
 
 impl Solve {
-    /// Returns a key that sorts solves as the log has their attempts.
-    pub(crate) fn order(&self) -> (u64, u32) {
-        (self.at.offset, self.rejected_position.wrapping_sub(1))
+    pub(crate) fn order(&self) -> LogOrder {
+        LogOrder::new(self.at.offset, self.rejected_position)
     }
+}
+
+/// A key that sorts events as the log has them, rejected ones included.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LogOrder {
+    pub(crate) offset: u64,
+    /// The greatest for an accepted event, which follows the rejected ones of its offset.
+    within_offset: u32,
+}
+
+impl LogOrder {
+    const LAST: Self = Self::new(u64::MAX, 0);
+
+    pub(crate) const fn new(offset: u64, rejected_position: u32) -> Self {
+        Self {
+            offset,
+            within_offset: rejected_position.wrapping_sub(1),
+        }
+    }
+
+    /// See [`Solve::rejected_position`].
+    pub(crate) fn rejected_position(self) -> u32 {
+        self.within_offset.wrapping_add(1)
+    }
+}
+
+/// The events that have given a player points, besides solves.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Gains {
+    /// The claim of each treasure that the player has and that is worth points.
+    pub(crate) claims: Vec<(usize, LogOrder)>,
+    /// The last adjustment by hand that has added points.
+    pub(crate) raise: Option<LogOrder>,
 }
 
 /// The limits of one player's attempts at one clue, where they differ from the clue's.
@@ -68,7 +101,10 @@ pub(crate) struct Player {
     pub(crate) status: PlayerStatus,
     /// The number of the player's registration, from 0.
     pub(crate) registration: u64,
-    pub(crate) points: u64,
+    /// Within the range of `i64` if the hunt allows negative points, and of `u64` otherwise.
+    pub(crate) points: i128,
+    /// `None` in hunts from before feature level 8, whose ties go by the last solve.
+    pub(crate) gains: Option<Gains>,
     pub(crate) hidden: bool,
     /// A tester's head start, in milliseconds.
     pub(crate) early_by_ms: u64,
@@ -97,6 +133,7 @@ impl Player {
             status: PlayerStatus::Active,
             registration,
             points: 0,
+            gains: None,
             hidden: false,
             early_by_ms: 0,
             positions: Vec::new(),
@@ -149,7 +186,7 @@ impl Player {
             self.unplaced(),
         );
         self.solved.remove(place);
-        self.solved_bits[clue / 64] &= !(1 << (clue % 64));
+        clear_bit(&mut self.solved_bits, clue);
         Some(self.positions.remove(place.checked_sub(unplaced)?))
     }
 
@@ -160,8 +197,13 @@ impl Player {
 
     /// Returns the solve of `clue`, if there is one and its position is known.
     pub(crate) fn position(&self, clue: ClueIndex) -> Option<&Solve> {
+        Some(&self.positions[self.place_of(clue)?])
+    }
+
+    /// Returns the place of the solve of `clue` in `self.positions`.
+    pub(super) fn place_of(&self, clue: ClueIndex) -> Option<usize> {
         let place = self.solved.iter().position(|it| *it == clue)?;
-        self.positions.get(place.checked_sub(self.unplaced())?)
+        place.checked_sub(self.unplaced())
     }
 
     /// Returns the id of each solved clue, in order, with the solve if its position is known.
@@ -204,17 +246,106 @@ impl Player {
         self.status == PlayerStatus::Active && !self.hidden
     }
 
+    /// Returns whether the player takes one of `max_players`, the places of treasures, and ranks.
+    pub(crate) fn holds_places(&self) -> bool {
+        !self.hidden && !self.has_forfeited()
+    }
+
+    /// Returns whether a disqualification has cost the player the places and prizes.
+    pub(crate) fn has_forfeited(&self) -> bool {
+        self.status == PlayerStatus::Disqualified && self.gains.is_some()
+    }
+
+    pub(crate) fn unsigned_points(&self) -> u64 {
+        u64::try_from(self.points).unwrap_or(0)
+    }
+
+    pub(crate) fn signed_points(&self) -> i64 {
+        i64::try_from(self.points).unwrap_or(i64::MAX)
+    }
+
+    /// Adds points, as far as the hunt's range allows.
+    pub(crate) fn add_points(&mut self, delta: impl Into<i128>, rules: &Rules) {
+        let (min, max) = match rules.definition.allow_negative_points {
+            true => (i64::MIN.into(), i64::MAX.into()),
+            false => (0, u64::MAX.into()),
+        };
+        self.points = (self.points + delta.into()).clamp(min, max);
+    }
+
+    /// Takes points, and returns the deduction as far as it was possible.
+    pub(super) fn deduct(&mut self, requested: impl Into<u64>, rules: &Rules) -> Deduction {
+        let (requested, before) = (requested.into(), self.points);
+        self.add_points(-i128::from(requested), rules);
+        let applied = u64::try_from(before - self.points).expect("at most what is requested");
+        Deduction { requested, applied }
+    }
+
+    /// Returns the last event whose points the player still has. It is when the player reached the
+    /// score, since costs after it have only lowered a higher one.
+    pub(crate) fn last_gain(&self) -> Option<LogOrder> {
+        let gains = self.gains.as_ref()?;
+        let solve = self.positions.iter().rev().find(|solve| solve.points > 0);
+        let claims = gains.claims.iter().map(|(_, claim)| *claim);
+        claims
+            .chain(gains.raise)
+            .chain(solve.map(Solve::order))
+            .max()
+    }
+
+    /// Returns the claim of a treasure, if it matters for ties.
+    pub(crate) fn claim(&self, treasure: usize) -> Option<LogOrder> {
+        let claims = &self.gains.as_ref()?.claims;
+        Some(claims.iter().find(|it| it.0 == treasure)?.1)
+    }
+
+    /// Notes or forgets the claim of a treasure.
+    pub(super) fn set_claim(&mut self, treasure: usize, claim: Option<LogOrder>, rules: &Rules) {
+        if let Some(Gains { claims, .. }) = &mut self.gains {
+            claims.retain(|it| it.0 != treasure);
+            let is_gain = rules.definition.treasures[treasure].points > 0;
+            claims.extend(claim.filter(|_| is_gain).map(|claim| (treasure, claim)));
+        }
+    }
+
+    /// Returns the clues at which the player has any progress. A clue may come more than once.
+    pub(crate) fn touched_clues(&self) -> impl Iterator<Item = ClueIndex> {
+        let attempted = self.attempts.iter().map(|it| it.0);
+        let hinted = self.hints.iter().map(|it| it.0);
+        let limited = self.allowances.iter().map(|it| it.0);
+        (attempted.chain(hinted).chain(limited)).chain(self.solved.iter().copied())
+    }
+
+    /// Returns the places in `self.hints` that belong to `clue`.
+    pub(super) fn hints_at(&self, clue: ClueIndex) -> std::ops::Range<usize> {
+        self.hints.partition_point(|it| it.0 < clue)..self.hints.partition_point(|it| it.0 <= clue)
+    }
+
+    /// Returns the progress at a clue at log time `time_ms`.
+    pub(crate) fn progress(&self, clue: ClueIndex, rules: &Rules, time_ms: u64) -> Progress {
+        let definition = &rules.definition.clues[clue];
+        let hints = self.hints[self.hints_at(clue)].iter();
+        let until_ms = self.allowance(clue).locked_until_ms;
+        Progress {
+            attempts: self.attempts(clue),
+            locked_until_ms: if until_ms > time_ms { until_ms } else { 0 },
+            hints: hints.map(|it| definition.hints[it.1].id.clone()).collect(),
+            solve_points: self.position(clue).map_or(0, |solve| solve.points),
+        }
+    }
+
     /// Changes the player, and moves the player's row of the scoreboard.
-    pub(crate) fn rerank(
+    pub(crate) fn rerank<T>(
         &mut self,
         ranking: &mut Ranking<Standing>,
-        change: impl FnOnce(&mut Self),
-    ) {
+        change: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         ranking.remove(&self.standing());
-        change(self);
+        let result = change(self);
         if self.is_ranked() {
             ranking.insert(self.standing());
         }
+        result
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
@@ -227,6 +358,7 @@ impl Player {
             + size_of_val(&self.allowances[..])
             + size_of_val(&self.hints[..])
             + size_of_val(&self.treasures[..])
+            + (self.gains.as_ref()).map_or(0, |it| size_of_val(&it.claims[..]))
     }
 
     pub(crate) fn attempts(&self, clue: ClueIndex) -> u32 {
@@ -236,42 +368,64 @@ impl Player {
         }
     }
 
-    pub(crate) fn add_attempt(&mut self, clue: ClueIndex) {
-        match self.attempts.binary_search_by_key(&clue, |(clue, _)| *clue) {
-            Ok(position) => {
-                let (_, count) = &mut self.attempts[position];
-                *count = count.saturating_add(1);
-            }
-            Err(position) => self.attempts.insert(position, (clue, 1)),
+    pub(crate) fn set_attempts(&mut self, clue: ClueIndex, count: u32) {
+        let found = self.attempts.binary_search_by_key(&clue, |(clue, _)| *clue);
+        match (found, count) {
+            (Ok(position), 0) => drop(self.attempts.remove(position)),
+            (Ok(position), _) => self.attempts[position].1 = count,
+            (Err(_), 0) => {}
+            (Err(position), _) => self.attempts.insert(position, (clue, count)),
         }
     }
 
     pub(crate) fn standing(&self) -> Standing {
         Standing {
             points: Reverse(self.points),
-            last_solve: self
-                .positions
-                .last()
-                .map_or((u64::MAX, u32::MAX), Solve::order),
+            last_gain: self.last_gain(),
+            last_solve: self.positions.last().map_or(LogOrder::LAST, Solve::order),
             registration: self.registration,
             player: Arc::clone(&self.id),
         }
     }
 }
 
-/// A player's sort key on the scoreboard. More points rank first. Ties go to the earlier last
-/// solve (players without a solve come last), then to the earlier registration.
+/// Points that were to be taken from a player, and those that were.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Deduction {
+    requested: u64,
+    pub(super) applied: u64,
+}
+
+impl Deduction {
+    /// Adds an effect if the deduction was cut short.
+    pub(super) fn report(self, at: Position, effects: &mut Vec<u8>) {
+        let Self { requested, applied } = self;
+        if applied < requested && at.is_level_8 {
+            put_effect(effects, &Effect::DeductionCut { requested, applied });
+        }
+    }
+}
+
+/// A player's sort key on the scoreboard. More points rank first. Ties go to the earlier last gain
+/// (a player without one has had the score all along), then to the earlier last solve (players
+/// without a solve come last), then to the earlier registration.
 #[derive(Debug, Clone)]
 pub(crate) struct Standing {
-    points: Reverse<u64>,
-    last_solve: (u64, u32),
+    points: Reverse<i128>,
+    last_gain: Option<LogOrder>,
+    last_solve: LogOrder,
     registration: u64,
     pub(crate) player: Arc<str>,
 }
 
 impl Standing {
-    fn key(&self) -> (Reverse<u64>, (u64, u32), u64) {
-        (self.points, self.last_solve, self.registration)
+    fn key(&self) -> impl Ord + use<> {
+        (
+            self.points,
+            self.last_gain,
+            self.last_solve,
+            self.registration,
+        )
     }
 }
 

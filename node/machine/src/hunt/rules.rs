@@ -97,6 +97,13 @@ pub(crate) fn has_bit(clues: &[u64], clue: ClueIndex) -> bool {
         .is_some_and(|bits| bits >> (clue % 64) & 1 == 1)
 }
 
+/// Takes a clue out of a bit set, which keeps its length.
+pub(crate) fn clear_bit(clues: &mut [u64], clue: ClueIndex) {
+    if let Some(bits) = clues.get_mut(clue / 64) {
+        *bits &= !(1 << (clue % 64));
+    }
+}
+
 /// Adds a clue to a bit set, and returns whether it is new there.
 pub(crate) fn set_bit(clues: &mut Vec<u64>, clue: ClueIndex) -> bool {
     let is_new = !has_bit(clues, clue);
@@ -275,14 +282,15 @@ impl Rules {
             .find(id, |treasure| treasures[treasure].id.as_str())
     }
 
-    /// Returns whether an attempt at a clue, in its normal form, is a right answer.
-    pub(crate) fn is_right(&self, clue: ClueIndex, normalised: &str) -> bool {
+    /// Returns whether an attempt at a clue is a right answer. `logged` is its normal form in the log.
+    pub(crate) fn is_right(&self, clue: ClueIndex, answer: &str, logged: &str) -> bool {
         let (answers, clue) = (&self.answers[clue], &self.definition.clues[clue]);
+        let rule = clue.answer_rule(self.definition.answer_rule);
         let salted = match &answers.long_salt {
             Some(salted) => Sha256::clone(salted),
             None => hash_salt(&clue.answer_salt),
         };
-        let hash = hash_normalised(salted, normalised);
+        let hash = hash_normalised(salted, &rule.of_attempt(answer, logged));
         let found = answers
             .hashes
             .find(&hash, |place| &clue.answer_hashes[place]);

@@ -1,14 +1,15 @@
-//! The rules for the organisers' rulings: corrections, grants, hidden players and the freeze.
+//! The rules for the organisers' rulings: corrections, grants, changes of the definition and the freeze.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use huntlog_planted::machine as planted;
-use imbl::OrdMap;
 
-use super::rules::{ClueIndex, has_bit, set_bit};
-use super::{EntryIndex, Hunt, LastSolve, Player, Position, Solve, UnlockedNames};
+use super::player::Deduction;
+use super::rules::{ClueIndex, clear_bit, has_bit, set_bit};
+use super::{EntryIndex, Hunt, LastSolve, Position, Rules, Solve, UnlockedNames, registered};
 use crate::codec::event::EventRef;
-use crate::{RejectReason, Ruling, RulingKind};
+use crate::{HuntDefinition, Progress, RejectReason, Ruling, RulingKind, Timestamp};
 
 /// Whether the public sees a hunt's present.
 #[derive(Debug, Clone, Default)]
@@ -33,21 +34,16 @@ pub struct Frozen {
 }
 
 /// A part of a clue that rulings can change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CluePart {
-    /// The right answers.
+#[derive(Debug, Clone, Copy)]
+enum CluePart {
     Answers,
-    /// The points for a solve.
     Points,
-    /// The most attempts.
     Attempts,
 }
 
 impl CluePart {
-    pub(crate) const ALL: [Self; 3] = [Self::Answers, Self::Points, Self::Attempts];
-
     fn bit(self, clue: ClueIndex) -> usize {
-        clue * Self::ALL.len() + self as usize
+        clue * 3 + self as usize
     }
 }
 
@@ -65,6 +61,7 @@ impl Hunt {
             .rules
             .clue(&ruling.clue)
             .ok_or(RejectReason::ClueUnknown);
+        let mut deduction = Deduction::default();
         match ruling.kind {
             RulingKind::AnswersChanged {
                 ref add,
@@ -90,6 +87,10 @@ impl Hunt {
                         self.note_amended(clue, part, ruling);
                     }
                 }
+                // The clue's points no longer tell what its earlier solves are worth.
+                if points.is_some() && !ruling.of_amendment && at.is_level_8 {
+                    clear_bit(&mut self.amended, CluePart::Points.bit(clue));
+                }
             }
             RulingKind::ClueCredited {
                 attempt_offset,
@@ -107,7 +108,10 @@ impl Hunt {
                         time_ms: solved_ms.unwrap_or(at.time_ms).min(at.time_ms),
                         occurred_at: event.occurred_at,
                     },
-                    rejected_position,
+                    rejected_position: match attempt_offset {
+                        Some(_) => rejected_position,
+                        None => rejected_position.max(at.rejected_position),
+                    },
                     points: self.rules.definition.clues[clue].points,
                 };
                 match (player.has_solved(clue), attempt_offset) {
@@ -124,10 +128,18 @@ impl Hunt {
                     }
                 }
             }
-            RulingKind::ClueRevoked => self.revoke(event.player, clue)?,
+            RulingKind::ClueRevoked => deduction = self.revoke(event.player, clue)?,
             RulingKind::PointsAdjusted { delta } => {
                 registered(&mut self.players, event.player)?.rerank(&mut self.ranking, |player| {
-                    player.points = player.points.saturating_add_signed(delta);
+                    if delta <= 0 {
+                        deduction = player.deduct(delta.unsigned_abs(), &self.rules);
+                        return;
+                    }
+                    player.add_points(delta, &self.rules);
+                    // An amendment pays for solves and claims, which have their own positions.
+                    if let (Some(gains), false) = (&mut player.gains, ruling.of_amendment) {
+                        gains.raise = Some(at.order());
+                    }
                 });
             }
             RulingKind::AttemptsGranted { extra } => {
@@ -136,7 +148,7 @@ impl Hunt {
                 allowance.locked_until_ms = 0;
             }
             RulingKind::PlayerVisibilityChanged { hidden } => {
-                self.set_hidden(event.player, hidden)?
+                deduction = self.set_hidden(event.player, hidden)?;
             }
             RulingKind::ScoreboardFrozen => self.freeze(at)?,
             RulingKind::ScoreboardThawed => {
@@ -157,7 +169,88 @@ impl Hunt {
                 };
                 names.put(released.into_iter(), &self.rules, effects);
             }
+            RulingKind::PlayerReinstated => deduction = self.reinstate(event.player)?,
+            RulingKind::ProgressCorrected(ref progress) => {
+                self.correct_progress(event.player, clue?, progress)?;
+            }
+            RulingKind::TreasureCorrected(claim) => {
+                deduction = self.correct_treasure(event.player, &ruling.clue, claim, effects)?;
+            }
+            RulingKind::HuntRescheduled { ends_at } => self.reschedule(ends_at, at)?,
+            RulingKind::DefinitionReplaced(ref definition) => self.replace(definition, at)?,
         }
+        // An amendment ends with the right points, whatever its single steps take.
+        if !ruling.of_amendment {
+            deduction.report(at, effects);
+        }
+        Ok(())
+    }
+
+    fn correct_progress(
+        &mut self,
+        player: &str,
+        clue: ClueIndex,
+        progress: &Progress,
+    ) -> Result<(), RejectReason> {
+        let player = registered(&mut self.players, player)?;
+        let known = &self.rules.definition.clues[clue].hints;
+        let wanted = BTreeSet::from_iter(&progress.hints);
+        let hints = (0..known.len()).filter(|&hint| wanted.contains(&known[hint].id));
+        let hints = Vec::from_iter(hints.map(|hint| (clue, hint)));
+        if hints.len() < wanted.len() {
+            return Err(RejectReason::HintUnknown);
+        }
+        if !player.hidden {
+            let count = &mut self.clues[clue].0;
+            *count = count.saturating_sub(player.attempts(clue).into());
+            *count += u64::from(progress.attempts);
+        }
+        player.rerank(&mut self.ranking, |player| {
+            player.set_attempts(clue, progress.attempts);
+            player.hints.splice(player.hints_at(clue), hints);
+            if player.allowance(clue).locked_until_ms != progress.locked_until_ms {
+                player.allowance_mut(clue).locked_until_ms = progress.locked_until_ms;
+            }
+            if let Some(place) = player.place_of(clue) {
+                player.positions[place].points = progress.solve_points;
+            }
+        });
+        Ok(())
+    }
+
+    fn reschedule(&mut self, ends_at: Timestamp, at: Position) -> Result<(), RejectReason> {
+        let times = HuntDefinition {
+            starts_at: self.rules.definition.starts_at,
+            freeze_at: self.rules.definition.freeze_at,
+            ends_at: Some(ends_at),
+            ..HuntDefinition::default()
+        };
+        if ends_at.due_ms() <= at.time_ms || !times.has_valid_times() {
+            return Err(RejectReason::DefinitionInvalid);
+        }
+        Arc::make_mut(&mut self.rules).definition.ends_at = times.ends_at;
+        Ok(())
+    }
+
+    /// Replaces the definition of a draft, which has no players yet.
+    fn replace(&mut self, definition: &HuntDefinition, at: Position) -> Result<(), RejectReason> {
+        let rules = Rules::new(definition.clone()).map_err(|_| RejectReason::DefinitionInvalid)?;
+        let mut released = Vec::new();
+        for (index, clue) in self.rules.definition.clues.iter().enumerate() {
+            if let Some(new) = rules.clue(&clue.id)
+                && has_bit(&self.schedule.released, index)
+            {
+                set_bit(&mut released, new);
+            }
+        }
+        *self = Self {
+            revision: self.revision,
+            state_revision: self.state_revision,
+            entries: std::mem::take(&mut self.entries),
+            changes: std::mem::take(&mut self.changes),
+            ..Self::created(Arc::clone(&self.id), rules, at)
+        };
+        self.schedule.released = released;
         Ok(())
     }
 
@@ -167,17 +260,13 @@ impl Hunt {
         }
     }
 
-    /// Returns whether an amendment has made this part of a clue hold from the start.
-    pub(crate) fn is_amended(&self, clue: ClueIndex, part: CluePart) -> bool {
-        has_bit(&self.amended, part.bit(clue))
-    }
-
     fn revoke(
         &mut self,
         player: &str,
         clue: Result<ClueIndex, RejectReason>,
-    ) -> Result<(), RejectReason> {
-        let are_points_amended = clue.is_ok_and(|clue| self.is_amended(clue, CluePart::Points));
+    ) -> Result<Deduction, RejectReason> {
+        let are_points_amended =
+            clue.is_ok_and(|clue| has_bit(&self.amended, CluePart::Points.bit(clue)));
         let (player, clue) = (registered(&mut self.players, player)?, clue?);
         if !player.has_solved(clue) {
             return Err(RejectReason::ClueNotSolved);
@@ -186,10 +275,10 @@ impl Hunt {
             self.clues[clue].1 -= 1;
             self.finishers -= u32::from(player.has_finished(&self.rules));
         }
-        player.rerank(&mut self.ranking, |player| {
+        Ok(player.rerank(&mut self.ranking, |player| {
             let clues = &self.rules.definition.clues;
             let solve = player.remove_solve(clue);
-            // An amendment has paid the difference to the points that the solve was given.
+            // An amendment by the events of level 6 has paid the difference without noting it.
             let points = match solve {
                 Some(solve) if solve.points == 0 || !are_points_amended => solve.points,
                 _ => clues[clue].points,
@@ -203,60 +292,8 @@ impl Hunt {
                     ..solve
                 });
             }
-            player.points = player.points.saturating_sub(points.into());
-        });
-        Ok(())
-    }
-
-    /// Takes a player out of the scoreboard and all statistics, or puts the player back. A player
-    /// who comes back keeps a treasure only if one of its places is free.
-    fn set_hidden(&mut self, id: &str, hidden: bool) -> Result<(), RejectReason> {
-        // The frozen copy is public too. Nobody reappears in it, since that would be news.
-        if let (Freeze::Frozen(frozen), true) = (&mut self.freeze, hidden)
-            && frozen.hunt.players.contains_key(id)
-        {
-            Arc::make_mut(frozen).hunt.set_hidden(id, true)?;
-        }
-        let player = registered(&mut self.players, id)?;
-        if player.hidden == hidden {
-            return Ok(());
-        }
-
-        let sign = if hidden { -1 } else { 1 };
-        for &(clue, attempts) in &player.attempts {
-            let count = &mut self.clues[clue].0;
-            *count = count.saturating_add_signed(i64::from(sign) * i64::from(attempts));
-        }
-        for &clue in &player.solved {
-            let count = &mut self.clues[clue].1;
-            *count = count.saturating_add_signed(sign.into());
-        }
-        if player.has_finished(&self.rules) {
-            self.finishers = self.finishers.saturating_add_signed(sign);
-        }
-        self.hidden_players = self.hidden_players.saturating_add_signed(-sign);
-
-        player.rerank(&mut self.ranking, |player| {
-            player.hidden = hidden;
-            player.treasures.retain(|&treasure| {
-                let definition = &self.rules.definition.treasures[treasure];
-                let winners = &mut self.winners[treasure];
-                if hidden {
-                    *winners = winners
-                        .iter()
-                        .filter(|it| **it != player.id)
-                        .cloned()
-                        .collect();
-                } else if winners.len() < definition.limit as usize {
-                    winners.push_back(Arc::clone(&player.id));
-                } else {
-                    player.points = player.points.saturating_sub(definition.points.into());
-                    return false;
-                }
-                true
-            });
-        });
-        Ok(())
+            player.deduct(points, &self.rules)
+        }))
     }
 
     fn freeze(&mut self, at: Position) -> Result<(), RejectReason> {
@@ -300,15 +337,4 @@ impl Hunt {
             ..self.clone()
         }
     }
-}
-
-/// Finds a player of any status: a correction also holds for a player who has left.
-fn registered<'p>(
-    players: &'p mut OrdMap<Arc<str>, Arc<Player>>,
-    id: &str,
-) -> Result<&'p mut Player, RejectReason> {
-    players
-        .get_mut(id)
-        .map(Arc::make_mut)
-        .ok_or(RejectReason::PlayerUnknown)
 }

@@ -1,5 +1,6 @@
 //! Queries on a hunt.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use super::{Freeze, Frozen, Hunt, LastSolve, Player, PlayerStatus};
@@ -32,7 +33,7 @@ pub struct TreasureStats<'a> {
 /// Some rows of a hunt's scoreboard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scoreboard<'a> {
-    /// The rows, best first: by points, then the earlier last solve, then registration.
+    /// The rows, best first.
     pub rows: Vec<ScoreboardRow<'a>>,
     /// The number of players on the scoreboard.
     pub total: u64,
@@ -45,12 +46,31 @@ pub struct ScoreboardRow<'a> {
     pub rank: u64,
     /// The player's id.
     pub player: &'a str,
-    /// Points, for clues and treasures, less the points paid for hints.
+    /// The player's display name.
+    pub display_name: &'a str,
+    /// Points, for clues and treasures, less the points paid for hints; 0 if they are negative.
     pub points: u64,
+    /// The same with their sign, at most `i64::MAX`.
+    pub signed_points: i64,
+    /// The offset of the event that breaks ties: the last gain, or else the last solve.
+    pub tie_break_offset: Option<u64>,
     /// The number of clues solved.
     pub solved: u32,
     /// The last solve; `None` while nothing is solved.
     pub last_solve: Option<LastSolve>,
+}
+
+/// A player's attempts and hints at one clue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClueProgress<'a> {
+    /// The clue's id.
+    pub clue: &'a str,
+    /// The number of accepted attempts.
+    pub attempts: u32,
+    /// The number of further attempts; `None` if the clue is solved or has no limit.
+    pub attempts_left: Option<u32>,
+    /// The ids of the hints taken, in the order of the definition.
+    pub hints: Vec<&'a str>,
 }
 
 impl Hunt {
@@ -135,10 +155,8 @@ impl Hunt {
     #[must_use]
     pub fn answer_hashing(&self, clue: &str) -> Option<(AnswerRule, &[u8])> {
         let definition = &self.rules.definition;
-        Some((
-            definition.answer_rule,
-            &definition.clues[self.rules.clue(clue)?].answer_salt,
-        ))
+        let clue = &definition.clues[self.rules.clue(clue)?];
+        Some((clue.answer_rule(definition.answer_rule), &clue.answer_salt))
     }
 
     /// Returns the estimated memory of the hunt, as if it shared nothing. Looks at every player.
@@ -218,6 +236,13 @@ impl Hunt {
             .map(|player| PlayerRef { hunt: self, player })
     }
 
+    /// Returns the players whose ids come after `id`, ordered by id.
+    pub fn players_after(&self, id: &str) -> impl Iterator<Item = PlayerRef<'_>> {
+        let after = (Bound::Excluded(id), Bound::Unbounded);
+        let players = self.players.range::<_, str>(after);
+        players.map(|(_, player)| PlayerRef { hunt: self, player })
+    }
+
     /// Returns rows of the scoreboard: at most `limit` after the first `skip`.
     #[must_use]
     pub fn scoreboard(&self, skip: u64, limit: usize) -> Scoreboard<'_> {
@@ -242,7 +267,11 @@ fn row(player: &Player, rank: u64) -> ScoreboardRow<'_> {
     ScoreboardRow {
         rank,
         player: &player.id,
-        points: player.points,
+        display_name: &player.display_name,
+        points: player.unsigned_points(),
+        signed_points: player.signed_points(),
+        tie_break_offset: (player.last_gain().map(|gain| gain.offset))
+            .or(player.last_solve().map(|solve| solve.offset)),
         solved: u32::try_from(player.solved.len()).expect("a hunt has at most 4,096 clues"),
         last_solve: player.last_solve(),
     }
@@ -280,10 +309,37 @@ impl<'a> PlayerRef<'a> {
         self.player.hidden
     }
 
-    /// Returns the player's points, also for a player who is not on the scoreboard.
+    /// Returns the player's points, also for a player who is not on the scoreboard; 0 if they are
+    /// negative.
     #[must_use]
     pub fn points(&self) -> u64 {
-        self.player.points
+        self.player.unsigned_points()
+    }
+
+    /// Returns the player's points with their sign, at most `i64::MAX`.
+    #[must_use]
+    pub fn signed_points(&self) -> i64 {
+        self.player.signed_points()
+    }
+
+    /// Returns the progress at each clue that has attempts, hints taken or attempts left, in the
+    /// order of the definition.
+    pub fn progress(&self) -> impl Iterator<Item = ClueProgress<'a>> {
+        let player = self.player;
+        let clues = self.hunt.rules.definition.clues.iter().enumerate();
+        let progress = clues.map(|(index, clue)| {
+            let attempts = player.attempts(index);
+            let allowed = (clue.max_attempts).saturating_add(player.allowance(index).extra);
+            let hints = player.hints[player.hints_at(index)].iter();
+            ClueProgress {
+                clue: &clue.id,
+                attempts,
+                attempts_left: (clue.max_attempts > 0 && !player.has_solved(index))
+                    .then(|| allowed.saturating_sub(attempts)),
+                hints: hints.map(|it| clue.hints[it.1].id.as_str()).collect(),
+            }
+        });
+        progress.filter(|it| it.attempts > 0 || it.attempts_left.is_some() || !it.hints.is_empty())
     }
 
     /// Returns the unsolved clues from which the player is locked out at log time `time_ms`, each
@@ -333,9 +389,11 @@ impl<'a> PlayerRef<'a> {
     /// Returns the treasures won, in the order won.
     pub fn treasures(&self) -> impl Iterator<Item = &'a str> {
         let treasures = &self.hunt.rules.definition.treasures;
+        let has_forfeited = self.player.has_forfeited();
         self.player
             .treasures
             .iter()
+            .filter(move |_| !has_forfeited)
             .map(|&treasure| treasures[treasure].id.as_str())
     }
 

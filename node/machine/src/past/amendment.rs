@@ -3,15 +3,21 @@
 //! The rulings lead from the real state to a target, so computing them again after a part of them
 //! was applied gives the rest. Those that change the definition come last: until they are applied,
 //! the same what-if still finds its players.
+//!
+//! From feature level 8 on they correct the facts behind the points: attempts, hints, treasures and
+//! the worth of each solve. So later play goes on as in the target, and nothing is paid twice.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::Question;
 use super::fold::Folded;
-use super::what_if::Parts;
-use crate::hunt::{CluePart, Player, Position, Solve};
+use super::settings::Settings;
+use crate::hunt::{LogOrder, Player, Position, Solve};
 use crate::limits::AMENDMENT_EVENTS_MAX;
-use crate::{Clue, Event, EventKind, Hunt, HuntDefinition, Limits, Ruling, RulingKind, Timestamp};
+use crate::{
+    Claim, Event, EventKind, Hunt, HuntDefinition, Limits, Progress, Ruling, RulingKind, Timestamp,
+};
 
 /// The events that bring a what-if about.
 #[derive(Debug, Clone, Default)]
@@ -31,7 +37,7 @@ pub struct Amendment {
 pub enum Caveat {
     /// The definition differs in more than rulings can change.
     #[error(
-        "events change only the answers, points and attempts of a clue: the rest of the hunt's definition stays as it is, and later play follows that"
+        "events change only the answers, points and attempts of a clue, and an end that is still to come: the rest of the hunt's definition stays as it is, and later play follows that"
     )]
     DefinitionStays,
     /// Treasures would have other winners.
@@ -47,15 +53,25 @@ pub enum Caveat {
     /// Some rows cannot be reached, such as those of players who were never admitted.
     #[error("no event gives {0} players the row that is shown for them")]
     RowsDiffer(u64),
+    /// The events that would correct attempts and hints are not available.
+    #[error(
+        "{0} players keep their attempts and hints as recorded, so later play may differ; correcting those needs feature level 8, in the cluster and in the request"
+    )]
+    ProgressStays(u64),
+    /// Solves stay although the changed definition rejects their attempts.
+    #[error(
+        "{0} solves are kept, although attempts that count only now would have used up the clue's limit or caused a lockout"
+    )]
+    SolvesKept(u64),
 }
 
 /// Returns the events that give the `affected` players of `real` their results in `target`, and
-/// the `changed` parts their form in `definition`. `own` is the hunt by its own definition.
+/// the `changed` settings their values. `own` is the hunt by its own definition.
 pub(super) fn bring_about(
     [real, own, target]: [&Hunt; 3],
     affected: &BTreeSet<Arc<str>>,
-    definition: &HuntDefinition,
-    changed: &Parts<'_>,
+    question: &Question,
+    changed: &Settings,
     at: Position,
     limits: &Limits,
 ) -> Amendment {
@@ -65,45 +81,82 @@ pub(super) fn bring_about(
     };
     let mut trial = Trial {
         real,
+        target,
         folded: Folded::of(real.clone()),
         at,
+        level: question.level,
         limits,
         amendment,
     };
-    let (mut other_treasures, mut other_rows, mut other_points) = (0, 0, 0);
-    for id in affected {
-        let (Some(player), Some(wanted)) = (real.players.get(id), target.players.get(id)) else {
-            other_rows += 1;
-            continue;
-        };
-        trial.correct_player(player, wanted, target);
-        let is_explained = |it: &Arc<Player>| it.points == player.points;
-        other_points +=
-            u64::from(!is_explained(wanted) && !own.players.get(id).is_none_or(is_explained));
-
-        let treasures = |hunt: &Hunt| {
-            hunt.player(id)
-                .map(|it| it.treasures().map(str::to_owned).collect::<BTreeSet<_>>())
-        };
-        let row = |it: &Player| (it.is_ranked(), it.points, it.solved.len(), it.last_solve());
-        other_treasures += u64::from(treasures(real) != treasures(target));
-        other_rows += u64::from(row(&trial.folded.hunt().players[id]) != row(wanted));
+    let both = |id| Some((&**real.players.get(id)?, &**target.players.get(id)?));
+    let players = Vec::from_iter(affected.iter().filter_map(both));
+    // Later claims follow the real limits, so the winners of other treasures cannot be brought about.
+    if real.definition().treasures == question.definition.treasures {
+        trial.correct_treasures(&players);
     }
-    for clue in &definition.clues {
-        trial.correct_clue(clue, changed);
+    for (player, wanted) in &players {
+        trial.correct_solves(player, wanted);
+        trial.correct_progress(wanted);
+        trial.correct_points(wanted);
     }
+    trial.correct_definition(&question.definition, changed);
 
+    let reached = trial.folded.hunt();
+    let count = |differs: &dyn Fn(&Player, &Player) -> bool| {
+        let wanted = players.iter().map(|(_, wanted)| wanted);
+        (wanted.filter(|it| differs(&reached.players[&it.id], it))).count() as u64
+    };
+    let row = |it: &Player| (it.is_ranked(), it.points, it.solved.len(), it.last_solve());
+    let other_rows = count(&|a, b| row(a) != row(b)) + (affected.len() - players.len()) as u64;
+    let other_treasures =
+        count(&|a, b| claims_of(reached, a).keys().ne(claims_of(target, b).keys()));
+    let record = |hunt, player: &Player| {
+        let progress = progress_of(hunt, player, at.time_ms).into_iter();
+        let record = progress.map(|(clue, it)| (clue, it.attempts, it.hints));
+        Vec::from_iter(record.filter(|it| it.1 > 0 || !it.2.is_empty()))
+    };
+    let other_progress = count(&|a, b| !at.is_level_8 && record(reached, a) != record(target, b));
+    let other_points = count(&|_, wanted| {
+        let is_explained = |it: &Player| it.points == real.players[&wanted.id].points;
+        !is_explained(wanted)
+            && !own
+                .players
+                .get(&wanted.id)
+                .is_none_or(|it| is_explained(it))
+    });
     let caveats = [
-        (comparable(trial.folded.hunt().definition()) != comparable(definition.clone()))
+        (comparable(reached.definition()) != comparable(question.definition.clone()))
             .then_some(Caveat::DefinitionStays),
         (other_treasures > 0).then_some(Caveat::WinnersStay(other_treasures)),
         (other_points > 0).then_some(Caveat::PointsComputedAnew(other_points)),
         (other_rows > 0).then_some(Caveat::RowsDiffer(other_rows)),
+        (other_progress > 0).then_some(Caveat::ProgressStays(other_progress)),
     ];
     Amendment {
         caveats: caveats.into_iter().flatten().collect(),
         ..trial.amendment
     }
+}
+
+/// Returns a player's progress at log time `time_ms`, by the id of each clue that has any.
+pub(super) fn progress_of(
+    hunt: &Hunt,
+    player: &Player,
+    time_ms: u64,
+) -> BTreeMap<String, Progress> {
+    let clues = BTreeSet::from_iter(player.touched_clues()).into_iter();
+    let progress = clues.map(|clue| {
+        let id = hunt.rules.definition.clues[clue].id.clone();
+        (id, player.progress(clue, &hunt.rules, time_ms))
+    });
+    progress.filter(|it| it.1 != Progress::default()).collect()
+}
+
+/// Returns the ids of a player's treasures, each with its claim if that matters for ties.
+pub(super) fn claims_of(hunt: &Hunt, player: &Player) -> BTreeMap<String, Option<LogOrder>> {
+    let treasures = &hunt.rules.definition.treasures;
+    let claim = |&index: &usize| (treasures[index].id.clone(), player.claim(index));
+    player.treasures.iter().map(claim).collect()
 }
 
 /// Returns the ruling that gives a player `solve`, at its place in the order of the log.
@@ -128,15 +181,59 @@ fn comparable(mut definition: HuntDefinition) -> HuntDefinition {
 /// A copy of the hunt on which each ruling is tried, so that only those that hold are listed.
 struct Trial<'a> {
     real: &'a Hunt,
+    target: &'a Hunt,
     folded: Folded,
     at: Position,
+    /// The highest feature level of the rulings that may be listed.
+    level: u32,
     limits: &'a Limits,
     amendment: Amendment,
 }
 
 impl Trial<'_> {
-    fn correct_player(&mut self, player: &Player, wanted: &Player, target: &Hunt) {
-        let real = self.real;
+    /// Gives the `players`, each as it is and as it should be, their treasures. Both hunts have the
+    /// same ones.
+    fn correct_treasures(&mut self, players: &[(&Player, &Player)]) {
+        let target = self.target;
+        let treasures = &target.rules.definition.treasures;
+        // The places are freed first, and then filled from the front.
+        let mut wins = BTreeMap::<usize, BTreeMap<_, _>>::new();
+        for &(player, wanted) in players {
+            for &index in (player.treasures.iter()).filter(|it| !wanted.treasures.contains(it)) {
+                let taken = RulingKind::TreasureCorrected(None);
+                self.rule(&player.id, &treasures[index].id, None, taken);
+            }
+            for &index in &wanted.treasures {
+                wins.entry(index).or_default().insert(&wanted.id, wanted);
+            }
+        }
+        for (index, mut winners) in wins {
+            let placed = (0..).zip(&target.winners[index]);
+            let placed =
+                Vec::from_iter(placed.filter_map(|it| Some((it.0, winners.remove(it.1)?))));
+            let placeless = winners.into_values().map(|wanted| (0, wanted));
+            for (place, wanted) in placed.into_iter().chain(placeless) {
+                let hunt = self.folded.hunt();
+                let (player, claim) = (&hunt.players[&wanted.id], wanted.claim(index));
+                let is_in_place = match wanted.holds_places() {
+                    true => hunt.winners[index].get(place as usize) == Some(&wanted.id),
+                    false => player.treasures.contains(&index),
+                };
+                if !is_in_place || player.claim(index) != claim {
+                    let claim = claim.unwrap_or(self.at.order());
+                    let given = RulingKind::TreasureCorrected(Some(Claim {
+                        place,
+                        offset: claim.offset,
+                        rejected_position: claim.rejected_position(),
+                    }));
+                    self.rule(&wanted.id, &treasures[index].id, None, given);
+                }
+            }
+        }
+    }
+
+    fn correct_solves(&mut self, player: &Player, wanted: &Player) {
+        let (real, target) = (self.real, self.target);
         for (clue, _) in player.solves(&real.rules) {
             if !target
                 .rules
@@ -162,66 +259,68 @@ impl Trial<'_> {
                 self.rule(&player.id, clue, solve.at.occurred_at, credit(solve));
             }
         }
+    }
 
-        // Hints cost at most what a player has, so points do not follow from the solves alone.
-        let delta = wanted
-            .points
-            .wrapping_sub(self.folded.hunt().players[&player.id].points)
-            .cast_signed();
-        if delta != 0 {
-            self.rule(&player.id, "", None, RulingKind::PointsAdjusted { delta });
+    fn correct_progress(&mut self, wanted: &Player) {
+        let (hunt, time_ms) = (self.folded.hunt(), self.at.time_ms);
+        let player = Arc::clone(&hunt.players[&wanted.id]);
+        let present = progress_of(hunt, &player, time_ms);
+        let mut wanted = progress_of(self.target, wanted, time_ms);
+        for clue in present.keys() {
+            wanted.entry(clue.clone()).or_default();
+        }
+        for (clue, mut progress) in wanted {
+            // A solve without a position is always worth its clue's points.
+            if (self.real.rules.clue(&clue)).is_none_or(|it| player.position(it).is_none()) {
+                progress.solve_points = 0;
+            }
+            if present.get(&clue).unwrap_or(&Progress::default()) != &progress {
+                let corrected = RulingKind::ProgressCorrected(progress);
+                self.rule(&player.id, &clue, None, corrected);
+            }
         }
     }
 
-    fn correct_clue(&mut self, wanted: &Clue, changed: &Parts<'_>) {
-        let real = self.real;
-        let rules = &real.rules;
-        let Some(index) = rules.clue(&wanted.id) else {
-            return;
-        };
-        let clue = &rules.definition.clues[index];
-        let missing = |from: &Clue, of: &Clue| {
-            let (from, of): (BTreeSet<_>, BTreeSet<_>) = (
-                from.answer_hashes.iter().collect(),
-                of.answer_hashes.iter().collect(),
-            );
-            of.difference(&from).map(|hash| **hash).collect::<Vec<_>>()
-        };
-        // A part that was changed by hand has its value already, but still has to be marked.
-        let has_events = self.amendment.event_count > 0;
-        let is_due = |part, differs: bool| {
-            changed.contains(&(&wanted.id, part))
-                && (differs || (has_events && !real.is_amended(index, part)))
-        };
-        let (mut add, remove) = (missing(clue, wanted), missing(wanted, clue));
-        let differs = add.len() + remove.len() > 0;
-        // Under another salt, the hashes would match no attempt.
-        if is_due(CluePart::Answers, differs) && wanted.answer_salt == clue.answer_salt {
-            add.extend(wanted.answer_hashes.first().filter(|_| !differs));
-            self.rule(
-                "",
-                &wanted.id,
-                None,
-                RulingKind::AnswersChanged { add, remove },
-            );
+    /// Deductions may have been cut short, so the points do not follow from the facts alone.
+    fn correct_points(&mut self, wanted: &Player) {
+        let delta = wanted.points - self.folded.hunt().players[&wanted.id].points;
+        if let Some(delta) = i64::try_from(delta).ok().filter(|it| *it != 0) {
+            self.rule(&wanted.id, "", None, RulingKind::PointsAdjusted { delta });
         }
-        let points = Some(wanted.points).filter(|it| is_due(CluePart::Points, *it != clue.points));
-        let max_attempts = Some(wanted.max_attempts)
-            .filter(|it| is_due(CluePart::Attempts, *it != clue.max_attempts));
-        if points.or(max_attempts).is_some() {
-            self.rule(
-                "",
-                &wanted.id,
-                None,
-                RulingKind::ClueChanged {
-                    points,
-                    max_attempts,
-                },
-            );
+    }
+
+    fn correct_definition(&mut self, wanted: &HuntDefinition, changed: &Settings) {
+        let rules = &self.real.rules;
+        // A setting that was changed by hand has its value already, but still has to be fixed.
+        let has_events = self.amendment.event_count > 0;
+        for wanted in &wanted.clues {
+            let Some(clue) = rules.clue(&wanted.id).map(|it| &rules.definition.clues[it]) else {
+                continue;
+            };
+            let [answers, numbers] = changed.rulings(clue, has_events);
+            // Hashes that were made in another way would match no attempt.
+            let is_hashed_alike =
+                (&wanted.answer_salt, wanted.is_exact) == (&clue.answer_salt, clue.is_exact);
+            for kind in answers
+                .filter(|_| is_hashed_alike)
+                .into_iter()
+                .chain(numbers)
+            {
+                self.rule("", &clue.id, None, kind);
+            }
+        }
+        if let Some(ends_at) = wanted
+            .ends_at
+            .filter(|it| Some(*it) != rules.definition.ends_at)
+        {
+            self.rule("", "", None, RulingKind::HuntRescheduled { ends_at });
         }
     }
 
     fn rule(&mut self, player: &str, clue: &str, occurred_at: Option<Timestamp>, kind: RulingKind) {
+        if kind.event_type().level() > self.level {
+            return;
+        }
         let ruling = Ruling {
             of_amendment: true,
             ..Ruling::new(clue, kind)

@@ -305,7 +305,7 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
         }
         self.fold.next_offset = change.offset + 1;
 
-        let at = Position::of(change, change.log_index >= past.counted_from);
+        let at = past.position(change);
         let folded = &mut self.fold.folded;
         if let (KindRef::HuntCreated(definition), None) = (change.event.kind, &folded.hunt) {
             *folded = Folded::created(change.event.hunt, definition.decode()?, at)?;
@@ -333,20 +333,16 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
     }
 }
 
-impl Position {
-    pub(super) fn of(change: &Change<'_>, is_counted: bool) -> Self {
-        let Change {
-            offset,
-            revision,
-            time_ms,
-            ..
-        } = *change;
-        Self {
-            offset,
-            revision,
-            time_ms,
+impl<A> Past<A> {
+    /// Returns the position that the machine gave a change.
+    pub(super) fn position(&self, change: &Change<'_>) -> Position {
+        Position {
+            offset: change.offset,
+            revision: change.revision,
+            time_ms: change.time_ms,
             rejected_position: 0,
-            is_counted,
+            is_counted: change.log_index >= self.counted_from,
+            is_level_8: change.log_index >= self.level_8_from,
         }
     }
 }

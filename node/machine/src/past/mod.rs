@@ -8,19 +8,23 @@
 //! |---|---|
 //! | `moment` | from an offset, a revision or a time to a point in the log |
 //! | `fold` | the state at a point |
-//! | `what_if` | the recorded events under another definition |
+//! | `settings` | the answers, points and attempts that amendments make hold from the start |
+//! | `world` | the recorded events under one definition |
+//! | `what_if` | the differences between two definitions |
 //! | `amendment` | the rulings that bring a what-if about |
 
 mod amendment;
 mod fold;
 mod moment;
+mod settings;
 mod what_if;
+mod world;
 
-pub use crate::hunt::CluePart;
 pub use amendment::{Amendment, Caveat};
 pub use fold::{Checkpoint, Fold, Origin};
 pub use moment::{Moment, Point};
-pub use what_if::{ChangedOutcome, Place, RankChange, Verdict, WhatIf};
+pub use settings::Setting;
+pub use what_if::{ChangedOutcome, Place, Question, RankChange, Verdict, WhatIf};
 
 pub use crate::history::changes::Change;
 
@@ -108,7 +112,7 @@ pub enum PastError<E> {
         bounds: Bounds,
     },
     /// The definition of a what-if is not valid.
-    #[error("the changed definition has {} faults", .0.len())]
+    #[error("the change has a fault: {}", .0[0])]
     Definition(Vec<DefinitionFault>),
     /// The caller has gone away.
     #[error("the caller has gone away")]
@@ -159,6 +163,7 @@ pub struct Past<A> {
     indexed_from: u64,
     /// The first entry of feature level 6.
     counted_from: u64,
+    level_8_from: u64,
     bounds: Bounds,
     /// The changes read so far.
     changes: u64,
@@ -178,6 +183,7 @@ impl<A: Archive> Past<A> {
             limits: view.limits.clone(),
             indexed_from: view.topics.first_index.unwrap_or(u64::MAX),
             counted_from: view.counted_from.unwrap_or(u64::MAX),
+            level_8_from: view.level_8_from.unwrap_or(u64::MAX),
             bounds,
             changes: 0,
         }

@@ -47,6 +47,11 @@ impl Point {
         }
     }
 
+    /// Returns whether the event at `offset` is after this point, within its last entry.
+    pub(super) fn is_before(self, offset: u64) -> bool {
+        self.is_within_entry && offset >= self.end_offset
+    }
+
     /// Returns the index of the last entry that has happened, wholly or in part.
     pub(super) fn last_index(self) -> u64 {
         self.next_index - u64::from(!self.is_within_entry)

@@ -1,12 +1,13 @@
 //! The recorded events of a hunt, rejected ones included, under another definition.
 //!
 //! The history is folded twice in step: under the hunt's own definition, and under the changed one.
-//! For a hunt that was never amended, the first fold repeats the record. An amended clue counts in
-//! its amended form from the start, and the amendment's corrections are left out. So amendments
-//! build on each other, and one can take back another.
+//! For a hunt that was never amended, the first fold repeats the record. An amended setting counts
+//! from the start, and the amendment's corrections are left out. So amendments build on each other,
+//! and one can take back another.
 //!
 //! Nothing can tell how players would have gone on after another answer. A clue that would have
-//! been unlocked earlier gets only the attempts that were made.
+//! been unlocked earlier gets only the attempts that were made. Those count towards its limits, but
+//! they cost no solve: the player could not know of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -14,15 +15,31 @@ use std::sync::Arc;
 
 use huntlog_planted::machine as planted;
 
-use super::amendment::{self, Amendment};
+use super::amendment::{self, Amendment, Caveat};
 use super::fold::Folded;
+use super::settings::{Setting, Settings};
+use super::world::World;
 use super::{Archive, Change, Past, PastError, Point, Visitor};
-use crate::hunt::{CluePart, Player, Position};
+use crate::hunt::{Player, Position};
 use crate::limits::WHAT_IF_ANSWER_BYTES_MAX;
 use crate::{
-    Clue, DecodeError, Effect, EventRef, EventType, Hunt, HuntDefinition, KindRef, Limits,
-    RejectReason, Ruling, RulingKind,
+    DecodeError, EventType, Hunt, HuntDefinition, KindRef, Limits, RELEASE_0_8, RejectReason,
+    Ruling,
 };
+
+/// The question that a what-if answers.
+#[derive(Debug, Clone)]
+pub struct Question {
+    /// The changed definition.
+    pub definition: HuntDefinition,
+    /// Settings of clues that count as changed although they equal the hunt's, so that a change by
+    /// hand can be extended to the past.
+    pub named: BTreeSet<(String, Setting)>,
+    /// The numbers of the changed outcomes to keep.
+    pub listed: std::ops::Range<u64>,
+    /// The highest feature level of the amendment's events.
+    pub level: u32,
+}
 
 /// The outcome of an event, as far as a what-if compares it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,8 +82,10 @@ pub struct ChangedOutcome {
 pub struct Place {
     /// The rank, from 1.
     pub rank: u64,
-    /// The points.
+    /// The points; 0 if they are negative.
     pub points: u64,
+    /// The points with their sign.
+    pub signed_points: i64,
     /// The number of clues solved.
     pub solved: usize,
 }
@@ -99,9 +118,7 @@ pub struct WhatIf {
 }
 
 impl<A: Archive> Past<A> {
-    /// Judges the history up to `point` by `definition`. `real` is the hunt at that point.
-    /// `named` has parts of clues that count as changed although they equal the hunt's, so that a
-    /// change by hand can be extended to the past. The changed outcomes numbered `listed` are kept.
+    /// Judges the history up to `point` by another definition. `real` is the hunt at that point.
     ///
     /// # Errors
     /// When the definition has faults, or the hunt's creation is no longer kept. Otherwise as
@@ -110,10 +127,9 @@ impl<A: Archive> Past<A> {
         &mut self,
         point: Point,
         real: &Hunt,
-        definition: &HuntDefinition,
-        named: &BTreeSet<(String, CluePart)>,
-        listed: std::ops::Range<u64>,
+        question: &Question,
     ) -> Result<WhatIf, PastError<A::Error>> {
+        let definition = &question.definition;
         let faults = definition.faults();
         if !faults.is_empty() {
             return Err(PastError::Definition(faults));
@@ -123,20 +139,18 @@ impl<A: Archive> Past<A> {
         }
 
         let own = real.definition();
-        let is_changed = |clue: &Clue, part| {
-            let known = real.rules.clue(&clue.id).map(|index| &own.clues[index]);
-            named.contains(&(clue.id.clone(), part))
-                || known.is_none_or(|known| differ(known, clue, part))
-        };
-        let changed = parts_where(definition, |_, clue, part| is_changed(clue, part));
-        let amended = parts_where(&own, |index, _, part| real.is_amended(index, part));
+        let changed = Settings::changed(real, definition, &question.named);
+        let amended = self.amended_settings(point, real, &changed)?;
         let mut comparison = Comparison {
             worlds: [
                 World::new(&own, amended.clone()),
-                World::new(definition, &amended | &changed),
+                World::new(definition, amended.then(&changed)),
             ],
+            real,
+            tightened: tightened_clues(real, definition, &changed),
+            solves_kept: 0,
             point,
-            listed,
+            listed: question.listed.clone(),
             matrix: BTreeMap::new(),
             outcomes: Vec::new(),
             outcome_count: 0,
@@ -150,6 +164,7 @@ impl<A: Archive> Past<A> {
             matrix,
             outcomes,
             outcome_count,
+            solves_kept,
             ..
         } = comparison;
         let end = Position {
@@ -158,6 +173,7 @@ impl<A: Archive> Past<A> {
             time_ms: point.time_ms,
             rejected_position: 0,
             is_counted: true,
+            is_level_8: question.level >= RELEASE_0_8,
         };
         for world in [&mut own, &mut other] {
             world.run_clock(end, None, &self.limits);
@@ -177,52 +193,47 @@ impl<A: Archive> Past<A> {
                 source,
             });
         };
-        let affected = affected_players(real, own, other, &changed);
+        let affected = affected_players([real, own, other], &changed, end.time_ms);
+        let mut amendment = amendment::bring_about(
+            [real, own, other],
+            &affected,
+            question,
+            &changed,
+            end,
+            &self.limits,
+        );
+        (amendment.caveats).extend((solves_kept > 0).then_some(Caveat::SolvesKept(solves_kept)));
         Ok(WhatIf {
             matrix,
             outcomes,
             outcome_count,
             ranks: rank_changes(real, other, &affected),
-            amendment: amendment::bring_about(
-                [real, own, other],
-                &affected,
-                definition,
-                &changed,
-                end,
-                &self.limits,
-            ),
+            amendment,
         })
     }
 }
 
-/// Parts of clues, each with its clue's id.
-pub(super) type Parts<'d> = BTreeSet<(&'d str, CluePart)>;
-
-fn parts_where(
-    definition: &HuntDefinition,
-    holds: impl Fn(usize, &Clue, CluePart) -> bool,
-) -> Parts<'_> {
-    let clues = definition.clues.iter().enumerate();
-    clues
-        .flat_map(|(index, clue)| CluePart::ALL.map(|part| (index, clue, part)))
-        .filter(|&(index, clue, part)| holds(index, clue, part))
-        .map(|(_, clue, part)| (clue.id.as_str(), part))
-        .collect()
-}
-
-fn differ(a: &Clue, b: &Clue, part: CluePart) -> bool {
-    match part {
-        CluePart::Answers => {
-            BTreeSet::from_iter(&a.answer_hashes) != BTreeSet::from_iter(&b.answer_hashes)
-        }
-        CluePart::Points => a.points != b.points,
-        CluePart::Attempts => a.max_attempts != b.max_attempts,
-    }
+/// Returns the clues whose limits on attempts the change may make stricter.
+fn tightened_clues<'d>(
+    real: &Hunt,
+    definition: &'d HuntDefinition,
+    changed: &Settings,
+) -> BTreeSet<&'d str> {
+    let clues = definition.clues.iter().filter(|clue| {
+        let Some(index) = real.rules.clue(&clue.id) else {
+            return false;
+        };
+        let old = &real.rules.definition.clues[index];
+        let is_looser = |max: u32| max == 0 || (1..max).contains(&old.max_attempts);
+        let max = changed.value(&clue.id, Setting::Attempts);
+        clue.lockout != old.lockout || !max.is_none_or(is_looser)
+    });
+    clues.map(|clue| clue.id.as_str()).collect()
 }
 
 /// Credits both worlds with the real solves that neither has, so that no amendment revokes them.
-/// An earlier amendment has credited such a solve, or has let the player make it: in the worlds,
-/// attempts that were rejected at the time count towards the clue's limit.
+/// An earlier amendment of something that rulings cannot change has credited such a solve, or has
+/// let the player make it.
 fn keep_later_solves(real: &Hunt, mut worlds: [&mut Folded; 2], at: Position, limits: &Limits) {
     for player in real.players.values() {
         for (clue, solve) in player.solves(&real.rules) {
@@ -247,122 +258,15 @@ fn keep_later_solves(real: &Hunt, mut worlds: [&mut Folded; 2], at: Position, li
     }
 }
 
-/// The hunt under one definition.
-struct World<'d> {
-    definition: &'d HuntDefinition,
-    /// The parts that have their final form from the start. Others change when a ruling says so.
-    settled: Parts<'d>,
-    folded: Folded,
-    /// The log's time of the last entry.
-    time_ms: u64,
-}
-
-impl<'d> World<'d> {
-    fn new(definition: &'d HuntDefinition, settled: Parts<'d>) -> Self {
-        Self {
-            definition,
-            settled,
-            folded: Folded::default(),
-            time_ms: 0,
-        }
-    }
-
-    fn create(
-        &mut self,
-        id: &str,
-        created: &HuntDefinition,
-        at: Position,
-    ) -> Result<(), DecodeError> {
-        let created: BTreeMap<_, _> = created.clues.iter().map(|clue| (&clue.id, clue)).collect();
-        let mut definition = self.definition.clone();
-        for clue in &mut definition.clues {
-            let Some(created) = created.get(&clue.id) else {
-                continue;
-            };
-            for part in CluePart::ALL {
-                match part {
-                    _ if self.settled.contains(&(&clue.id, part)) => {}
-                    CluePart::Answers => clue.answer_hashes.clone_from(&created.answer_hashes),
-                    CluePart::Points => clue.points = created.points,
-                    CluePart::Attempts => clue.max_attempts = created.max_attempts,
-                }
-            }
-        }
-        self.folded = Folded::created(id, definition, at)?;
-        self.time_ms = at.time_ms;
-        Ok(())
-    }
-
-    /// Applies the events that are due before an entry. They happen at their due time, unless the
-    /// `real` hunt's clock had the same schedule: then they happen with the entry, as they did.
-    fn run_clock(&mut self, at: Position, real: Option<&[(u64, EventType)]>, limits: &Limits) {
-        while let Some(due @ (due_ms, kind)) = self.folded.hunt.as_ref().and_then(Hunt::due)
-            && due_ms <= at.time_ms
-        {
-            let is_recorded = real.is_some_and(|real| real.contains(&due));
-            let time_ms = if is_recorded {
-                at.time_ms
-            } else {
-                due_ms.max(self.time_ms)
-            };
-            let event = EventRef::of_clock("", kind).expect("the clock has this kind");
-            let applied = self
-                .folded
-                .apply(&event, Position { time_ms, ..at }, limits);
-            applied.expect("the clock makes only legal transitions");
-        }
-        self.time_ms = at.time_ms;
-    }
-
-    /// Returns the verdict on a client's event; `None` if the event is left out.
-    fn judge(
-        &mut self,
-        event: &EventRef<'_>,
-        at: Position,
-        limits: &Limits,
-    ) -> Result<Option<Verdict>, DecodeError> {
-        if let KindRef::Ruling(encoded) = event.kind {
-            let mut ruling = encoded.decode()?;
-            let is_open = |part| !self.settled.contains(&(encoded.clue, part));
-            match &mut ruling.kind {
-                _ if ruling.of_amendment => return Ok(None),
-                RulingKind::AnswersChanged { .. } if !is_open(CluePart::Answers) => {
-                    return Ok(None);
-                }
-                RulingKind::ClueChanged {
-                    points,
-                    max_attempts,
-                } => {
-                    *points = points.filter(|_| is_open(CluePart::Points));
-                    *max_attempts = max_attempts.filter(|_| is_open(CluePart::Attempts));
-                    let ruled = self.folded.rule(event.player, &ruling, None, at, limits);
-                    return Ok(Some(ruled.map_or_else(
-                        |it| Verdict::Rejected(it.reason),
-                        |()| Verdict::Accepted,
-                    )));
-                }
-                _ => {}
-            }
-        }
-        Ok(Some(
-            match self
-                .folded
-                .apply(event, at, limits)
-                .map(|mut effects| effects.next())
-            {
-                Err(rejection) => Verdict::Rejected(rejection.reason),
-                Ok(_) if event.kind.event_type() != EventType::ClueAttempted => Verdict::Accepted,
-                Ok(Some(Effect::ClueSolved { .. })) => Verdict::Solved,
-                Ok(_) => Verdict::Wrong,
-            },
-        ))
-    }
-}
-
 /// The two folds, and their differences so far.
 struct Comparison<'d> {
     /// The hunt under its own definition, and under the changed one.
     worlds: [World<'d>; 2],
+    real: &'d Hunt,
+    /// The clues at which the changed limits may cost a solve.
+    tightened: BTreeSet<&'d str>,
+    /// The number of solves that the changed definition alone would have rejected.
+    solves_kept: u64,
     point: Point,
     listed: std::ops::Range<u64>,
     matrix: BTreeMap<(EventType, Verdict, Verdict), u64>,
@@ -380,11 +284,12 @@ impl<A: Archive> Visitor<A> for Comparison<'_> {
         past: &Past<A>,
         change: &Change<'_>,
     ) -> Result<ControlFlow<()>, DecodeError> {
-        if self.point.is_within_entry && change.offset >= self.point.end_offset {
+        if self.point.is_before(change.offset) {
             return Ok(ControlFlow::Break(()));
         }
         // Rejected events share the offset of the next accepted one, so they are also numbered.
-        let mut at = Position::of(change, true);
+        let mut at = past.position(change);
+        at.is_counted = true;
         if change.rejected.is_some() {
             let earlier = self.last.filter(|(_, last)| last.offset == at.offset);
             at.rejected_position = earlier.map_or(0, |(_, last)| last.rejected_position) + 1;
@@ -404,14 +309,18 @@ impl<A: Archive> Visitor<A> for Comparison<'_> {
         }
 
         let [own, other] = &mut self.worlds;
-        if let (KindRef::HuntCreated(created), None) = (change.event.kind, change.rejected) {
-            let created = created.decode()?;
-            own.create(change.event.hunt, &created, at)?;
-            other.create(change.event.hunt, &created, at)?;
-            return Ok(ControlFlow::Continue(()));
-        }
-        let before = own.judge(&change.event, at, &past.limits)?;
-        let after = other.judge(&change.event, at, &past.limits)?;
+        let (event, limits) = (&change.event, &past.limits);
+        let mut before = own.judge(change, at, limits)?;
+        let mut after = other.judge(change, at, limits)?;
+        let was_kept = own.keep_solve(event, &mut before, at, limits, |clue| {
+            let solve = (self.real.players.get(event.player))
+                .and_then(|player| player.position(self.real.rules.clue(clue)?));
+            solve.is_some_and(|solve| solve.order() == at.order())
+        });
+        let is_kept = other.keep_solve(event, &mut after, at, limits, |clue| {
+            before == Some(Verdict::Solved) && !self.tightened.contains(clue)
+        });
+        self.solves_kept += u64::from(is_kept && !was_kept);
         self.unmeasured += 1;
         if let (true, Some(hunt)) = (
             self.unmeasured >= other.folded.changes_per_checkpoint(),
@@ -469,10 +378,9 @@ impl Comparison<'_> {
 /// Returns the players whose results the change of the definition alters. Everybody else stays
 /// as in the `real` hunt, so that a what-if never takes back an unrelated amendment.
 fn affected_players(
-    real: &Hunt,
-    own: &Hunt,
-    other: &Hunt,
-    changed: &Parts<'_>,
+    [real, own, other]: [&Hunt; 3],
+    changed: &Settings,
+    time_ms: u64,
 ) -> BTreeSet<Arc<str>> {
     let result = |hunt: &Hunt, id: &str| {
         let player = hunt.players.get(id)?;
@@ -480,7 +388,9 @@ fn affected_players(
             .solves(&hunt.rules)
             .map(|(clue, solve)| (clue.to_owned(), solve.map(|it| it.order())))
             .collect();
-        Some((player.is_ranked(), player.points, solves))
+        let progress = amendment::progress_of(hunt, player, time_ms);
+        let claims = amendment::claims_of(hunt, player);
+        Some((player.is_ranked(), player.points, solves, progress, claims))
     };
     let changed_solves = |hunt: &Hunt, id: &str| -> BTreeSet<String> {
         let solves = hunt
@@ -489,11 +399,7 @@ fn affected_players(
             .into_iter()
             .flat_map(|player| player.solves(&hunt.rules));
         solves
-            .filter(|(clue, _)| {
-                CluePart::ALL
-                    .iter()
-                    .any(|part| changed.contains(&(clue, *part)))
-            })
+            .filter(|(clue, _)| changed.has_clue(clue))
             .map(|(clue, _)| clue.to_owned())
             .collect()
     };
@@ -503,7 +409,7 @@ fn affected_players(
     };
     own.players
         .keys()
-        .chain(other.players.keys())
+        .chain((other.players.keys()).filter(|id| !own.players.contains_key(*id)))
         .filter(is_affected)
         .cloned()
         .collect()
@@ -518,7 +424,8 @@ fn rank_changes(real: &Hunt, other: &Hunt, affected: &BTreeSet<Arc<str>>) -> Vec
                 Arc::clone(&player.id),
                 Place {
                     rank,
-                    points: player.points,
+                    points: player.unsigned_points(),
+                    signed_points: player.signed_points(),
                     solved: player.solved.len(),
                 },
             )

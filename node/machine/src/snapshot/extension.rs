@@ -1,4 +1,4 @@
-//! The fields that feature level 6 appends to the frames of hunts and players.
+//! The fields that feature levels 6 and 8 append to the frames of hunts and players.
 //!
 //! A frozen hunt is written twice: first the public's copy, then the hunt itself.
 
@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use super::restore::index;
 use crate::codec::{DecodeError, Put, Reader};
-use crate::hunt::{Allowance, Freeze, Frozen, Hunt, LastSolve, Player, Solve};
+use crate::hunt::{
+    Allowance, Freeze, Frozen, Gains, Hunt, LastSolve, LogOrder, Player, Ranks, Solve,
+};
 
 const AHEAD: u8 = 0;
 const FROZEN: u8 = 1;
@@ -101,6 +103,77 @@ pub(super) fn read_player(
         true => Ok(()),
         false => Err(DecodeError::Contradiction { what }),
     }
+}
+
+/// Appends the fields of a hunt from feature level 8 on.
+pub(super) fn put_ranks(out: &mut Vec<u8>, hunt: &Hunt) {
+    out.put_option(hunt.ranks.as_ref(), |out, ranks| {
+        let all = ranks.clues.iter().chain(&ranks.treasures);
+        for &rank in all.chain([&ranks.finishers]) {
+            out.put_varint(rank.into());
+        }
+    });
+}
+
+pub(super) fn read_ranks(reader: &mut Reader<'_>, hunt: &mut Hunt) -> Result<(), DecodeError> {
+    hunt.ranks = reader.option("ranks", |reader| {
+        let mut ranks = Ranks::new(&hunt.rules);
+        let all = ranks.clues.iter_mut().chain(ranks.treasures.iter_mut());
+        for rank in all.chain([&mut ranks.finishers]) {
+            *rank = reader.varint_u32("rank")?;
+        }
+        Ok(ranks)
+    })?;
+    Ok(())
+}
+
+/// Appends the fields of a player from feature level 8 on: negative points, and the gains.
+pub(super) fn put_score(out: &mut Vec<u8>, player: &Player) {
+    let put_order = |out: &mut Vec<u8>, order: LogOrder| {
+        out.put_varint(order.offset);
+        out.put_varint(order.rejected_position().into());
+    };
+    out.put_zigzag(player.signed_points().min(0));
+    if let Some(gains) = &player.gains {
+        out.put_list(&gains.claims, |out, &(treasure, claim)| {
+            out.put_len(treasure);
+            put_order(out, claim);
+        });
+        out.put_option(gains.raise, put_order);
+    }
+}
+
+pub(super) fn read_score(
+    reader: &mut Reader<'_>,
+    player: &mut Player,
+    hunt: &Hunt,
+) -> Result<(), DecodeError> {
+    let what = "score";
+    let read_order = |reader: &mut Reader<'_>| {
+        Ok(LogOrder::new(
+            reader.varint(what)?,
+            reader.varint_u32(what)?,
+        ))
+    };
+    match reader.zigzag(what)? {
+        0 => {}
+        negative @ ..0 if player.points == 0 && hunt.rules.definition.allow_negative_points => {
+            player.points = negative.into();
+        }
+        _ => return Err(DecodeError::Contradiction { what }),
+    }
+    if hunt.ranks.is_some() {
+        player.gains = Some(Gains {
+            claims: reader.list(what, |reader| {
+                Ok((
+                    index(reader, what, hunt.winners.len())?,
+                    read_order(reader)?,
+                ))
+            })?,
+            raise: reader.option(what, read_order)?,
+        });
+    }
+    Ok(())
 }
 
 pub(super) fn put_solve_time(out: &mut Vec<u8>, solve: LastSolve) {

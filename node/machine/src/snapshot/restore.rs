@@ -20,7 +20,7 @@ use crate::codec::{DecodeError, Reader};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
 use crate::level::{
-    FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, release_of,
+    FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_8, release_of,
 };
 use crate::sessions::{Queued, ResultQueue, Session, Sessions};
 use crate::view::{Digests, Hunts};
@@ -163,6 +163,9 @@ impl Parts {
         if level >= RELEASE_0_6 {
             parts.view.counted_from = Some(reader.varint("first counted entry")?);
         }
+        if level >= RELEASE_0_8 {
+            parts.view.level_8_from = Some(reader.varint("first entry of level 8")?);
+        }
         reader.finish("head")?;
         Ok(parts)
     }
@@ -195,6 +198,9 @@ impl Parts {
                 if is_extended {
                     self.copy_of = extension::read_hunt(&mut reader, hunt, self.frozen.take())?;
                 }
+                if self.view.level >= RELEASE_0_8 {
+                    extension::read_ranks(&mut reader, hunt)?;
+                }
             }
             Frame::Topic => {
                 let (topic, entries) = (reader.u8("topic")?, EntryIndex::read(&mut reader)?);
@@ -218,7 +224,7 @@ impl Parts {
             }
             Frame::Player => {
                 let hunt = self.hunt.as_mut().expect("checked above");
-                add_player(hunt, &mut reader, is_extended)?;
+                add_player(hunt, &mut reader, self.view.level)?;
             }
             Frame::Session => {
                 let session = read_session(&mut reader)?;
@@ -374,11 +380,7 @@ fn add_winners(winners: &mut Vector<Arc<str>>, reader: &mut Reader<'_>) -> Resul
     Ok(())
 }
 
-fn add_player(
-    hunt: &mut Hunt,
-    reader: &mut Reader<'_>,
-    is_extended: bool,
-) -> Result<(), DecodeError> {
+fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>, level: u32) -> Result<(), DecodeError> {
     let definition = &hunt.rules.definition;
     let clues = definition.clues.len();
     let id: Arc<str> = reader.str("player")?.into();
@@ -395,13 +397,9 @@ fn add_player(
         what: "player status",
         tag,
     })?;
-    let mut player = Player::new(
-        Arc::clone(&id),
-        display_name,
-        reader.varint("registration")?,
-    );
+    let mut player = Player::new(id, display_name, reader.varint("registration")?);
     player.status = status;
-    player.points = reader.varint("points")?;
+    player.points = reader.varint("points")?.into();
     let last_solve = reader.option("flag", extension::read_solve_time)?;
     for _ in 0..reader.count("solved clues")? {
         player.add_solved(index(reader, "clue", clues)?);
@@ -430,14 +428,13 @@ fn add_player(
             points,
         });
     }
-    if is_extended {
+    if level >= RELEASE_0_6 {
         extension::read_player(reader, &mut player, clues)?;
     }
-    hunt.hidden_players += u32::from(player.hidden);
-    if player.is_ranked() {
-        hunt.ranking.insert(player.standing());
+    if level >= RELEASE_0_8 {
+        extension::read_score(reader, &mut player, hunt)?;
     }
-    if hunt.players.insert(id, Arc::new(player)).is_some() {
+    if !hunt.add_player(player) {
         return contradiction("players");
     }
     Ok(())

@@ -45,12 +45,18 @@ impl View {
                     if self.counted_from.is_some() {
                         extension::put_hunt(frame, hunt, copy);
                     }
+                    if self.level_8_from.is_some() {
+                        extension::put_ranks(frame, hunt);
+                    }
                 })?;
                 for player in hunt.players.values() {
                     frames.frame(Frame::Player, |frame| {
                         put_player(frame, player);
                         if self.counted_from.is_some() {
                             extension::put_player(frame, player);
+                        }
+                        if self.level_8_from.is_some() {
+                            extension::put_score(frame, player);
                         }
                     })?;
                 }
@@ -123,8 +129,8 @@ impl View {
         if let Some(first_index) = self.topics.first_index {
             out.put_varint(first_index);
         }
-        if let Some(counted_from) = self.counted_from {
-            out.put_varint(counted_from);
+        for first_index in [self.counted_from, self.level_8_from].into_iter().flatten() {
+            out.put_varint(first_index);
         }
     }
 }
@@ -196,7 +202,7 @@ fn put_player(out: &mut Vec<u8>, player: &Player) {
     out.put_str(&player.display_name);
     out.put_u8(player.status as u8);
     out.put_varint(player.registration);
-    out.put_varint(player.points);
+    out.put_varint(player.unsigned_points());
     out.put_option(player.last_solve(), extension::put_solve_time);
     out.put_len(player.solved.len());
     for &clue in &player.solved {

@@ -37,9 +37,10 @@ prop_compose! {
         hints in vec((any_name(), any::<u32>()).prop_map(|(id, cost)| Hint { id, cost }), 0..3),
         (lockout, unlock_after_ms) in any::<(Option<(u32, u64, u32, u64)>, Option<u64>)>(),
         count in option::of((any::<u32>(), vec(any_name(), 0..3))),
+        is_exact in prop::bool::weighted(0.2),
     ) -> Clue {
         Clue {
-            id, title, requires, points, answer_salt, answer_hashes, max_attempts, hints, unlock_after_ms,
+            id, title, requires, points, answer_salt, answer_hashes, max_attempts, hints, unlock_after_ms, is_exact,
             lockout: lockout.map(|(after, initial_ms, factor, max_ms)| Lockout { after, initial_ms, factor, max_ms }),
             requires_count: count.map(|(count, of)| RequiredCount { count, of }),
         }
@@ -65,9 +66,11 @@ prop_compose! {
         max_players: u32,
         answer_rule in prop::sample::select(vec![AnswerRule::UpperCase, AnswerRule::CaseFolding]),
         (freeze_at, time_per_solve_ms) in (option::of(any_timestamp()), 0..2_u64),
+        allow_negative_points in prop::bool::weighted(0.2),
     ) -> HuntDefinition {
         HuntDefinition {
             title, clues, treasures, starts_at, ends_at, max_players, answer_rule, freeze_at, time_per_solve_ms,
+            allow_negative_points,
         }
     }
 }
@@ -90,6 +93,7 @@ fn any_kind() -> impl Strategy<Value = EventKind> {
             }
         }),
         crate::past::plays::any_ruling().prop_map(|event| event.kind),
+        crate::past::plays::any_level_8_event().prop_map(|event| event.kind),
         Just(PlayerWithdrawn),
         any_name().prop_map(|reason| PlayerDisqualified { reason }),
         (any_name(), any_name()).prop_map(|(clue, answer)| ClueAttempted { clue, answer }),

@@ -7,8 +7,8 @@
 //!
 //! | command | meaning |
 //! |---|---|
-//! | `define NAME [title=] [players=] [starts=MS] [ends=MS] [freeze=MS] [per_solve=MS]` | starts a definition |
-//! | `clue DEF ID [answer=] [points=] [attempts=] [requires=a,b] [hints=id:cost,...] [after=MS] [count=N[:a,b]] [lockout=AFTER:MS:FACTOR:MS]` | adds a clue |
+//! | `define NAME [title=] [players=] [starts=MS] [ends=MS] [freeze=MS] [per_solve=MS] [negative=true]` | starts a definition |
+//! | `clue DEF ID [answer=] [points=] [attempts=] [requires=a,b] [hints=id:cost,...] [after=MS] [count=N[:a,b]] [lockout=AFTER:MS:FACTOR:MS] [exact=true]` | adds a clue |
 //! | `treasure DEF ID [limit=] [points=] [requires=a,b]` | adds a treasure |
 //! | `faults DEF` | prints the definition's faults |
 //! | `at MS` | the stamp of the entries that follow |
@@ -33,10 +33,10 @@ use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use huntlog_machine::groups::GroupCommand;
 use huntlog_machine::{
-    Batch, Clue, EncodedCommand, Event, EventKind, EventOutcome, ExpectedRevision, Hint,
-    HuntDefinition, Limits, Lockout, Machine, RequiredCount, Ruling, RulingKind, ScoreboardRow,
-    Timestamp, Treasure, answer_hash, derived_salt, encode_batch, encode_group_command,
-    encode_open_session, encode_raise_level, history,
+    AnswerRule, Batch, Clue, EncodedCommand, Event, EventKind, EventOutcome, ExpectedRevision,
+    Hint, HuntDefinition, Limits, Lockout, Machine, RequiredCount, Ruling, RulingKind,
+    ScoreboardRow, Timestamp, Treasure, answer_hash, derived_salt, encode_batch,
+    encode_group_command, encode_open_session, encode_raise_level, history,
 };
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -255,6 +255,7 @@ impl Runner {
                 freeze_at: millis(args.take_key("freeze"))?,
                 time_per_solve_ms: number(args.take_key("per_solve"), 0)?,
                 max_players: number(args.take_key("players"), 0)?,
+                allow_negative_points: number(args.take_key("negative"), false)?,
                 ..HuntDefinition::default()
             };
             self.definitions.insert(id.into(), definition);
@@ -266,14 +267,21 @@ impl Runner {
                 let clue = positional(args)?;
                 let salt = derived_salt(id, clue);
                 let answers = args.take_key("answer").map(|answers| answers.split('|'));
+                let is_exact = number(args.take_key("exact"), false)?;
+                let rule = if is_exact {
+                    AnswerRule::Exact
+                } else {
+                    AnswerRule::default()
+                };
                 definition.clues.push(Clue {
+                    is_exact,
                     id: clue.into(),
                     requires: list(args.take_key("requires")),
                     points: number(args.take_key("points"), 1)?,
                     answer_hashes: answers
                         .into_iter()
                         .flatten()
-                        .map(|answer| answer_hash(&salt, answer))
+                        .map(|answer| rule.hash(&salt, answer))
                         .collect(),
                     answer_salt: Bytes::copy_from_slice(&salt),
                     max_attempts: number(args.take_key("attempts"), 0)?,
@@ -414,7 +422,7 @@ impl Runner {
                 ))
             }
             _ => {
-                let (player, clue, kind) = Self::ruling(words)?;
+                let (player, clue, kind) = self.ruling(words)?;
                 Ok(event(
                     hunt,
                     player,
@@ -425,10 +433,23 @@ impl Runner {
     }
 
     /// Returns the player, the clue and the kind of a ruling.
-    fn ruling<'w>(words: &[&'w str]) -> Outcome<(&'w str, &'w str, RulingKind)> {
+    fn ruling<'w>(&self, words: &[&'w str]) -> Outcome<(&'w str, &'w str, RulingKind)> {
         use RulingKind::*;
         Ok(match *words {
             ["freeze"] => ("", "", ScoreboardFrozen),
+            ["reinstate", player] => (player, "", PlayerReinstated),
+            ["ends", ms] => (
+                "",
+                "",
+                HuntRescheduled {
+                    ends_at: millis(Some(ms))?.ok_or("a time")?,
+                },
+            ),
+            ["replace", id] => (
+                "",
+                "",
+                DefinitionReplaced(Box::new(self.definitions[id].clone())),
+            ),
             ["thaw"] => ("", "", ScoreboardThawed),
             ["release", clue] => ("", clue, ClueReleased),
             [verb @ ("hide" | "unhide"), player] => (
@@ -597,7 +618,7 @@ fn scoreboard_row(row: &ScoreboardRow<'_>) -> String {
     });
     format!(
         "{}. {} {} points, {} solved, last {last}",
-        row.rank, row.player, row.points, row.solved
+        row.rank, row.player, row.signed_points, row.solved
     )
 }
 

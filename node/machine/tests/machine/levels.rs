@@ -89,9 +89,16 @@ fn write_the_fixture() {
         replica.apply_entry(tick).expect("sound");
         put_log(&mut out, &replica);
     }
-    for _ in 0..4 {
-        let entries = plays::any_entries().new_tree(&mut runner).expect("one");
-        let game = plays::Game::with_limits(model::limits(), LATEST_LEVEL, plays::definition());
+    for is_strict in [false, true].repeat(2) {
+        let entries = plays::any_latest_entries()
+            .new_tree(&mut runner)
+            .expect("one");
+        let mut definition = plays::definition();
+        (
+            definition.allow_negative_points,
+            definition.clues[4].is_exact,
+        ) = (is_strict, is_strict);
+        let game = plays::Game::with_limits(model::limits(), LATEST_LEVEL, definition);
         put_log(&mut out, &game.play(&entries.current()).replica);
     }
     fs::write(fixture(LATEST_LEVEL), out).expect("written");

@@ -23,6 +23,7 @@ pub(crate) fn effect(effect: &Effect<'_>) -> String {
         Effect::HuntWon { rank } => format!("hunt won #{rank}"),
         Effect::HuntStateChanged { from, to } => format!("{}->{}", from.name(), to.name()),
         Effect::HintRevealed { clue, hint, cost } => format!("{clue}/{hint} revealed -{cost}"),
+        Effect::DeductionCut { requested, applied } => format!("only {applied} of {requested}"),
     }
 }
 

@@ -25,7 +25,7 @@ impl Host for Release {
 const OLD: LevelRange = LevelRange::UNTOLD;
 const NEW: LevelRange = LevelRange::SUPPORTED;
 /// The first release that reads the latest level.
-const RELEASE: &str = "0.7.0";
+const RELEASE: &str = "0.8.0";
 
 async fn start(levels: &[LevelRange]) -> Nodes {
     let hosts = (1..).zip(levels).map(|(id, levels)| {

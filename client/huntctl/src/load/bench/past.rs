@@ -22,8 +22,7 @@ use super::recorder::{new_histogram, record};
 use super::report::{Report, RunReport};
 use super::target::{NEIGHBOURS, Target};
 use crate::failure::Failure;
-use crate::input;
-use crate::load::recording::Recording;
+use crate::load::recording::{Layout, Recording};
 
 /// The position reports in a request, and the requests in flight, while the log is filled.
 const BATCH: u16 = 128;
@@ -35,10 +34,7 @@ const BYSTANDER_STEP: Duration = Duration::from_millis(1);
 const ALONE: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Report, Failure> {
-    let name = bench.recording.display();
-    let bytes = input::read(&bench.recording).map_err(Failure::input(&name))?;
-    let recording =
-        Recording::parse(&bytes).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
+    let recording = Recording::read(&bench.recording, &Layout::default())?;
 
     // The first hunt is the recorded one. Each of the others has some of its teams.
     let ids = (0_u64..).map(|number| format!("{}-{number}", target.name));

@@ -16,7 +16,7 @@ use huntlog_client::{Appended, Client, Producer, event, proto};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::command::hunt::scoreboard;
+use crate::command::scoreboard;
 use crate::document;
 use crate::failure::Failure;
 use crate::load::args::PlayArguments;
@@ -254,7 +254,7 @@ async fn check_scoreboard(
     world: &World,
     surprises: &mut Surprises,
 ) -> Result<(), Failure> {
-    let (rows, _) = scoreboard(client, world.hunt(), 0, None).await?;
+    let (rows, _) = scoreboard::fetch(client, world.hunt(), 0, None).await?;
     let mut solved: BTreeMap<String, u32> = rows
         .into_iter()
         .map(|row| (row.player, row.solved))

@@ -65,7 +65,7 @@ impl Observed {
     }
 }
 
-/// The agreements and disagreements so far. Outcomes are taken in the file's order.
+/// The agreements and disagreements so far. Outcomes are taken in the recording's order.
 pub(super) struct Judge<'a> {
     recording: &'a Recording,
     solved: HashSet<(usize, usize)>,
@@ -159,8 +159,8 @@ impl<'a> Judge<'a> {
         if self.told.len() < TOLD {
             self.told.push(json!({
                 "line": guess.line,
-                "team": self.recording.teams[guess.team],
-                "puzzle": self.recording.puzzles[guess.puzzle].name,
+                "team": self.recording.teams[guess.team].name,
+                "puzzle": self.recording.puzzles[guess.puzzle].named.name,
                 "guess": guess.text,
                 "verdict": if guess.right { "Y" } else { "N" },
                 "outcome": observed.words(),

@@ -1,7 +1,7 @@
-//! Replay of a recorded hunt: submits every guess in file order, and compares each outcome with
+//! Replay of a recorded hunt: submits every guess in time order, and compares each outcome with
 //! the recorded verdict.
 //!
-//! **Order.** Guesses reach the log in file order regardless of `--sessions`, because the order
+//! **Order.** Guesses reach the log in that order regardless of `--sessions`, because the order
 //! of solves across teams decides ranks. The batches are split into one contiguous share for
 //! each session. Within a session they are pipelined, and a session's share begins once the
 //! previous session's share is acknowledged.
@@ -23,7 +23,6 @@ use huntlog_client::{Appended, CallError, Client, Producer, Reader, proto};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::input;
 use crate::load::args::ReplayArguments;
 use crate::load::ledger::{AcknowledgedBatch, fingerprint};
 use crate::load::recording::Recording;
@@ -37,10 +36,7 @@ pub(crate) async fn run(
     format: Format,
     arguments: ReplayArguments,
 ) -> Result<(), Failure> {
-    let name = arguments.file.display();
-    let bytes = input::read(&arguments.file).map_err(Failure::input(&name))?;
-    let recording =
-        Recording::parse(&bytes).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
+    let recording = Recording::read(&arguments.file, &arguments.layout)?;
     let plan = Plan::new(&recording, &arguments);
     plan.check()?;
     let client = &client.at(client.locate(plan.hunt()).await?);
@@ -62,7 +58,9 @@ pub(crate) async fn run(
     for producer in producers {
         producer.close().await?;
     }
-    report(format, &arguments.hunt, run.finish()?, &judge)
+    let mut summary = run.finish()?;
+    summary["notes"] = json!(recording.notes);
+    report(format, &arguments.hunt, summary, &judge)
 }
 
 async fn submit_share(

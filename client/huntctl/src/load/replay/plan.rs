@@ -1,19 +1,17 @@
 //! The batches of a replay, all known before the first is sent.
 
-use std::collections::HashSet;
 use std::ops::Range;
 
 use bytes::Bytes;
 use huntlog_client::{event, limits, proto};
 use prost::Message;
 use sha2::{Digest, Sha256};
-use unicode_normalization::{UnicodeNormalization as _, is_nfc};
+use unicode_normalization::UnicodeNormalization as _;
 
 use crate::failure::Failure;
 use crate::load::args::ReplayArguments;
-use crate::load::recording::{Guess, Recording};
+use crate::load::recording::{Guess, Recording, is_id};
 use crate::load::run::{PlannedBatch, session_name};
-use crate::output::is_deceptive;
 
 /// The maximum number of registrations in one batch.
 const REGISTRATIONS: usize = 512;
@@ -32,8 +30,6 @@ pub(super) struct Plan<'a> {
     recording: &'a Recording,
     hunt: &'a str,
     fingerprint: String,
-    teams: Vec<String>,
-    puzzles: Vec<String>,
     shares: Vec<Vec<Part>>,
 }
 
@@ -52,13 +48,10 @@ impl<'a> Plan<'a> {
             .collect();
         let setup = 1 + recording.teams.len().div_ceil(REGISTRATIONS);
         shares[0].splice(0..0, vec![Part::Setup; setup]);
-        let puzzles = recording.puzzles.iter().map(|puzzle| &puzzle.name);
         Self {
             recording,
             hunt: &arguments.hunt,
             fingerprint: fingerprint(recording, arguments),
-            teams: ids("team", recording.teams.iter()),
-            puzzles: ids("puzzle", puzzles),
             shares,
         }
     }
@@ -166,8 +159,7 @@ impl<'a> Plan<'a> {
     }
 
     fn definition(&self) -> proto::HuntDefinition {
-        let clues = self.recording.puzzles.iter().zip(&self.puzzles);
-        let clues = clues.map(|(puzzle, id)| {
+        let clues = self.recording.puzzles.iter().map(|puzzle| {
             let mut answers: Vec<String> = puzzle.answers.iter().cloned().collect();
             if answers.is_empty() {
                 // A puzzle that no team solved still needs an answer. Use the file's hash,
@@ -175,8 +167,12 @@ impl<'a> Plan<'a> {
                 answers.push(hex::encode(self.recording.digest));
             }
             proto::Clue {
-                id: id.clone(),
-                title: puzzle.name.clone(),
+                id: puzzle.named.id.clone(),
+                title: puzzle.named.name.clone(),
+                r#match: match puzzle.is_exact {
+                    true => proto::AnswerMatch::Exact.into(),
+                    false => proto::AnswerMatch::Unspecified.into(),
+                },
                 points: 1,
                 answers,
                 ..Default::default()
@@ -198,16 +194,16 @@ impl<'a> Plan<'a> {
     }
 
     fn registrations(&self, chunk: usize) -> Vec<proto::Event> {
-        let names = self.teams.iter().zip(&self.recording.teams);
-        names
+        (self.recording.teams.iter())
             .skip(chunk * REGISTRATIONS)
             .take(REGISTRATIONS)
-            .map(|(id, name)| event::player_registered(self.hunt, id, name))
+            .map(|team| event::player_registered(self.hunt, &team.id, &team.name))
             .collect()
     }
 
     fn guess(&self, guess: &Guess) -> proto::Event {
-        let (team, puzzle) = (&self.teams[guess.team], &self.puzzles[guess.puzzle]);
+        let team = &self.recording.teams[guess.team].id;
+        let puzzle = &self.recording.puzzles[guess.puzzle].named.id;
         proto::Event {
             occurred_at: Some(guess.time),
             ..event::clue_attempted(self.hunt, team, puzzle, &guess.text)
@@ -247,70 +243,21 @@ fn normalised_bytes(guess: &str) -> usize {
     }
 }
 
-/// Whether the cluster accepts a name as an id and keeps it unchanged: every character is
-/// visible, and the name is composed (NFC).
-fn is_id(name: &str) -> bool {
-    let unseen = |c: char| {
-        is_deceptive(c) || matches!(c, '\u{fe00}'..='\u{fe0f}') || (c.is_whitespace() && c != ' ')
-    };
-    (1..=limits::NAME_BYTES).contains(&name.len())
-        && name.trim() == name
-        && !name.chars().any(unseen)
-        && is_nfc(name)
-}
-
-/// Returns an id for each name: the name itself if it is a valid id, otherwise a numbered id.
-fn ids<'n>(what: &str, names: impl Iterator<Item = &'n String> + Clone) -> Vec<String> {
-    let mut taken: HashSet<String> = names.clone().cloned().collect();
-    names
-        .enumerate()
-        .map(|(index, name)| {
-            if is_id(name) {
-                return name.clone();
-            }
-            let mut id = format!("{what}-{}", index + 1);
-            while !taken.insert(id.clone()) {
-                id.push('\'');
-            }
-            id
-        })
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::load::args::RunArguments;
 
-    #[test]
-    fn names_that_cannot_be_ids_get_numbered_ones() {
-        let names = [
-            "a".to_owned(),
-            "x".repeat(200),
-            "team-2".to_owned(),
-            "b\nc".to_owned(),
-            "a ".to_owned(),
-            "a\u{200b}".to_owned(),
-            "e\u{301}".to_owned(),
-            "\u{e9}".to_owned(),
-        ];
-        assert_eq!(
-            ids("team", names.iter()),
-            [
-                "a", "team-2'", "team-2", "team-4", "team-5", "team-6", "team-7", "\u{e9}"
-            ]
-        );
-    }
-
     fn recording(rows: &str) -> Recording {
         let text = format!("time,team,puzzle,guess,verdict\n{rows}");
-        Recording::parse(text.as_bytes()).expect("valid")
+        Recording::parse(text.as_bytes(), &Default::default()).expect("valid")
     }
 
     fn arguments() -> ReplayArguments {
         ReplayArguments {
             file: "hunt.csv".into(),
             hunt: "h".to_owned(),
+            layout: Default::default(),
             run: RunArguments {
                 sessions: 1,
                 batch: 32,

@@ -13,6 +13,8 @@ pub(super) struct Model {
     pub hunts: HashMap<String, ModelHunt>,
     /// The feature level in force.
     pub level: u32,
+    /// Whether feature level 8 was in force before the present entry.
+    is_level_8: bool,
     pub partitions: Option<u32>,
     offset: u64,
     time_ms: u64,
@@ -34,6 +36,21 @@ pub(super) struct ModelHunt {
     entries: Vec<u64>,
     players: Vec<ModelPlayer>,
     claims: Vec<(String, String)>,
+    /// Whether the hunt was created at feature level 8.
+    is_new: bool,
+}
+
+impl ModelHunt {
+    fn holds_places(&self, id: &str) -> bool {
+        let is_out = |it: &ModelPlayer| it.id == id && it.status == PlayerStatus::Disqualified;
+        !self.is_new || !self.players.iter().any(is_out)
+    }
+
+    fn winners(&self, treasure: &str) -> Vec<&str> {
+        let claims = self.claims.iter().filter(|it| it.0 == treasure);
+        let winners = claims.map(|it| it.1.as_str());
+        winners.filter(|id| self.holds_places(id)).collect()
+    }
 }
 
 #[derive(Clone)]
@@ -44,6 +61,7 @@ pub(super) struct ModelPlayer {
     attempts: Vec<String>,
     points: u64,
     hint: bool,
+    last_gain: Option<u64>,
 }
 
 impl ModelPlayer {
@@ -63,6 +81,7 @@ impl ModelPlayer {
 impl Model {
     pub(super) fn clock(&mut self, stamp_ms: u64, entry: u64) -> Vec<String> {
         self.time_ms = self.time_ms.max(stamp_ms);
+        self.is_level_8 = self.level >= 8;
         let mut due = Vec::new();
         for (id, hunt) in &self.hunts {
             let mut state = hunt.state;
@@ -244,13 +263,17 @@ impl Model {
                     entries: Vec::new(),
                     players: Vec::new(),
                     claims: Vec::new(),
+                    is_new: self.is_level_8,
                 },
             );
             return Ok(Vec::new());
         }
         // Changes of the state of an existing hunt.
         let hunt = self.hunts.get_mut(&event.hunt).ok_or("HUNT_UNKNOWN")?;
-        if matches!(hunt.state, Finished | Cancelled) {
+        let is_disqualification = matches!(event.kind, EventKind::PlayerDisqualified { .. });
+        if hunt.state == Cancelled
+            || (hunt.state == Finished && !(is_disqualification && self.is_level_8))
+        {
             return Err("HUNT_OVER");
         }
         let next = match (&event.kind, hunt.state) {
@@ -295,7 +318,13 @@ impl Model {
                 if known.is_some() {
                     return Err(gone.unwrap_or("PLAYER_EXISTS"));
                 }
-                if hunt.players.len() == 3 {
+                if hunt
+                    .players
+                    .iter()
+                    .filter(|it| hunt.holds_places(&it.id))
+                    .count()
+                    == 3
+                {
                     return Err("HUNT_FULL");
                 }
                 hunt.players.push(ModelPlayer {
@@ -305,6 +334,7 @@ impl Model {
                     attempts: Vec::new(),
                     points: 0,
                     hint: false,
+                    last_gain: None,
                 });
                 return Ok(Vec::new());
             }
@@ -341,7 +371,7 @@ impl Model {
         if let Some(gone) = gone {
             return Err(gone);
         }
-        let others: Vec<_> = hunt.players.clone();
+        let (before, others) = (hunt.clone(), hunt.players.clone());
         let player = &mut hunt.players[known];
         // The rules of each kind of play.
         match &event.kind {
@@ -366,6 +396,7 @@ impl Model {
                 let before = player.open();
                 player.solved.push((clue.clone(), offset));
                 player.points += 10;
+                player.last_gain = Some(offset);
                 let rank = 1 + others.iter().filter(|other| other.has(clue)).count();
                 let mut effects = vec![format!("{clue} solved #{rank} +10")];
                 for open in player.open() {
@@ -396,10 +427,11 @@ impl Model {
                     return Err("TREASURE_LOCKED");
                 }
                 let won = hunt.claims.iter().filter(|(t, _)| t == treasure).count();
-                if won == limit {
+                if before.winners(treasure).len() == limit {
                     return Err("TREASURE_EXHAUSTED");
                 }
                 player.points += 5;
+                player.last_gain = Some(offset);
                 hunt.claims.push(claim);
                 Ok(vec![format!("{treasure} won #{} +5", won + 1)])
             }
@@ -419,7 +451,11 @@ impl Model {
                 player.hint = true;
                 let cost = player.points.min(4);
                 player.points -= cost;
-                Ok(vec![format!("a/look revealed -{cost}")])
+                let cut = (cost < 4 && self.is_level_8).then(|| format!("only {cost} of 4"));
+                Ok([format!("a/look revealed -{cost}")]
+                    .into_iter()
+                    .chain(cut)
+                    .collect())
             }
             _ => unreachable!(),
         }
@@ -455,14 +491,16 @@ impl Model {
                 );
             }
             for stats in hunt.treasure_stats(usize::MAX) {
-                let won = model.claims.iter().filter(|(t, _)| t == stats.treasure);
-                let winners: Vec<_> = won.map(|(_, player)| player.as_str()).collect();
+                let winners = model.winners(stats.treasure);
                 assert_eq!(stats.winners, winners, "I8");
                 assert!(stats.winners.len() <= stats.limit as usize, "I8");
                 assert_eq!(stats.winner_count, winners.len() as u64);
             }
             let named = hunt.treasure_stats(1).map(|stats| stats.winners.len());
-            assert_eq!(named.sum::<usize>(), model.claims.len().min(1));
+            assert_eq!(
+                named.sum::<usize>(),
+                (model.winners("gold").len() + model.winners("tin").len()).min(1)
+            );
             let mut board: Vec<_> = model
                 .players
                 .iter()
@@ -473,7 +511,14 @@ impl Model {
                     (u64::MAX - player.points, last, registration, player)
                 })
                 .collect();
-            board.sort_by_key(|(points, last, registration, _)| (*points, *last, *registration));
+            board.sort_by_key(|(points, last, registration, player)| {
+                (
+                    *points,
+                    player.last_gain.filter(|_| model.is_new),
+                    *last,
+                    *registration,
+                )
+            });
             let rows = hunt.scoreboard(0, 100);
             assert_eq!(rows.total, board.len() as u64);
             for (position, (row, (_, last, _, model))) in rows.rows.iter().zip(&board).enumerate() {

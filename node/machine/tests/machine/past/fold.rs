@@ -9,7 +9,7 @@ use huntlog_machine::{LATEST_LEVEL, Limits, Machine, encode_raise_level};
 use proptest::prelude::*;
 
 use super::plays::{
-    Entries, Game, HUNT, any_entries, any_play, definition, entries_of, plain_definition,
+    Entries, Game, HUNT, any_latest_entries, any_play, definition, entries_of, plain_definition,
 };
 use super::{Shelf, describe};
 use crate::support::{attempt, create, custom};
@@ -82,7 +82,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn every_moment_equals_straight_apply_from_any_checkpoint(entries in any_entries()) {
+    fn every_moment_equals_straight_apply_from_any_checkpoint(entries in any_latest_entries()) {
         let mut game = Game::new(LATEST_LEVEL, definition());
         let truths = play(&mut game, &entries, usize::MAX);
         // Backwards no checkpoint is of use; forwards, each entry has left one.
@@ -104,7 +104,7 @@ proptest! {
     }
 
     #[test]
-    fn a_moment_within_an_entry_equals_a_log_that_ends_there(mut entries in any_entries(), kept in 1..5_usize) {
+    fn a_moment_within_an_entry_equals_a_log_that_ends_there(mut entries in any_latest_entries(), kept in 1..5_usize) {
         let whole = Game::new(LATEST_LEVEL, definition()).play(&entries);
         let last = entries.pop().unwrap();
         let mut cut = Game::new(LATEST_LEVEL, definition()).play(&entries);
@@ -117,7 +117,7 @@ proptest! {
 
     /// The snapshot is also restored whole, which has to lead to the same end (I7).
     #[test]
-    fn a_snapshot_stands_in_for_the_history_that_is_given_up(before in any_entries(), after in any_entries()) {
+    fn a_snapshot_stands_in_for_the_history_that_is_given_up(before in any_latest_entries(), after in any_latest_entries()) {
         let mut game = Game::new(LATEST_LEVEL, definition()).play(&before);
         let (first_index, snapshot) = (game.replica.log.len() as u64, game.snapshot());
         game.append(1, vec![create("third", plain_definition()), custom(HUNT, b"")]);

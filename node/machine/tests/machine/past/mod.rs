@@ -1,8 +1,9 @@
-//! The rules of feature level 6 and the past of hunts, on random plays of one hunt.
+//! The rulings and the past of hunts, on random plays of one hunt.
 
 mod fold;
 mod model;
 pub(crate) mod plays;
+mod twins;
 pub(crate) mod what_if;
 
 use std::cell::{Cell, RefCell};

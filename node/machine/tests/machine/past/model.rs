@@ -1,5 +1,5 @@
-//! A model of the rules of feature level 6. It keeps plain lists, and derives every statistic from
-//! them each time.
+//! A model of the rules of feature level 6, and of what level 8 changes in new hunts. It keeps plain
+//! lists, and derives every statistic from them each time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,11 +27,29 @@ struct Player {
     locked_until_ms: BTreeMap<String, u64>,
     has_gold: bool,
     has_hint: bool,
+    /// The offsets of the claim, and of the last adjustment upwards.
+    claim: Option<u64>,
+    raise: Option<u64>,
 }
 
 impl Player {
     fn has(&self, clue: &str) -> bool {
         self.solves.iter().any(|(solved, ..)| solved == clue)
+    }
+
+    fn last_gain(&self) -> Option<u64> {
+        let solves = self.solves.iter().filter(|it| it.2 > 0).map(|it| it.1);
+        solves
+            .chain(self.claim.filter(|_| self.has_gold))
+            .chain(self.raise)
+            .max()
+    }
+
+    /// Takes points, and returns the effect if there are too few and `says_so`.
+    fn deduct(&mut self, points: u64, says_so: bool) -> Vec<String> {
+        let applied = points.min(self.points);
+        self.points -= applied;
+        Vec::from_iter((says_so && applied < points).then(|| format!("only {applied} of {points}")))
     }
 
     fn used(&self, clue: &str) -> usize {
@@ -49,6 +67,9 @@ struct Model {
     started_ms: Option<u64>,
     was_frozen: bool,
     frozen: Option<Box<Model>>,
+    is_level_8: bool,
+    /// The clue, treasure or finish of each rank that was given.
+    ranked: Vec<String>,
 }
 
 type Decided = Result<Vec<String>, String>;
@@ -75,6 +96,18 @@ impl Model {
 
     fn seen(&self) -> impl Iterator<Item = &Player> {
         self.players.iter().filter(|player| !player.hidden)
+    }
+
+    /// Returns the rank of a player who has just achieved `what`, as others who `have` it have.
+    fn rank(&mut self, who: usize, what: &str, have: impl Fn(&Player) -> bool) -> usize {
+        if self.players[who].hidden {
+            return 0;
+        }
+        self.ranked.push(what.to_owned());
+        match self.is_level_8 {
+            true => self.ranked.iter().filter(|it| *it == what).count(),
+            false => self.seen().filter(|it| have(it)).count(),
+        }
     }
 
     fn clue(&mut self, id: &str) -> &mut Clue {
@@ -114,28 +147,21 @@ impl Model {
             .solves
             .push((clue.to_owned(), offset, points));
         self.players[who].points += points;
-        let player = &self.players[who];
-        let rank = |has: &dyn Fn(&Player) -> bool| {
-            if player.hidden {
-                0
-            } else {
-                self.seen().filter(|it| has(it)).count()
-            }
-        };
-        let mut effects = vec![format!(
-            "{clue} solved #{} +{points}",
-            rank(&|it| it.has(clue))
-        )];
+        let player = &self.players[who].clone();
+        let rank = self.rank(who, clue, |it| it.has(clue));
+        let mut effects = vec![format!("{clue} solved #{rank} +{points}")];
         effects.extend(
             self.open(player)
                 .iter()
                 .filter(|it| !before.contains(it))
                 .map(|it| format!("{it} unlocked")),
         );
-        effects.extend(
-            (player.solves.len() == 5)
-                .then(|| format!("hunt won #{}", rank(&|it| it.solves.len() == 5))),
-        );
+        effects.extend((player.solves.len() == 5).then(|| {
+            format!(
+                "hunt won #{}",
+                self.rank(who, "all", |it| it.solves.len() == 5)
+            )
+        }));
         effects
     }
 
@@ -209,18 +235,18 @@ impl Model {
             EventKind::HintTaken { .. } if player.has_hint => refuse("HINT_ALREADY_TAKEN"),
             EventKind::HintTaken { .. } => {
                 let cost = player.points.min(15);
-                (player.has_hint, player.points) = (true, player.points - cost);
-                Ok(vec![format!("e/look revealed -{cost}")])
+                player.has_hint = true;
+                let cut = player.deduct(15, self.is_level_8);
+                Ok([vec![format!("e/look revealed -{cost}")], cut].concat())
             }
             _ if player.has_gold => refuse("TREASURE_ALREADY_WON"),
             _ if !player.has("a") => refuse("TREASURE_LOCKED"),
             _ if winners == 2 && !player.hidden => refuse("TREASURE_EXHAUSTED"),
             _ => {
                 (player.has_gold, player.points) = (true, player.points + 5);
-                Ok(vec![format!(
-                    "gold won #{} +5",
-                    if player.hidden { 0 } else { winners + 1 }
-                )])
+                player.claim = Some(offset);
+                let rank = self.rank(who, "gold", |it| it.has_gold);
+                Ok(vec![format!("gold won #{rank} +5")])
             }
         }
     }
@@ -294,11 +320,16 @@ impl Model {
                 else {
                     return refuse("CLUE_NOT_SOLVED");
                 };
-                player.points = player.points.saturating_sub(player.solves.remove(place).2);
+                let points = player.solves.remove(place).2;
+                return Ok(player.deduct(points, self.is_level_8));
             }
             PointsAdjusted { delta } => {
                 let player = &mut self.players[who?];
-                player.points = player.points.saturating_add_signed(*delta);
+                if *delta <= 0 {
+                    return Ok(player.deduct(delta.unsigned_abs(), self.is_level_8));
+                }
+                (player.points, player.raise) =
+                    (player.points + delta.unsigned_abs(), Some(offset));
             }
             AttemptsGranted { extra } => {
                 let player = &mut self.players[who?];
@@ -308,14 +339,15 @@ impl Model {
             PlayerVisibilityChanged { hidden } => {
                 let (who, winners) = (who?, self.seen().filter(|it| it.has_gold).count());
                 let player = &mut self.players[who];
-                if player.hidden && !hidden && player.has_gold && winners == 2 {
-                    (player.has_gold, player.points) = (false, player.points.saturating_sub(5));
-                }
+                let loses_gold = player.hidden && !hidden && player.has_gold && winners == 2;
+                player.has_gold &= !loses_gold;
                 player.hidden = *hidden;
                 if let Some(then) = self.frozen.as_mut().and_then(|it| it.players.get_mut(who)) {
                     then.hidden |= hidden;
                 }
+                return Ok(player.deduct(5 * u64::from(loses_gold), self.is_level_8));
             }
+            other => unreachable!("{other:?}"),
         }
         Ok(Vec::new())
     }
@@ -328,7 +360,11 @@ impl Model {
                 it.solves.iter().map(|solve| solve.1).max(),
             )
         }));
-        board.sort_by_key(|(_, points, last)| (u64::MAX - points, last.unwrap_or(u64::MAX)));
+        board.sort_by_key(|(id, points, last)| {
+            let player = self.seen().find(|it| it.id == *id).unwrap();
+            let gain = player.last_gain().filter(|_| self.is_level_8);
+            (u64::MAX - points, gain, last.unwrap_or(u64::MAX))
+        });
         let rows = hunt.scoreboard(0, 9).rows.into_iter();
         assert_eq!(
             Vec::from_iter(rows.map(|it| (
@@ -380,8 +416,8 @@ impl Model {
 }
 
 /// Plays on the machine and the model, and returns the outcomes.
-fn run(entries: Entries) -> Vec<String> {
-    let mut game = Game::new(LATEST_LEVEL, definition());
+fn run(level: u32, entries: Entries) -> Vec<String> {
+    let mut game = Game::new(level, definition());
     let player = |&id: &&str| Player {
         id: id.into(),
         hidden: id == "r",
@@ -391,6 +427,7 @@ fn run(entries: Entries) -> Vec<String> {
     let mut model = Model {
         definition: definition(),
         players: PLAYERS[..4].iter().map(player).collect(),
+        is_level_8: level >= 8,
         ..Model::default()
     };
     let mut all = Vec::new();
@@ -422,16 +459,20 @@ fn run(entries: Entries) -> Vec<String> {
 
 proptest! {
     #[test]
-    fn the_machine_decides_as_the_model_does(entries in any_entries()) {
-        run(entries);
+    fn the_machine_decides_as_the_model_does(level in 7..=LATEST_LEVEL, entries in any_entries()) {
+        run(level, entries);
     }
 }
 
 #[test]
 fn the_random_plays_reach_every_new_decision() {
     let mut runner = TestRunner::deterministic();
-    let outcomes =
-        (0..100).flat_map(|_| run(any_entries().new_tree(&mut runner).unwrap().current()));
+    let outcomes = (0..100).flat_map(|_| {
+        run(
+            LATEST_LEVEL,
+            any_entries().new_tree(&mut runner).unwrap().current(),
+        )
+    });
     let outcomes = Vec::from_iter(outcomes).concat();
     for wanted in [
         "LOCKED_OUT",
@@ -447,6 +488,7 @@ fn the_random_plays_reach_every_new_decision() {
         "c unlocked",
         "d unlocked",
         "e unlocked",
+        "only 0 of",
     ] {
         assert!(outcomes.contains(wanted), "{wanted}");
     }

@@ -1,8 +1,9 @@
-//! Random plays of one hunt, with every rule and ruling of feature level 6.
+//! Random plays of one hunt, with every rule and ruling.
 
 use huntlog_machine::{
-    BatchOutcome, BatchResult, Clue, Event, EventKind, Hint, HuntDefinition, LATEST_LEVEL, Limits,
-    Lockout, RequiredCount, Ruling, RulingKind, Timestamp, answer_hash, encode_raise_level,
+    BatchOutcome, BatchResult, Claim, Clue, Event, EventKind, Hint, HuntDefinition, Limits,
+    Lockout, Progress, RELEASE_0_6, RequiredCount, Ruling, RulingKind, Timestamp, answer_hash,
+    encode_raise_level,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -135,6 +136,52 @@ pub(crate) fn any_ruling() -> impl Strategy<Value = Event> + Clone {
     ]
 }
 
+/// Generates the events that put a player out, or back in.
+pub(super) fn any_status() -> impl Strategy<Value = Event> + Clone {
+    (select(&PLAYERS[..]), 0..5).prop_map(|(player, which)| match which {
+        0 => event(HUNT, player, EventKind::PlayerWithdrawn),
+        1 | 2 => event(
+            HUNT,
+            player,
+            EventKind::PlayerDisqualified {
+                reason: String::new(),
+            },
+        ),
+        _ => ruling(player, "", RulingKind::PlayerReinstated),
+    })
+}
+
+/// Generates the events that feature level 8 adds or changes.
+pub(crate) fn any_level_8_event() -> impl Strategy<Value = Event> + Clone {
+    use RulingKind::*;
+    let progress = (0..3_u32, 0..50_000_u64, 0..2_usize, 0..20_u32).prop_map(|it| Progress {
+        attempts: it.0,
+        locked_until_ms: it.1,
+        hints: vec!["look".to_owned(); it.2],
+        solve_points: it.3,
+    });
+    let claim =
+        (0..3_u32, 0..60_u64, 0..2_u32).prop_map(|(place, offset, rejected_position)| Claim {
+            place,
+            offset,
+            rejected_position,
+        });
+    let player = || select(&PLAYERS[..]);
+    let replaced = DefinitionReplaced(Box::new(definition()));
+    prop_oneof![
+        4 => any_status(),
+        2 => (player(), select(&CLUES[..]), progress).prop_map(|it| ruling(it.0, it.1, ProgressCorrected(it.2))),
+        2 => (player(), prop::option::of(claim)).prop_map(|it| ruling(it.0, "gold", TreasureCorrected(it.1))),
+        1 => (30..90_i64).prop_map(|it| ruling("", "", HuntRescheduled { ends_at: seconds(it).unwrap() })),
+        1 => Just(ruling("", "", replaced)),
+    ]
+}
+
+/// Generates plays with every kind of event.
+pub(crate) fn any_latest_entries() -> impl Strategy<Value = Entries> {
+    entries_of(prop_oneof![8 => any_play(), 2 => any_ruling(), 1 => any_level_8_event()])
+}
+
 /// The entries of a play, each with the time since the one before.
 pub(crate) type Entries = Vec<(u64, Vec<Event>)>;
 
@@ -156,7 +203,7 @@ pub(crate) struct Game {
 }
 
 impl Game {
-    /// Creates the hunt at feature `level`, with the first four players. At the latest level, `r`
+    /// Creates the hunt at feature `level`, with the first four players. From level 6 on, `r`
     /// is hidden and `s` is a tester.
     pub(crate) fn new(level: u32, definition: HuntDefinition) -> Self {
         Self::with_limits(Limits::default(), level, definition)
@@ -170,11 +217,11 @@ impl Game {
         };
         game.replica.epoch("s", "nonce");
         game.replica.apply(0, &[encode_raise_level(level)]);
-        let is_latest = level == LATEST_LEVEL;
+        let has_testers = level >= RELEASE_0_6;
         let registered = |player: &str| {
             let (hidden, early_by_ms) = (
-                is_latest && player == "r",
-                3_000 * u64::from(is_latest && player == "s"),
+                has_testers && player == "r",
+                3_000 * u64::from(has_testers && player == "s"),
             );
             event(
                 HUNT,

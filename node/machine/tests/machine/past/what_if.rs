@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use huntlog_machine::past::{Caveat, CluePart, Verdict, WhatIf};
+use huntlog_machine::past::{Caveat, Question, Setting, Verdict, WhatIf};
 use huntlog_machine::{
     EventOutcome, EventType, Hunt, HuntDefinition, LATEST_LEVEL, RulingKind, answer_hash,
     encode_raise_level,
@@ -21,24 +21,45 @@ pub(crate) fn what_if(
     replica: &Replica,
     hunt: &str,
     definition: &HuntDefinition,
-    named: &[&str],
+    named: &[(&str, Setting)],
+) -> WhatIf {
+    what_if_at_level(replica, hunt, definition, named, LATEST_LEVEL)
+}
+
+fn what_if_at_level(
+    replica: &Replica,
+    hunt: &str,
+    definition: &HuntDefinition,
+    named: &[(&str, Setting)],
+    level: u32,
 ) -> WhatIf {
     let mut past = Shelf::of(replica).past(hunt);
-    let (real, named) = (
-        past.hunt().clone(),
-        BTreeSet::from_iter(named.iter().map(|&id| (id.to_owned(), CluePart::Answers))),
-    );
-    past.what_if(past.present(), &real, definition, &named, 0..1_000)
-        .unwrap()
+    let question = Question {
+        definition: definition.clone(),
+        named: BTreeSet::from_iter(named.iter().map(|it| (it.0.to_owned(), it.1))),
+        listed: 0..1_000,
+        level,
+    };
+    let real = past.hunt().clone();
+    past.what_if(past.present(), &real, &question).unwrap()
+}
+
+pub(super) fn answer(text: &str) -> Setting {
+    Setting::Answer(answer_hash(b"salt", text))
+}
+
+pub(super) fn keeps_solves(what_if: &WhatIf) -> bool {
+    let mut caveats = what_if.amendment.caveats.iter();
+    caveats.any(|it| matches!(it, Caveat::SolvesKept(_)))
 }
 
 /// Returns the scoreboard without offsets, which differ between two logs.
-fn board(hunt: &Hunt) -> Vec<(String, u64, u32, Option<u64>)> {
+pub(super) fn board(hunt: &Hunt) -> Vec<(String, i64, u32, Option<u64>)> {
     let rows = hunt.scoreboard(0, usize::MAX).rows.into_iter();
     rows.map(|row| {
         (
             row.player.to_owned(),
-            row.points,
+            row.signed_points,
             row.solved,
             row.last_solve.map(|it| it.time_ms),
         )
@@ -46,7 +67,11 @@ fn board(hunt: &Hunt) -> Vec<(String, u64, u32, Option<u64>)> {
     .collect()
 }
 
-fn amend(game: &mut Game, definition: &HuntDefinition, named: &[&str]) -> WhatIf {
+pub(super) fn amend(
+    game: &mut Game,
+    definition: &HuntDefinition,
+    named: &[(&str, Setting)],
+) -> WhatIf {
     let what_if = what_if(&game.replica, HUNT, definition, named);
     assert_eq!(
         what_if.amendment.state_revision,
@@ -61,7 +86,7 @@ fn amend(game: &mut Game, definition: &HuntDefinition, named: &[&str]) -> WhatIf
     what_if
 }
 
-fn is_nothing(what_if: &WhatIf) -> bool {
+pub(super) fn is_nothing(what_if: &WhatIf) -> bool {
     (
         what_if.outcome_count,
         what_if.ranks.len(),
@@ -119,10 +144,11 @@ proptest! {
         game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
         let before = board(game.hunt());
         let what_if = amend(&mut game, &changed, &[]);
+        prop_assume!(!keeps_solves(&what_if));
         for ((player, points, ..), rank) in wanted.iter().zip(1..) {
             let told = what_if.ranks.iter().find(|it| *it.player == **player).and_then(|it| it.after);
             let kept = || before.iter().zip(1..).find(|(row, _)| row.0 == *player).map(|(row, rank)| (rank, row.1));
-            prop_assert_eq!(told.map(|it| (it.rank, it.points)).or_else(kept), Some((rank, *points)));
+            prop_assert_eq!(told.map(|it| (it.rank, it.signed_points)).or_else(kept), Some((rank, *points)));
         }
         // Only a player who was never admitted is beyond the reach of events.
         let is_reachable = before.len() == wanted.len();
@@ -141,11 +167,11 @@ proptest! {
         let (original, mut changed) = (board(game.hunt()), definition());
         for one in changes {
             change(&mut changed, one);
-            amend(&mut game, &changed, &[]);
+            prop_assume!(!keeps_solves(&amend(&mut game, &changed, &[])));
             prop_assert_eq!(board(game.hunt()), board(Game::new(LATEST_LEVEL, changed.clone()).play(&entries).hunt()));
-            prop_assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[CLUES[one.1]])));
+            prop_assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[(CLUES[one.1], Setting::Points)])));
         }
-        amend(&mut game, &definition(), &[]);
+        prop_assume!(!keeps_solves(&amend(&mut game, &definition(), &[])));
         prop_assert_eq!(board(game.hunt()), original);
     }
 }
@@ -175,14 +201,19 @@ fn an_answer_that_was_added_by_hand_is_extended_to_the_past_by_naming_its_clue()
     let present = game.hunt().definition();
     assert!(is_nothing(&what_if(&game.replica, HUNT, &present, &[])));
 
-    let amended = amend(&mut game, &present, &["a"]);
+    let amended = amend(&mut game, &present, &[("a", answer("x"))]);
     let outcomes = amended
         .outcomes
         .iter()
         .map(|it| (it.subject.as_str(), it.offset.is_some(), it.after));
     assert!(outcomes.eq([("a", true, Verdict::Solved), ("b", false, Verdict::Solved)]));
     assert_eq!(board(game.hunt())[0], ("p".to_owned(), 20, 2, Some(6_001)));
-    assert!(is_nothing(&what_if(&game.replica, HUNT, &present, &["a"])));
+    assert!(is_nothing(&what_if(
+        &game.replica,
+        HUNT,
+        &present,
+        &[("a", answer("x"))]
+    )));
 }
 
 #[test]
@@ -210,7 +241,7 @@ fn an_earlier_start_counts_attempts_that_were_too_early_and_says_what_stays() {
     ]));
 }
 
-fn points_of(game: &Game, player: &str) -> u64 {
+fn points_of(game: &Game, player: &str) -> i64 {
     board(game.hunt())
         .iter()
         .find(|row| row.0 == player)
@@ -236,7 +267,7 @@ fn amending_the_points_leaves_a_replaced_answer_alone_and_a_revoke_takes_the_new
 }
 
 #[test]
-fn a_solve_that_an_amendment_made_possible_outlives_the_next_amendment() {
+fn a_solve_that_an_amendment_by_older_events_made_possible_outlives_the_next_amendment() {
     let mut first = definition();
     first.clues[1].max_attempts = 2;
     let mut game = Game::new(LATEST_LEVEL, first.clone());
@@ -248,13 +279,78 @@ fn a_solve_that_an_amendment_made_possible_outlives_the_next_amendment() {
             .into(),
     );
     first.clues[0].answer_hashes.push(answer_hash(b"salt", "x"));
-    amend(&mut game, &first, &[]);
+    let older = what_if_at_level(&game.replica, HUNT, &first, &[], 7).amendment;
+    assert_eq!(older.caveats, [Caveat::ProgressStays(1)]);
+    assert!(older.events.iter().all(|it| it.kind.level() <= 7));
+    game.append(0, older.events);
     game.append(1, vec![attempt(HUNT, "p", "b", "b")]);
     assert_eq!(points_of(&game, "p"), 20);
 
     first.clues[1].points = 30;
     assert_eq!(amend(&mut game, &first, &[]).amendment.caveats, []);
     assert_eq!(points_of(&game, "p"), 40);
+}
+
+#[test]
+fn an_added_answer_takes_no_solve_away() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    game.append(5_000, vec![attempt(HUNT, "p", "a", "a")]);
+    let [add, remove] = ["new", "a"].map(|answer| vec![answer_hash(b"salt", answer)]);
+    game.append(
+        0,
+        vec![ruling("", "a", RulingKind::AnswersChanged { add, remove })],
+    );
+    let mut changed = game.hunt().definition();
+    changed.clues[0]
+        .answer_hashes
+        .push(answer_hash(b"salt", "neu"));
+    amend(&mut game, &changed, &[("a", answer("neu"))]);
+    assert_eq!(
+        points_of(&game, "p"),
+        10,
+        "the replaced answer was right at the time"
+    );
+
+    // With x as an answer, the attempts at the locked clue would use up its limit.
+    let mut first = definition();
+    first.clues[1].max_attempts = 1;
+    let mut game = Game::new(LATEST_LEVEL, first.clone());
+    let attempts = [("a", "x"), ("b", "no"), ("a", "a"), ("b", "b")];
+    game.append(
+        5_000,
+        attempts.map(|it| attempt(HUNT, "p", it.0, it.1)).into(),
+    );
+    first.clues[0].answer_hashes.push(answer_hash(b"salt", "x"));
+    assert_eq!(
+        amend(&mut game, &first, &[]).amendment.caveats,
+        [Caveat::SolvesKept(1)]
+    );
+    first.clues[0].points += 1;
+    assert_eq!(amend(&mut game, &first, &[]).amendment.caveats, []);
+    assert_eq!(points_of(&game, "p"), 21);
+}
+
+#[test]
+fn an_end_that_is_still_to_come_is_moved() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    game.append(50_000, Vec::new());
+    let ending = |at| HuntDefinition {
+        ends_at: seconds(at),
+        ..definition()
+    };
+    assert_eq!(
+        amend(&mut game, &ending(45), &[]).amendment.caveats,
+        [Caveat::DefinitionStays]
+    );
+    assert_eq!(amend(&mut game, &ending(90), &[]).amendment.caveats, []);
+    game.append(20_000, vec![attempt(HUNT, "p", "a", "a")]);
+    assert_eq!(points_of(&game, "p"), 10);
+    assert!(is_nothing(&what_if(&game.replica, HUNT, &ending(90), &[])));
+    game.append(20_000, Vec::new());
+    assert_eq!(
+        amend(&mut game, &ending(200), &[]).amendment.caveats,
+        [Caveat::DefinitionStays]
+    );
 }
 
 #[test]

@@ -4,7 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use huntlog_machine::{
-    AnswerRule, Clue, Hint, HuntDefinition, Lockout, RequiredCount, Treasure, derived_salt,
+    AnswerRule, Clue, FIRST_LEVEL, Hint, HuntDefinition, Lockout, RELEASE_0_3, RELEASE_0_6,
+    RELEASE_0_8, RequiredCount, Treasure, derived_salt,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -19,7 +20,7 @@ use crate::limits;
 const ANSWER_HASH_BYTES: usize = 32;
 
 /// Converts a definition and hashes its answers. The paths of faults begin with `path`.
-pub(super) fn definition_from_proto(
+pub fn definition_from_proto(
     hunt: &str,
     definition: v1::HuntDefinition,
     path: fmt::Arguments<'_>,
@@ -86,6 +87,7 @@ pub(super) fn definition_from_proto(
         answer_rule,
         freeze_at,
         time_per_solve_ms,
+        allow_negative_points: definition.allow_negative_points,
     };
     for fault in definition.faults() {
         faults.add(format_args!("{path}.{}", fault.path), fault.message);
@@ -100,6 +102,12 @@ fn clue_from_proto(
     path: fmt::Arguments<'_>,
     faults: &mut Faults,
 ) -> Clue {
+    let is_exact = clue.r#match == i32::from(v1::AnswerMatch::Exact);
+    if v1::AnswerMatch::try_from(clue.r#match).is_err() {
+        let message = format!("this node knows no match {}", clue.r#match);
+        faults.add(format_args!("{path}.match"), message);
+    }
+    let rule = if is_exact { AnswerRule::Exact } else { rule };
     let answer_salt = if !clue.answer_salt.is_empty() {
         clue.answer_salt
     } else if clue.answers.is_empty() {
@@ -115,12 +123,12 @@ fn clue_from_proto(
     };
     let mut answer_hashes = Vec::with_capacity(clue.answers.len() + clue.answer_hashes.len());
     for (position, answer) in clue.answers.iter().enumerate() {
-        if rule.normalise(answer).is_empty() {
-            faults.add(
-                format_args!("{path}.answers[{position}]"),
-                "an answer needs at least one letter or digit",
-            );
-        }
+        check_answer(
+            answer,
+            rule,
+            format_args!("{path}.answers[{position}]"),
+            faults,
+        );
         answer_hashes.push(rule.hash(&answer_salt, answer));
     }
     answer_hashes.extend(hashes_from_proto(
@@ -144,6 +152,7 @@ fn clue_from_proto(
         requires_count: clue
             .requires_count
             .map(|v1::RequiredCount { count, of }| RequiredCount { count, of }),
+        is_exact,
         id: clue.id,
         title: clue.title,
         requires: clue.requires,
@@ -162,8 +171,20 @@ fn clue_from_proto(
     }
 }
 
+/// Checks that a right answer has something to compare by `rule`.
+pub fn check_answer(answer: &str, rule: AnswerRule, path: fmt::Arguments<'_>, faults: &mut Faults) {
+    match rule {
+        _ if !rule.normalise(answer).is_empty() => {}
+        AnswerRule::Exact => faults.add(path, "an answer cannot be empty"),
+        _ => faults.add(
+            path,
+            "an answer needs at least one letter or digit, unless its clue's match is exact",
+        ),
+    }
+}
+
 /// Converts the list of hashes at `path`.
-pub(super) fn hashes_from_proto(
+pub fn hashes_from_proto(
     hashes: &[Bytes],
     path: fmt::Arguments<'_>,
     faults: &mut Faults,
@@ -183,29 +204,38 @@ pub(super) fn hashes_from_proto(
     hashes.iter().enumerate().map(convert).collect()
 }
 
-/// Whether a definition has a field of feature level 6.
-pub(super) fn is_extended(definition: &v1::HuntDefinition) -> bool {
-    let is_extended = |clue: &v1::Clue| {
-        clue.lockout.is_some() || clue.unlock_after.is_some() || clue.requires_count.is_some()
-    };
-    definition.freeze_at.is_some()
+/// Returns the feature level that a log needs to hold a definition.
+pub fn definition_level(definition: &v1::HuntDefinition) -> u32 {
+    let any_clue = |has: fn(&v1::Clue) -> bool| definition.clues.iter().any(has);
+    if definition.allow_negative_points || any_clue(|it| it.r#match != 0) {
+        RELEASE_0_8
+    } else if definition.freeze_at.is_some()
         || definition.time_per_solve.is_some()
-        || definition.clues.iter().any(is_extended)
+        || any_clue(|it| {
+            it.lockout.is_some() || it.unlock_after.is_some() || it.requires_count.is_some()
+        })
+    {
+        RELEASE_0_6
+    } else if definition.answer_rule > 1 {
+        RELEASE_0_3
+    } else {
+        FIRST_LEVEL
+    }
 }
 
 /// Returns the encoded size of a definition as a node sends it, with all answer hashes.
-pub(super) fn answered_bytes(definition: &HuntDefinition) -> usize {
+pub fn answered_bytes(definition: &HuntDefinition) -> usize {
     whole_to_proto(definition).encoded_len()
 }
 
 /// Cuts a text to the size limit. Texts that were accepted before the limit existed can be
 /// longer.
-pub(super) fn beginning(text: &str) -> &str {
+pub fn beginning(text: &str) -> &str {
     &text[..text.floor_char_boundary(limits::TEXT_BYTES_MAX)]
 }
 
 /// Whether any title in the definition is so long that responses truncate it.
-pub(super) fn has_long_title(definition: &HuntDefinition) -> bool {
+pub fn has_long_title(definition: &HuntDefinition) -> bool {
     let clues = definition.clues.iter().map(|clue| &clue.title);
     let treasures = definition.treasures.iter().map(|treasure| &treasure.title);
     let mut titles = clues.chain(treasures).chain([&definition.title]);
@@ -253,6 +283,7 @@ fn whole_to_proto(definition: &HuntDefinition) -> v1::HuntDefinition {
         answers_cut: false,
         freeze_at: definition.freeze_at.map(timestamp_to_proto),
         time_per_solve: duration_if_any(definition.time_per_solve_ms),
+        allow_negative_points: definition.allow_negative_points,
     }
 }
 
@@ -263,6 +294,10 @@ fn clue_to_proto(clue: &Clue) -> v1::Clue {
         requires: clue.requires.clone(),
         points: clue.points,
         answers: Vec::new(),
+        r#match: match clue.is_exact {
+            true => v1::AnswerMatch::Exact.into(),
+            false => v1::AnswerMatch::Unspecified.into(),
+        },
         lockout: clue.lockout.map(|lockout| v1::Lockout {
             after: lockout.after,
             initial: Some(duration_to_proto(lockout.initial_ms)),

@@ -1,7 +1,10 @@
 //! The faults of a request: all of them, each with the path of its field.
 
 use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use huntlog_machine::groups::Key;
 use huntlog_machine::is_unseen;
 
 use crate::limits;
@@ -21,7 +24,7 @@ pub struct InvalidRequest(pub Vec<FieldFault>);
 
 impl InvalidRequest {
     /// Creates the error of a request with one faulty field.
-    pub(crate) fn of_field(path: &str, message: impl Into<String>) -> Self {
+    pub fn of_field(path: &str, message: impl Into<String>) -> Self {
         Self(vec![FieldFault {
             path: path.to_owned(),
             message: message.into(),
@@ -53,10 +56,11 @@ impl fmt::Display for InvalidRequest {
 
 /// A collector of faults. It allocates nothing as long as there are none.
 #[derive(Debug, Default)]
-pub(super) struct Faults(Vec<FieldFault>);
+pub struct Faults(Vec<FieldFault>);
 
 impl Faults {
-    pub(super) fn add(&mut self, path: impl fmt::Display, message: impl Into<String>) {
+    /// Adds a fault of the field at `path`.
+    pub fn add(&mut self, path: impl fmt::Display, message: impl Into<String>) {
         if self.0.len() == limits::FAULTS_MAX {
             return;
         }
@@ -67,7 +71,7 @@ impl Faults {
     }
 
     /// Checks a required id.
-    pub(super) fn id(&mut self, id: &str, path: impl fmt::Display) {
+    pub fn id(&mut self, id: &str, path: impl fmt::Display) {
         if id.is_empty() {
             self.add(path, "an id is needed");
         } else {
@@ -76,7 +80,7 @@ impl Faults {
     }
 
     /// Checks an optional id.
-    pub(super) fn optional_id(&mut self, id: &str, path: impl fmt::Display) {
+    pub fn optional_id(&mut self, id: &str, path: impl fmt::Display) {
         self.bytes(id.len(), limits::ID_BYTES_MAX, &path);
         if has_control_characters(id) {
             self.add(path, "control characters are not possible");
@@ -85,7 +89,7 @@ impl Faults {
 
     /// Checks that a new id has no invisible characters and no space at either end, so that people
     /// can distinguish it from other ids.
-    pub(super) fn new_id(&mut self, id: &str, path: impl fmt::Display) {
+    pub fn new_id(&mut self, id: &str, path: impl fmt::Display) {
         if id.starts_with(' ') || id.ends_with(' ') {
             self.add(&path, "a space at either end is not seen, leave it out");
         }
@@ -100,7 +104,7 @@ impl Faults {
 
     /// Returns the value in `made` if neither `made` nor this collector has faults. Otherwise
     /// returns the faults of both.
-    pub(super) fn join<T>(self, made: Result<T, InvalidRequest>) -> Result<T, InvalidRequest> {
+    pub fn join<T>(self, made: Result<T, InvalidRequest>) -> Result<T, InvalidRequest> {
         match made {
             Ok(made) => self.finish(made),
             Err(InvalidRequest(mut faults)) => {
@@ -111,15 +115,80 @@ impl Faults {
     }
 
     /// Checks a length in bytes.
-    pub(super) fn bytes(&mut self, bytes: usize, max: usize, path: impl fmt::Display) {
+    pub fn bytes(&mut self, bytes: usize, max: usize, path: impl fmt::Display) {
         if bytes > max {
             let message = format!("{bytes} bytes are too many, at most {max} are possible");
             self.add(path, message);
         }
     }
 
+    /// Checks the name of a group or a worker.
+    pub fn name(&mut self, name: &str, bytes_max: usize, path: impl fmt::Display) {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        if name.is_empty() || name.len() > bytes_max || !name.bytes().all(is_plain) {
+            let message = format!(
+                "a name has 1 to {bytes_max} ASCII letters, digits, dots, dashes and underscores"
+            );
+            self.add(path, message);
+        }
+    }
+
+    /// Returns `value`, or `default` if there is none. Adds a fault if it is out of `range`.
+    pub fn within(
+        &mut self,
+        value: Option<u32>,
+        default: u32,
+        range: RangeInclusive<u32>,
+        path: &str,
+    ) -> u32 {
+        let value = value.unwrap_or(default);
+        if !range.contains(&value) {
+            let (min, max) = range.into_inner();
+            self.add(
+                path,
+                format!("it is {value}, and {min} to {max} are possible"),
+            );
+        }
+        value
+    }
+
+    /// Converts a duration to milliseconds. Adds a fault if it is out of `range_ms`.
+    pub fn duration_ms(
+        &mut self,
+        duration: Option<prost_types::Duration>,
+        range_ms: RangeInclusive<u32>,
+        path: impl fmt::Display,
+    ) -> Option<u32> {
+        let duration = Duration::try_from(duration?).ok();
+        let millis = duration.and_then(|it| u32::try_from(it.as_millis()).ok());
+        let millis = millis.filter(|millis| range_ms.contains(millis));
+        if millis.is_none() {
+            let (min, max) = range_ms.into_inner();
+            self.add(path, format!("{min} to {max} ms are possible"));
+        }
+        millis
+    }
+
+    /// Checks the key of a group.
+    pub fn key(&mut self, hunt: &str, player: &str, path: impl fmt::Display) -> Key {
+        self.id(hunt, format_args!("{path}.hunt"));
+        self.optional_id(player, format_args!("{path}.player"));
+        Key::new(hunt, player)
+    }
+
+    /// Adds a fault if a list is longer than `max`. Returns the part of it that is to be checked.
+    pub fn at_most<'a, T>(&mut self, list: &'a [T], max: usize, path: &str) -> &'a [T] {
+        if list.len() > max {
+            self.add(
+                path,
+                format!("{} are too many, at most {max} are possible", list.len()),
+            );
+        }
+        &list[..list.len().min(max)]
+    }
+
     /// Returns `value`, unless there are faults.
-    pub(super) fn finish<T>(self, value: T) -> Result<T, InvalidRequest> {
+    pub fn finish<T>(self, value: T) -> Result<T, InvalidRequest> {
         if self.0.is_empty() {
             Ok(value)
         } else {

@@ -11,11 +11,11 @@ const SECONDS_MIN: i64 = -62_135_596_800;
 /// The last second that `google.protobuf.Timestamp` allows, 9999-12-31T23:59:59Z.
 const SECONDS_MAX: i64 = 253_402_300_799;
 /// The longest time that `google.protobuf.Duration` allows.
-pub(super) const DURATION_MS_MAX: u64 = 315_576_000_000_000;
+pub const DURATION_MS_MAX: u64 = 315_576_000_000_000;
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
 
 /// Converts a client's time. For a time out of range, adds a fault and returns `None`.
-pub(super) fn timestamp_from_proto(
+pub fn timestamp_from_proto(
     time: prost_types::Timestamp,
     path: impl fmt::Display,
     faults: &mut Faults,
@@ -43,7 +43,7 @@ pub(super) fn timestamp_from_proto(
 }
 
 /// Converts a client's time back to the contract's type.
-pub(super) fn timestamp_to_proto(time: Timestamp) -> prost_types::Timestamp {
+pub fn timestamp_to_proto(time: Timestamp) -> prost_types::Timestamp {
     prost_types::Timestamp {
         seconds: time.seconds,
         nanos: i32::try_from(time.nanos).expect("nanoseconds are below 10^9"),
@@ -73,7 +73,7 @@ pub fn timestamp_of_ms(time_ms: u64) -> prost_types::Timestamp {
 }
 
 /// Converts a duration to whole milliseconds. For one out of range, adds a fault and returns 0.
-pub(super) fn duration_from_proto(
+pub fn duration_from_proto(
     duration: prost_types::Duration,
     path: impl fmt::Display,
     faults: &mut Faults,
@@ -90,23 +90,23 @@ pub(super) fn duration_from_proto(
 }
 
 /// Converts a duration in milliseconds, unless it is 0.
-pub(super) fn duration_if_any(duration_ms: u64) -> Option<prost_types::Duration> {
+pub fn duration_if_any(duration_ms: u64) -> Option<prost_types::Duration> {
     (duration_ms > 0).then(|| duration_to_proto(duration_ms))
 }
 
 /// Converts a duration in milliseconds.
-pub(crate) fn duration_to_proto(duration_ms: u64) -> prost_types::Duration {
+pub fn duration_to_proto(duration_ms: u64) -> prost_types::Duration {
     let prost_types::Timestamp { seconds, nanos } = timestamp_of_ms(duration_ms);
     prost_types::Duration { seconds, nanos }
 }
 
 /// Converts a log time that may be beyond the year 9999, such as the end of a lockout.
-pub(super) fn deadline_of_ms(time_ms: u64) -> prost_types::Timestamp {
+pub fn deadline_of_ms(time_ms: u64) -> prost_types::Timestamp {
     timestamp_of_ms(time_ms.min(SECONDS_MAX.unsigned_abs() * 1_000))
 }
 
 /// Converts a client's time to the log's time, rounding down.
-pub(super) fn floor_ms(time: Timestamp) -> u64 {
+pub fn floor_ms(time: Timestamp) -> u64 {
     Timestamp {
         nanos: time.nanos - time.nanos % 1_000_000,
         ..time

@@ -1,0 +1,194 @@
+//! `hunt amend`.
+
+use std::io::{IsTerminal as _, Write as _};
+
+use huntlog_client::proto::EventType::{ClueAttempted, HintTaken, TreasureClaimed};
+use huntlog_client::proto::{self, event::Kind};
+use huntlog_client::{Client, event};
+use serde_json::json;
+
+use super::args::AmendArguments;
+use super::what_if::{get_hunt, note_cuts, print, request_of, to_json};
+use crate::command::hunt::submit_definition;
+use crate::command::{append_one, check_none_rejected, count_rejected, open};
+use crate::document::DefinitionFile;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+/// The most times in a row that an amendment is computed again because the hunt has moved on.
+const TRIES_MAX: u32 = 20;
+
+/// Shows a what-if, and appends its events once they are confirmed. If the hunt has moved on
+/// meanwhile, the events are computed again, and confirmed again unless they are the same.
+pub(crate) async fn amend(
+    client: &Client,
+    session: &str,
+    format: Format,
+    arguments: AmendArguments,
+) -> Result<(), Failure> {
+    let AmendArguments {
+        change,
+        reason,
+        yes,
+    } = arguments;
+    if !yes && (format == Format::Json || !std::io::stdin().is_terminal()) {
+        return Err(Failure::Usage(
+            "nobody can be asked here: look at `hunt whatif`, then give --yes".to_owned(),
+        ));
+    }
+    let file = change
+        .file
+        .as_deref()
+        .map(DefinitionFile::read)
+        .transpose()?;
+    if let Some(file) = &file
+        && get_hunt(client, &change.hunt).await?.state() == proto::HuntState::Draft
+    {
+        let replaced = replace(client, session, format, &change.hunt, file, yes);
+        match submit_definition(file, replaced).await {
+            // Below feature level 8, answers, points and attempts can still be amended.
+            Err(Failure::Refused(why)) if why.contains("FEATURE_LEVEL") => output::warn(&[why]),
+            result => return result,
+        }
+    }
+    let may_be_impossible = file.is_some() || change.starts_at.or(change.ends_at).is_some();
+    let request = request_of(client, change, file).await?;
+    let hunt = &request.hunt;
+    let (mut producer, mut confirmed) = (None, Vec::new());
+    let (mut appended, mut conflicts) = (0, 0);
+    let answer = loop {
+        let answer = client.what_if(request.clone()).await?;
+        // A change that alters the outcomes of play has been paid for by an earlier amendment.
+        let alters_play = answer.matrix.iter().any(|it| {
+            let is_play = matches!(it.r#type(), ClueAttempted | TreasureClaimed | HintTaken);
+            is_play && it.before != it.after
+        });
+        let is_futile = answer.event_count == 0 && appended == 0 && !alters_play;
+        if may_be_impossible && is_futile && !answer.caveats.is_empty() {
+            let caveats = answer.caveats.join("\n");
+            return Err(Failure::Refused(format!(
+                "no event makes this change: {caveats}"
+            )));
+        }
+        if answer.events.is_empty() || answer.events != confirmed {
+            if format == Format::Table {
+                print(&answer)?;
+                note_cuts(&answer, format, request.outcomes_skip);
+            }
+            if answer.events.is_empty() {
+                break answer;
+            }
+            if !yes
+                && !ask(&format!(
+                    "Append these {} events to {hunt}?",
+                    answer.events.len()
+                ))
+                .await?
+            {
+                return Err(Failure::Refused(format!(
+                    "not confirmed; {appended} events were appended"
+                )));
+            }
+            confirmed.clone_from(&answer.events);
+        }
+
+        let producer = match &producer {
+            Some(producer) => producer,
+            None => producer.insert(open(client, session, hunt).await?),
+        };
+        let events = answer
+            .events
+            .iter()
+            .map(|event| with_reason(event.clone(), &reason))
+            .collect();
+        let expected = vec![event::expect_state_revision(hunt, answer.state_revision)];
+        match producer
+            .append_batch_expecting(events, expected)
+            .await?
+            .await
+            .map_err(Failure::from)
+        {
+            Ok(outcomes) => {
+                // The clock may have passed a new end meanwhile.
+                check_none_rejected(count_rejected(&outcomes), answer.events.len())?;
+                (appended, conflicts) = (appended + answer.events.len(), 0);
+            }
+            Err(Failure::Conflict(_)) if conflicts + 1 < TRIES_MAX => {
+                output::print_message("the hunt has moved on; the amendment is computed again");
+                conflicts += 1;
+                continue;
+            }
+            Err(Failure::Conflict(why)) => {
+                return Err(Failure::Conflict(format!(
+                    "the hunt moved on {TRIES_MAX} times; pause it, and amend it then: {why}"
+                )));
+            }
+            Err(failure) => return Err(failure),
+        }
+        if answer.event_count == answer.events.len() as u64 {
+            break answer;
+        }
+    };
+    match format {
+        Format::Json => output::json(&json!({"appended": appended, "what_if": to_json(&answer)})),
+        Format::Table => output::line(&format!("{hunt}: {appended} events appended")),
+    }
+}
+
+/// Replaces the definition of a draft. It has no players, so there is nothing to judge again.
+async fn replace(
+    client: &Client,
+    session: &str,
+    format: Format,
+    hunt: &str,
+    file: &DefinitionFile,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
+    if !is_confirmed && !ask(&format!("Replace the definition of the draft {hunt}?")).await? {
+        return Err(Failure::Refused("not confirmed".to_owned()));
+    }
+    let before = get_hunt(client, hunt).await?.definition;
+    let definition = Some(file.definition.clone());
+    let kind = Kind::DefinitionReplaced(proto::DefinitionReplaced { definition });
+    let events = vec![event::of_kind(hunt, "", kind)];
+    append_one(client, format, session, events, Vec::new()).await?;
+    if get_hunt(client, hunt).await?.definition == before {
+        output::print_message("nothing changed: the draft had this definition");
+    }
+    Ok(())
+}
+
+#[expect(clippy::print_stderr, reason = "a prompt is no part of the output")]
+async fn ask(question: &str) -> Result<bool, Failure> {
+    eprint!("{question} [y/N] ");
+    let read = tokio::task::spawn_blocking(|| {
+        let mut line = String::new();
+        std::io::stderr()
+            .flush()
+            .and_then(|()| std::io::stdin().read_line(&mut line))
+            .map(|_| line)
+    });
+    let line = read
+        .await
+        .unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
+    let line = line.map_err(Failure::io("reading the answer"))?;
+    Ok(matches!(
+        line.trim().to_ascii_lowercase().as_str(),
+        "y" | "yes"
+    ))
+}
+
+fn with_reason(mut event: proto::Event, why: &str) -> proto::Event {
+    if let Some(
+        Kind::ClueCredited(proto::ClueCredited { reason, .. })
+        | Kind::ClueRevoked(proto::ClueRevoked { reason, .. })
+        | Kind::PointsAdjusted(proto::PointsAdjusted { reason, .. })
+        | Kind::ProgressCorrected(proto::ProgressCorrected { reason, .. })
+        | Kind::TreasureCorrected(proto::TreasureCorrected { reason, .. })
+        | Kind::HuntRescheduled(proto::HuntRescheduled { reason, .. }),
+    ) = &mut event.kind
+    {
+        why.clone_into(reason);
+    }
+    event
+}

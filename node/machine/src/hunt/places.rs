@@ -1,0 +1,254 @@
+//! The limited places of a hunt: among its players, and among the winners of a treasure.
+//!
+//! A hidden player holds no place of a treasure. In hunts created from feature level 8 on, neither
+//! does a disqualified one, and both leave their place among `max_players`. Such a player's claims
+//! are remembered, and hold again on the player's return if the treasure still has a free place.
+
+use std::sync::Arc;
+
+use huntlog_planted::machine as planted;
+use imbl::Vector;
+
+use super::player::Deduction;
+use super::{Freeze, Gains, Hunt, LogOrder, Player, PlayerStatus, Rules, registered};
+use crate::effect::{Effect, put_effect};
+use crate::{Claim, Limits, RejectReason};
+
+/// The last rank that effects have given out. Unlike the statistics, these never go down, so no
+/// rank is given twice.
+#[derive(Debug, Clone)]
+pub(crate) struct Ranks {
+    pub(crate) clues: Vector<u32>,
+    pub(crate) treasures: Vector<u32>,
+    pub(crate) finishers: u32,
+}
+
+impl Ranks {
+    pub(crate) fn new(rules: &Rules) -> Self {
+        Self {
+            clues: rules.definition.clues.iter().map(|_| 0).collect(),
+            treasures: rules.definition.treasures.iter().map(|_| 0).collect(),
+            finishers: 0,
+        }
+    }
+}
+
+pub(super) fn next_rank(last: &mut u32) -> u32 {
+    *last = last.saturating_add(1);
+    *last
+}
+
+impl Hunt {
+    pub(super) fn register(
+        &mut self,
+        id: &str,
+        display_name: &str,
+        hidden: bool,
+        early_by_ms: u64,
+        limits: &Limits,
+    ) -> Result<(), RejectReason> {
+        if id.is_empty() {
+            return Err(RejectReason::PlayerUnknown);
+        }
+        if let Some(player) = self.players.get(id) {
+            return Err(match player.status {
+                PlayerStatus::Active => RejectReason::PlayerExists,
+                PlayerStatus::Withdrawn => RejectReason::PlayerWithdrawn,
+                PlayerStatus::Disqualified => RejectReason::PlayerDisqualified,
+            });
+        }
+        let needs_place = !hidden || self.ranks.is_none();
+        if self.players.len() >= limits.players_per_hunt_max as usize
+            || (needs_place && self.is_full())
+        {
+            return Err(RejectReason::HuntFull);
+        }
+        let mut player = Player::new(id.into(), display_name, self.players.len() as u64);
+        (player.hidden, player.early_by_ms) = (hidden, early_by_ms);
+        player.gains = self.ranks.is_some().then(Gains::default);
+        self.add_player(player);
+        Ok(())
+    }
+
+    /// Adds a player to the hunt and its counts, and returns whether the id is new.
+    pub(crate) fn add_player(&mut self, player: Player) -> bool {
+        self.hidden_players += u32::from(player.hidden);
+        self.placeless_players += u32::from(!player.holds_places());
+        if player.is_ranked() {
+            self.ranking.insert(player.standing());
+        }
+        let id = Arc::clone(&player.id);
+        self.players.insert(id, Arc::new(player)).is_none()
+    }
+
+    fn is_full(&self) -> bool {
+        let placeless = self.ranks.as_ref().map_or(0, |_| self.placeless_players);
+        let max = self.rules.definition.max_players as usize;
+        max > 0 && self.players.len() - placeless as usize >= max
+    }
+
+    pub(super) fn put_out(&mut self, id: &str, status: PlayerStatus) -> Result<(), RejectReason> {
+        let player = self.players.get(id).ok_or(RejectReason::PlayerUnknown)?;
+        match (player.status, status) {
+            (PlayerStatus::Disqualified, _) => Err(RejectReason::PlayerDisqualified),
+            (PlayerStatus::Withdrawn, PlayerStatus::Withdrawn) => {
+                Err(RejectReason::PlayerWithdrawn)
+            }
+            _ => self.set_status(id, status, player.hidden).map(drop),
+        }
+    }
+
+    pub(super) fn reinstate(&mut self, id: &str) -> Result<Deduction, RejectReason> {
+        let hidden = registered(&mut self.players, id)?.hidden;
+        self.set_status(id, PlayerStatus::Active, hidden)
+    }
+
+    /// Takes a player out of the scoreboard and all statistics, or puts the player back.
+    pub(super) fn set_hidden(&mut self, id: &str, hidden: bool) -> Result<Deduction, RejectReason> {
+        // The frozen copy is public too. Nobody reappears in it, since that would be news.
+        if let (Freeze::Frozen(frozen), true) = (&mut self.freeze, hidden)
+            && frozen.hunt.players.contains_key(id)
+        {
+            Arc::make_mut(frozen).hunt.set_hidden(id, true)?;
+        }
+        let player = registered(&mut self.players, id)?;
+        if player.hidden == hidden {
+            return Ok(Deduction::default());
+        }
+        let status = player.status;
+        let lost = self.set_status(id, status, hidden)?;
+
+        let (player, sign) = (&self.players[id], if hidden { -1 } else { 1 });
+        for &(clue, attempts) in &player.attempts {
+            let count = &mut self.clues[clue].0;
+            *count = count.saturating_add_signed(i64::from(sign) * i64::from(attempts));
+        }
+        for &clue in &player.solved {
+            let count = &mut self.clues[clue].1;
+            *count = count.saturating_add_signed(sign.into());
+        }
+        if player.has_finished(&self.rules) {
+            self.finishers = self.finishers.saturating_add_signed(sign);
+        }
+        self.hidden_players = self.hidden_players.saturating_add_signed(-sign);
+        Ok(lost)
+    }
+
+    /// Changes a player's status and visibility, and with them the places that the player holds.
+    /// Returns the points of the treasures that a returning player has lost.
+    fn set_status(
+        &mut self,
+        id: &str,
+        status: PlayerStatus,
+        hidden: bool,
+    ) -> Result<Deduction, RejectReason> {
+        let is_full = self.ranks.is_some() && self.is_full();
+        let (player, rules) = (registered(&mut self.players, id)?, &self.rules);
+        let held = player.holds_places();
+        if is_full && !held && !hidden && status != PlayerStatus::Disqualified {
+            return Err(RejectReason::HuntFull);
+        }
+        Ok(player.rerank(&mut self.ranking, |player| {
+            (player.status, player.hidden) = (status, hidden);
+            if player.holds_places() == held {
+                return Deduction::default();
+            }
+            self.placeless_players = self.placeless_players + u32::from(held) - u32::from(!held);
+            let mut lost = 0;
+            for treasure in std::mem::take(&mut player.treasures) {
+                let definition = &rules.definition.treasures[treasure];
+                let winners = &mut self.winners[treasure];
+                if held {
+                    remove_winner(winners, id);
+                } else if winners.len() < definition.limit as usize {
+                    winners.push_back(Arc::clone(&player.id));
+                } else {
+                    lost += u64::from(definition.points);
+                    player.set_claim(treasure, None, rules);
+                    continue;
+                }
+                player.treasures.push(treasure);
+            }
+            player.deduct(lost, rules)
+        }))
+    }
+
+    /// Gives a player a treasure that the player does not have, with `place` winners before.
+    pub(super) fn win(
+        &mut self,
+        id: &str,
+        index: usize,
+        place: usize,
+        claim: LogOrder,
+        effects: &mut Vec<u8>,
+    ) -> Result<(), RejectReason> {
+        let player = self.players.get(id).ok_or(RejectReason::PlayerUnknown)?;
+        let definition = &self.rules.definition.treasures[index];
+        let mut rank = 0;
+        if player.holds_places() {
+            let winners = &mut self.winners[index];
+            let mut limit = definition.limit;
+            planted::claim_counted_twice(&mut limit);
+            if winners.len() >= limit as usize {
+                return Err(RejectReason::TreasureExhausted);
+            }
+            winners.insert(place.min(winners.len()), Arc::clone(&player.id));
+            rank = match &mut self.ranks {
+                Some(ranks) => next_rank(&mut ranks.treasures[index]),
+                None => u32::try_from(winners.len()).expect("at most the limit"),
+            };
+        }
+        registered(&mut self.players, id)?.rerank(&mut self.ranking, |player| {
+            player.treasures.push(index);
+            player.set_claim(index, Some(claim), &self.rules);
+            player.add_points(definition.points, &self.rules);
+        });
+        let won = Effect::TreasureWon {
+            treasure: &definition.id,
+            rank,
+            points: definition.points,
+        };
+        put_effect(effects, &won);
+        Ok(())
+    }
+
+    /// Gives a treasure, moves its claim, or takes it away. Returns the points taken.
+    pub(super) fn correct_treasure(
+        &mut self,
+        id: &str,
+        treasure: &str,
+        claim: Option<Claim>,
+        effects: &mut Vec<u8>,
+    ) -> Result<Deduction, RejectReason> {
+        let (player, rules) = (registered(&mut self.players, id)?, &self.rules);
+        let index = rules.treasure(treasure);
+        let index = index.ok_or(RejectReason::TreasureUnknown)?;
+        let claim = claim.map(|it| {
+            let order = LogOrder::new(it.offset, it.rejected_position);
+            (it.place as usize, order)
+        });
+        if !player.treasures.contains(&index) {
+            if let Some((place, order)) = claim {
+                self.win(id, index, place, order, effects)?;
+            }
+            return Ok(Deduction::default());
+        }
+        let winners = &mut self.winners[index];
+        if let (Some(winner), Some((place, _))) = (remove_winner(winners, id), claim) {
+            winners.insert(place.min(winners.len()), winner);
+        }
+        Ok(player.rerank(&mut self.ranking, |player| {
+            player.set_claim(index, claim.map(|(_, order)| order), rules);
+            if claim.is_some() {
+                return Deduction::default();
+            }
+            player.treasures.retain(|it| *it != index);
+            player.deduct(rules.definition.treasures[index].points, rules)
+        }))
+    }
+}
+
+fn remove_winner(winners: &mut Vector<Arc<str>>, id: &str) -> Option<Arc<str>> {
+    let place = winners.iter().position(|winner| **winner == *id)?;
+    Some(winners.remove(place))
+}

@@ -1,0 +1,288 @@
+//! The settings of clues that amendments make hold from the start.
+//!
+//! An amendment fixes single settings, and each answer is one. A change by hand before the
+//! amendment no longer touches those settings. All other changes by hand count from their own time,
+//! so an answer that was replaced was still right until then.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use super::{Archive, Change, Past, PastError, Point, Visitor};
+use crate::{
+    Clue, DecodeError, DefinitionFault, Hunt, HuntDefinition, KindRef, Ruling, RulingKind,
+};
+
+/// Something about a clue that rulings can change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Setting {
+    /// Whether the answer with this hash is right.
+    Answer([u8; 32]),
+    /// The points for a solve.
+    Points,
+    /// The most attempts.
+    Attempts,
+}
+
+/// A hash that no answer has. It keeps a clue valid while none of its answers is right.
+const NO_ANSWER: [u8; 32] = [0; 32];
+
+/// The value of a setting, with 1 for a right answer and 0 for a wrong one.
+#[derive(Debug, Clone, Copy)]
+struct Fixed {
+    value: u32,
+    /// The offset from which changes by hand apply again.
+    until_offset: u64,
+}
+
+/// Fixed settings, by clue.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Settings(BTreeMap<String, BTreeMap<Setting, Fixed>>);
+
+/// Returns the settings of `clue`, without its wrong answers.
+fn values(clue: &Clue) -> BTreeMap<Setting, u32> {
+    let answers = clue.answer_hashes.iter();
+    let numbers = [
+        (Setting::Points, clue.points),
+        (Setting::Attempts, clue.max_attempts),
+    ];
+    (answers
+        .map(|hash| (Setting::Answer(*hash), 1))
+        .chain(numbers))
+    .collect()
+}
+
+/// Returns the settings that a ruling gives a value.
+fn values_of_ruling(kind: &RulingKind) -> Vec<(Setting, u32)> {
+    match kind {
+        RulingKind::AnswersChanged { add, remove } => {
+            let removed = remove.iter().map(|hash| (Setting::Answer(*hash), 0));
+            let added = add.iter().map(|hash| (Setting::Answer(*hash), 1));
+            removed.chain(added).collect()
+        }
+        &RulingKind::ClueChanged {
+            points,
+            max_attempts,
+        } => {
+            let points = points.map(|value| (Setting::Points, value));
+            let attempts = max_attempts.map(|value| (Setting::Attempts, value));
+            points.into_iter().chain(attempts).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the rulings that give settings these values.
+fn rulings_of(values: impl Iterator<Item = (Setting, u32)>) -> [Option<RulingKind>; 2] {
+    let (mut add, mut remove, mut points, mut max_attempts) = (Vec::new(), Vec::new(), None, None);
+    for (setting, value) in values {
+        match setting {
+            Setting::Answer(hash) if value == 1 => add.push(hash),
+            Setting::Answer(hash) => remove.push(hash),
+            Setting::Points => points = Some(value),
+            Setting::Attempts => max_attempts = Some(value),
+        }
+    }
+    [
+        (add.len() + remove.len() > 0).then_some(RulingKind::AnswersChanged { add, remove }),
+        (points.or(max_attempts)).map(|_| RulingKind::ClueChanged {
+            points,
+            max_attempts,
+        }),
+    ]
+}
+
+impl Settings {
+    /// Returns the settings in which `definition` differs from `real`, and those that are `named`.
+    pub(super) fn changed(
+        real: &Hunt,
+        definition: &HuntDefinition,
+        named: &BTreeSet<(String, Setting)>,
+    ) -> Self {
+        let mut changed = Self::default();
+        for clue in &definition.clues {
+            let Some(index) = real.rules.clue(&clue.id) else {
+                continue;
+            };
+            let (old, new) = (values(&real.rules.definition.clues[index]), values(clue));
+            let differing = old.keys().chain(new.keys());
+            let differing = differing.filter(|it| old.get(it) != new.get(it));
+            let named = named.range((clue.id.clone(), Setting::Answer(NO_ANSWER))..);
+            let named = named.take_while(|it| it.0 == clue.id).map(|it| &it.1);
+            for setting in differing.chain(named) {
+                let value = new.get(setting).copied().unwrap_or(0);
+                changed.fix(&clue.id, *setting, value, u64::MAX);
+            }
+        }
+        changed
+    }
+
+    fn fix(&mut self, clue: &str, setting: Setting, value: u32, until_offset: u64) {
+        let fixed = Fixed {
+            value,
+            until_offset,
+        };
+        let of_clue = self.0.entry(clue.to_owned()).or_default();
+        of_clue.insert(setting, fixed);
+    }
+
+    fn of_clue(&self, clue: &str) -> impl Iterator<Item = (Setting, u32)> {
+        let fixed = self.0.get(clue).into_iter().flatten();
+        fixed.map(|(setting, fixed)| (*setting, fixed.value))
+    }
+
+    pub(super) fn has_clue(&self, clue: &str) -> bool {
+        self.0.contains_key(clue)
+    }
+
+    pub(super) fn value(&self, clue: &str, setting: Setting) -> Option<u32> {
+        Some(self.0.get(clue)?.get(&setting)?.value)
+    }
+
+    /// Returns these settings, overridden by `later` ones.
+    pub(super) fn then(&self, later: &Self) -> Self {
+        let mut both = self.clone();
+        for (clue, fixed) in &later.0 {
+            both.0.entry(clue.clone()).or_default().extend(fixed);
+        }
+        both
+    }
+
+    /// Gives `clue` its first settings: the fixed ones, and otherwise those it was `created` with.
+    pub(super) fn initialise(&self, clue: &mut Clue, created: &Clue) {
+        let mut all = values(created);
+        all.extend(self.of_clue(&created.id));
+        (clue.points, clue.max_attempts) = (all[&Setting::Points], all[&Setting::Attempts]);
+        let right = all.into_iter().filter_map(|it| match it {
+            (Setting::Answer(hash), 1) => Some(hash),
+            _ => None,
+        });
+        clue.answer_hashes = right.collect();
+        if clue.answer_hashes.is_empty() {
+            clue.answer_hashes.push(NO_ANSWER);
+        }
+    }
+
+    /// Returns a change by hand at `offset` without the settings that are fixed then; `None` if
+    /// nothing is left of it.
+    pub(super) fn unfixed(&self, ruling: &Ruling, offset: u64) -> Option<RulingKind> {
+        let fixed = self.0.get(&ruling.clue);
+        let is_open = |(setting, _): &(Setting, u32)| {
+            let fixed = fixed.and_then(|it| it.get(setting));
+            fixed.is_none_or(|it| it.until_offset <= offset)
+        };
+        let open = values_of_ruling(&ruling.kind).into_iter().filter(is_open);
+        let mut kind = rulings_of(open).into_iter().flatten().next()?;
+        if let (RulingKind::AnswersChanged { add, .. }, Some(_)) = (&mut kind, fixed) {
+            add.push(NO_ANSWER);
+        }
+        Some(kind)
+    }
+
+    /// Returns the rulings that fix the settings of `clue`. Those that it has already are left out,
+    /// unless `all` are wanted.
+    pub(super) fn rulings(&self, clue: &Clue, all: bool) -> [Option<RulingKind>; 2] {
+        let present = values(clue);
+        let is_due = |(setting, value): &(Setting, u32)| {
+            all || present.get(setting).copied().unwrap_or(0) != *value
+        };
+        rulings_of(self.of_clue(&clue.id).filter(is_due))
+    }
+}
+
+impl<A: Archive> Past<A> {
+    /// Returns the settings that the amendments of `real` have fixed up to `point`. Fails if
+    /// `changed` makes an answer wrong that has never been right, which is likely a typing error.
+    pub(super) fn amended_settings(
+        &mut self,
+        point: Point,
+        real: &Hunt,
+        changed: &Settings,
+    ) -> Result<Settings, PastError<A::Error>> {
+        let mut survey = Survey {
+            point,
+            amended: Settings::default(),
+            unseen: changed.clone(),
+            state_bytes: 0,
+        };
+        let is_wrong = |setting: &Setting, fixed: &mut Fixed| {
+            matches!(setting, Setting::Answer(_)) && fixed.value == 0
+        };
+        (survey.unseen.0.values_mut()).for_each(|fixed| fixed.retain(is_wrong));
+        survey.see_definition(&real.rules.definition);
+        if !real.amended.is_empty() || survey.first_unseen().is_some() {
+            // The bound is on the hunt's changes, not on how often they are read.
+            let before = self.changes;
+            let _ = self.walk((0, point.last_index()), false, &mut survey)?;
+            self.changes = before;
+        }
+        match survey.first_unseen() {
+            None => Ok(survey.amended),
+            Some(clue) => Err(PastError::Definition(vec![DefinitionFault {
+                path: "remove_answers".to_owned(),
+                message: format!("one has never been a right answer of `{clue}`"),
+            }])),
+        }
+    }
+}
+
+/// A pass over a hunt's changes of clues.
+struct Survey {
+    point: Point,
+    amended: Settings,
+    /// The answers that the hunt has not had so far.
+    unseen: Settings,
+    state_bytes: u64,
+}
+
+impl Survey {
+    fn see(&mut self, clue: &str, setting: Setting) {
+        if let Some(unseen) = self.unseen.0.get_mut(clue) {
+            unseen.remove(&setting);
+        }
+    }
+
+    fn see_definition(&mut self, definition: &HuntDefinition) {
+        for clue in &definition.clues {
+            for hash in &clue.answer_hashes {
+                self.see(&clue.id, Setting::Answer(*hash));
+            }
+        }
+    }
+
+    fn first_unseen(&self) -> Option<&str> {
+        let mut clues = self.unseen.0.iter();
+        Some(clues.find(|(_, unseen)| !unseen.is_empty())?.0)
+    }
+}
+
+impl<A: Archive> Visitor<A> for Survey {
+    fn visit(&mut self, _: &Past<A>, change: &Change<'_>) -> Result<ControlFlow<()>, DecodeError> {
+        if self.point.is_before(change.offset) {
+            return Ok(ControlFlow::Break(()));
+        }
+        match change.event.kind {
+            _ if change.rejected.is_some() => {}
+            KindRef::HuntCreated(definition) => self.see_definition(&definition.decode()?),
+            KindRef::Ruling(ruling) => {
+                let ruling = ruling.decode()?;
+                if let RulingKind::DefinitionReplaced(definition) = &ruling.kind {
+                    self.see_definition(definition);
+                    self.amended = Settings::default();
+                }
+                for (setting, value) in values_of_ruling(&ruling.kind) {
+                    self.see(&ruling.clue, setting);
+                    if ruling.of_amendment {
+                        (self.amended).fix(&ruling.clue, setting, value, change.offset);
+                        self.state_bytes += size_of::<(Setting, Fixed)>() as u64;
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn state_bytes(&self) -> u64 {
+        self.state_bytes
+    }
+}

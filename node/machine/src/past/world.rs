@@ -1,0 +1,172 @@
+//! The recorded events of a hunt, judged under one definition.
+
+use std::collections::BTreeMap;
+
+use super::amendment::credit;
+use super::fold::Folded;
+use super::settings::Settings;
+use super::{Change, Verdict};
+use crate::hunt::{Position, Solve};
+use crate::{
+    DecodeError, Effect, EventRef, EventType, Hunt, HuntDefinition, HuntState, KindRef, LastSolve,
+    Limits, RejectReason, Ruling, RulingKind,
+};
+
+/// The hunt under one definition.
+pub(super) struct World<'d> {
+    definition: &'d HuntDefinition,
+    /// The settings that hold from the start. Others change when a ruling says so.
+    fixed: Settings,
+    pub(super) folded: Folded,
+    /// The log's time of the last entry.
+    time_ms: u64,
+}
+
+impl<'d> World<'d> {
+    pub(super) fn new(definition: &'d HuntDefinition, fixed: Settings) -> Self {
+        Self {
+            definition,
+            fixed,
+            folded: Folded::default(),
+            time_ms: 0,
+        }
+    }
+
+    /// Returns the world's definition, with the first settings of the clues that were `created`.
+    fn first_definition(&self, created: &HuntDefinition) -> HuntDefinition {
+        let created: BTreeMap<_, _> = created.clues.iter().map(|clue| (&clue.id, clue)).collect();
+        let mut definition = self.definition.clone();
+        for clue in &mut definition.clues {
+            if let Some(created) = created.get(&clue.id) {
+                self.fixed.initialise(clue, created);
+            }
+        }
+        definition
+    }
+
+    /// Applies the events that are due before an entry. They happen at their due time, unless the
+    /// `real` hunt's clock had the same schedule: then they happen with the entry, as they did.
+    pub(super) fn run_clock(
+        &mut self,
+        at: Position,
+        real: Option<&[(u64, EventType)]>,
+        limits: &Limits,
+    ) {
+        while let Some(due @ (due_ms, kind)) = self.folded.hunt.as_ref().and_then(Hunt::due)
+            && due_ms <= at.time_ms
+        {
+            let is_recorded = real.is_some_and(|real| real.contains(&due));
+            let time_ms = if is_recorded {
+                at.time_ms
+            } else {
+                due_ms.max(self.time_ms)
+            };
+            let event = EventRef::of_clock("", kind).expect("the clock has this kind");
+            let applied = self
+                .folded
+                .apply(&event, Position { time_ms, ..at }, limits);
+            applied.expect("the clock makes only legal transitions");
+        }
+        self.time_ms = at.time_ms;
+    }
+
+    /// Returns the verdict on a client's event; `None` if the event is left out.
+    pub(super) fn judge(
+        &mut self,
+        change: &Change<'_>,
+        at: Position,
+        limits: &Limits,
+    ) -> Result<Option<Verdict>, DecodeError> {
+        let (event, is_accepted) = (&change.event, change.rejected.is_none());
+        if let (KindRef::HuntCreated(created), true) = (event.kind, is_accepted) {
+            let definition = self.first_definition(&created.decode()?);
+            (self.folded, self.time_ms) =
+                (Folded::created(event.hunt, definition, at)?, at.time_ms);
+            return Ok(None);
+        }
+        if let KindRef::Ruling(encoded) = event.kind {
+            let ruling = encoded.decode()?;
+            if ruling.of_amendment || changes_definition(&ruling.kind) {
+                if is_accepted && let Some(kind) = self.own_form(&ruling, at) {
+                    let _ = self
+                        .folded
+                        .rule("", &Ruling { kind, ..ruling }, None, at, limits);
+                }
+                return Ok(None);
+            }
+        }
+        let applied = self.folded.apply(event, at, limits);
+        Ok(Some(match applied.map(|mut effects| effects.next()) {
+            Err(rejection) => Verdict::Rejected(rejection.reason),
+            Ok(_) if event.kind.event_type() != EventType::ClueAttempted => Verdict::Accepted,
+            Ok(Some(Effect::ClueSolved { .. })) => Verdict::Solved,
+            Ok(_) => Verdict::Wrong,
+        }))
+    }
+
+    /// Returns the change of the definition that `ruling` is in this world, if it is any.
+    fn own_form(&mut self, ruling: &Ruling, at: Position) -> Option<RulingKind> {
+        match &ruling.kind {
+            RulingKind::DefinitionReplaced(created) => {
+                // This world's clock may have started what was still a draft in the record.
+                self.folded.hunt.as_mut()?.state = HuntState::Draft;
+                let definition = Box::new(self.first_definition(created));
+                Some(RulingKind::DefinitionReplaced(definition))
+            }
+            _ if ruling.of_amendment => None,
+            // A new end has no settings: the world has had its end from the start.
+            _ => self.fixed.unfixed(ruling, at.offset),
+        }
+    }
+
+    /// Counts a right answer as a solve although the clue's limits have rejected it, if the player
+    /// `has_solved` the clue by it. Returns whether it has done so.
+    pub(super) fn keep_solve(
+        &mut self,
+        event: &EventRef<'_>,
+        verdict: &mut Option<Verdict>,
+        at: Position,
+        limits: &Limits,
+        has_solved: impl FnOnce(&str) -> bool,
+    ) -> bool {
+        let (
+            Some(Verdict::Rejected(RejectReason::AttemptsExhausted | RejectReason::LockedOut)),
+            KindRef::ClueAttempted {
+                clue,
+                answer,
+                normalised,
+            },
+        ) = (*verdict, event.kind)
+        else {
+            return false;
+        };
+        let rules = &self.folded.hunt().rules;
+        let index = rules.clue(clue).expect("its limits have applied");
+        if !has_solved(clue) || !rules.is_right(index, answer, normalised) {
+            return false;
+        }
+        let solve = Solve {
+            at: LastSolve {
+                offset: at.offset,
+                time_ms: at.time_ms,
+                occurred_at: event.occurred_at,
+            },
+            rejected_position: at.rejected_position,
+            points: rules.definition.clues[index].points,
+        };
+        let ruling = Ruling::new(clue, credit(&solve));
+        let credited = (self.folded).rule(event.player, &ruling, event.occurred_at, at, limits);
+        *verdict = Some(Verdict::Solved);
+        credited.is_ok()
+    }
+}
+
+fn changes_definition(kind: &RulingKind) -> bool {
+    matches!(
+        kind,
+        RulingKind::AnswersChanged { .. }
+            | RulingKind::ClueChanged { .. }
+            | RulingKind::HuntRescheduled { .. }
+            | RulingKind::DefinitionReplaced(_)
+    )
+}

@@ -1,0 +1,8 @@
+//! The checks of requests and hunt definitions that need no cluster. A node and
+//! `huntctl hunt check` share them, so both come to the same verdict.
+
+pub mod definition;
+pub mod faults;
+pub mod limits;
+pub mod settle;
+pub mod time;

@@ -1,0 +1,32 @@
+//! The bounds of events, definitions and the faults reported in them.
+
+const KIB: usize = 1 << 10;
+const MIB: usize = 1 << 20;
+
+/// Maximum size of one event.
+pub const EVENT_BYTES_MAX: usize = MIB;
+/// Maximum size of a short text: a title, a player's display name, the reason for
+/// cancelling a hunt or disqualifying a player.
+pub const TEXT_BYTES_MAX: usize = KIB;
+/// Maximum size of an answer to a clue as it is typed, by a player or in a definition.
+pub const TYPED_ANSWER_BYTES_MAX: usize = 4 * KIB;
+/// Maximum size of the salt of a clue's answers, which is hashed with every attempt.
+pub const ANSWER_SALT_BYTES_MAX: usize = 64;
+/// Maximum size of a hunt's definition in a response. It can be larger than the one that
+/// was sent, because the hash of a short answer is many times as long as the answer.
+pub const DEFINITION_BYTES_MAX: usize = MIB + MIB / 2;
+/// Maximum size of an id: of a session, hunt, player, clue, treasure, hint, or custom type.
+pub const ID_BYTES_MAX: usize = huntlog_ids::ID_BYTES_MAX;
+/// Maximum size of one batch in the log's own encoding. The encoded batch is usually smaller
+/// than the request, but can be larger: short answers in a definition become hashes, and an
+/// attempt is logged both as typed and normalised. So the size is checked again after encoding.
+pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX + REQUEST_OVERHEAD_BYTES_MAX;
+/// Maximum size of all events of one batch together.
+pub const BATCH_BYTES_MAX: usize = 4 * MIB;
+/// Maximum size of a request without its events: the expected revisions (an id, a number
+/// and their framing each), the session, and room for future fields.
+pub const REQUEST_OVERHEAD_BYTES_MAX: usize = MIB;
+/// Maximum number of faults reported per request. Further ones are dropped.
+pub const FAULTS_MAX: usize = 256;
+/// Maximum size of the path or the text of one fault, which can quote the request.
+pub const FAULT_TEXT_BYTES_MAX: usize = 256;

@@ -1,0 +1,114 @@
+//! The form in which a log stores new ids and definitions, from feature level 3 on.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use huntlog_machine::{AnswerRule, HuntDefinition, composed};
+use huntlog_proto::v1;
+
+use crate::definition::{answered_bytes, definition_from_proto};
+use crate::faults::{Faults, InvalidRequest};
+use crate::limits;
+
+/// Checks a definition as a node does when a hunt is created. The paths of faults begin with
+/// `definition`.
+///
+/// # Errors
+/// Returns every fault, with the path of its field.
+pub fn check_definition(mut definition: v1::HuntDefinition) -> Result<(), InvalidRequest> {
+    let (mut faults, path) = (Faults::default(), "definition");
+    settle_definition(&mut definition, path, &mut faults);
+    let definition = definition_from_proto("", definition, format_args!("{path}"), &mut faults);
+    check_hashed_size(&definition, path, &mut faults);
+    faults.finish(())
+}
+
+/// Checks the size of a definition now that its answers are hashed.
+pub fn check_hashed_size(
+    definition: &HuntDefinition,
+    path: impl fmt::Display,
+    faults: &mut Faults,
+) {
+    let (bytes, max) = (answered_bytes(definition), limits::DEFINITION_BYTES_MAX);
+    if bytes > max {
+        let message =
+            format!("once its answers are hashed it has {bytes} bytes, at most {max} are possible");
+        faults.add(path, message);
+    }
+}
+
+/// If a definition names no answer rule, any hashes in it were computed with the first rule. So it
+/// gets case folding only if there are no hashes.
+pub fn gets_case_folding(definition: &v1::HuntDefinition) -> bool {
+    let hashed = |clue: &v1::Clue| !clue.answer_hashes.is_empty();
+    definition.answer_rule == 0 && !definition.clues.iter().any(hashed)
+}
+
+/// Checks the ids and texts of a definition, composes its ids, and chooses its rule for answers.
+pub fn settle_definition(definition: &mut v1::HuntDefinition, path: &str, faults: &mut Faults) {
+    check_texts(definition, path, faults);
+    let mut new = |id: &mut String, path: fmt::Arguments<'_>| {
+        settle_id(id, |_| false);
+        faults.new_id(id, path);
+    };
+    for (position, clue) in definition.clues.iter_mut().enumerate() {
+        new(&mut clue.id, format_args!("{path}.clues[{position}].id"));
+        for (hint, one) in clue.hints.iter_mut().enumerate() {
+            new(
+                &mut one.id,
+                format_args!("{path}.clues[{position}].hints[{hint}].id"),
+            );
+        }
+    }
+    for (position, treasure) in definition.treasures.iter_mut().enumerate() {
+        new(
+            &mut treasure.id,
+            format_args!("{path}.treasures[{position}].id"),
+        );
+    }
+    let clues = definition.clues.iter_mut().flat_map(|clue| {
+        let counted = clue.requires_count.as_mut().map(|it| &mut it.of);
+        counted.into_iter().chain([&mut clue.requires])
+    });
+    let treasures = definition.treasures.iter_mut();
+    let required = clues.chain(treasures.map(|treasure| &mut treasure.requires));
+    for id in required.flatten() {
+        settle_id(id, |_| false);
+    }
+    if gets_case_folding(definition) {
+        definition.answer_rule = AnswerRule::CaseFolding.number();
+    }
+}
+
+fn check_texts(definition: &v1::HuntDefinition, path: &str, faults: &mut Faults) {
+    let (text, answer) = (limits::TEXT_BYTES_MAX, limits::TYPED_ANSWER_BYTES_MAX);
+    faults.bytes(definition.title.len(), text, format_args!("{path}.title"));
+    for (position, treasure) in definition.treasures.iter().enumerate() {
+        let path = format_args!("{path}.treasures[{position}].title");
+        faults.bytes(treasure.title.len(), text, path);
+    }
+    for (position, clue) in definition.clues.iter().enumerate() {
+        let path = format!("{path}.clues[{position}]");
+        faults.bytes(clue.title.len(), text, format_args!("{path}.title"));
+        faults.bytes(
+            clue.answer_salt.len(),
+            limits::ANSWER_SALT_BYTES_MAX,
+            format_args!("{path}.answer_salt"),
+        );
+        for (position, typed) in clue.answers.iter().enumerate() {
+            let path = format_args!("{path}.answers[{position}]");
+            faults.bytes(typed.len(), answer, path);
+        }
+    }
+}
+
+/// Replaces an id by its composed form (NFC), unless the id exists as given or the composed
+/// form is too long.
+pub fn settle_id(id: &mut String, is_known: impl Fn(&str) -> bool) {
+    if let Cow::Owned(composed) = composed(id)
+        && composed.len() <= limits::ID_BYTES_MAX
+        && !is_known(id)
+    {
+        *id = composed;
+    }
+}

@@ -235,6 +235,7 @@ async fn the_operators_commands_work() {
         "members",
         "partitions",
         "groups",
+        "hunts",
         "past",
         "repair",
         "exit-statuses",

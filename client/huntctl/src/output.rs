@@ -123,16 +123,24 @@ pub(crate) fn counted(number: impl std::fmt::Display, noun: &str) -> String {
     }
 }
 
-/// Returns the printable form of `text`, cut to `width` columns with an ellipsis if it is wider.
+/// Returns the printable form of `text`, within `width` columns. Long names often differ only in
+/// their ends, so an ellipsis replaces the middle.
 pub(crate) fn fitted(text: &str, width: usize) -> String {
-    let mut text = printable(text);
+    let text = printable(text);
     if text.width() <= width {
         return text;
     }
-    while text.width() >= width {
-        text.pop();
-    }
-    text + "…"
+    let starts = || text.char_indices().map(|(start, _)| start);
+    let tails = starts().rev().map(|start| &text[start..]);
+    let tail = tails
+        .take_while(|it| it.width() <= width / 3)
+        .last()
+        .unwrap_or_default();
+    let heads = starts().map(|end| &text[..end]);
+    let head = heads
+        .take_while(|it| it.width() + tail.width() < width)
+        .last();
+    format!("{}…{tail}", head.unwrap_or_default())
 }
 
 /// Formats a boolean for a column.
@@ -191,6 +199,12 @@ pub(crate) fn is_deceptive(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_name_keeps_both_ends() {
+        assert_eq!(fitted("The Puzzle Society No 17", 12), "The Puz…o 17");
+        assert_eq!(fitted("宝宝宝宝宝宝宝1", 9), "宝宝…宝1");
+    }
 
     #[test]
     fn what_deceives_is_spelt_out_and_all_else_stays() {

@@ -90,7 +90,7 @@ pub(crate) enum HuntCommand {
         #[arg(long)]
         file: PathBuf,
     },
-    /// Check a definition without a cluster, and list all its faults.
+    /// Check a definition without a cluster, and list its faults.
     Check {
         /// The definition, in TOML or JSON; - is standard input.
         file: PathBuf,

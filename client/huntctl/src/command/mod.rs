@@ -25,7 +25,7 @@ use crate::output::{self, Format};
 use crate::time::format_time;
 
 /// Appends a batch under `session` and prints the outcomes.
-pub(crate) async fn append_one(
+async fn append_one(
     client: &Client,
     format: Format,
     session: &str,

@@ -42,7 +42,7 @@ pub(super) fn table_of_players(
     for row in &mut rows {
         for cell in &mut row[1..2 + usize::from(has_names)] {
             let fitted = output::fitted(cell, NAME_WIDTH);
-            is_cut |= fitted.ends_with('…') && fitted != *cell;
+            is_cut |= fitted.contains('…') && fitted != *cell;
             *cell = fitted;
         }
         if !has_names {

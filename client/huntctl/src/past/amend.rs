@@ -10,7 +10,7 @@ use serde_json::json;
 use super::args::AmendArguments;
 use super::what_if::{get_hunt, note_cuts, print, request_of, to_json};
 use crate::command::hunt::submit_definition;
-use crate::command::{append_one, check_none_rejected, count_rejected, open};
+use crate::command::{check_none_rejected, count_rejected, open};
 use crate::document::DefinitionFile;
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -58,12 +58,13 @@ pub(crate) async fn amend(
     let (mut appended, mut conflicts) = (0, 0);
     let answer = loop {
         let answer = client.what_if(request.clone()).await?;
-        // A change that alters the outcomes of play has been paid for by an earlier amendment.
+        // A change that alters play and no place has been paid for by an earlier amendment.
         let alters_play = answer.matrix.iter().any(|it| {
             let is_play = matches!(it.r#type(), ClueAttempted | TreasureClaimed | HintTaken);
             is_play && it.before != it.after
         });
-        let is_futile = answer.event_count == 0 && appended == 0 && !alters_play;
+        let is_futile =
+            answer.event_count == 0 && appended == 0 && (!alters_play || answer.rank_count > 0);
         if may_be_impossible && is_futile && !answer.caveats.is_empty() {
             let caveats = answer.caveats.join("\n");
             return Err(Failure::Refused(format!(
@@ -151,11 +152,20 @@ async fn replace(
     let definition = Some(file.definition.clone());
     let kind = Kind::DefinitionReplaced(proto::DefinitionReplaced { definition });
     let events = vec![event::of_kind(hunt, "", kind)];
-    append_one(client, format, session, events, Vec::new()).await?;
+    let producer = open(client, session, hunt).await?;
+    check_none_rejected(
+        count_rejected(&producer.append_batch(events).await?.await?),
+        1,
+    )?;
     if get_hunt(client, hunt).await?.definition == before {
         output::print_message("nothing changed: the draft had this definition");
     }
-    Ok(())
+    match format {
+        Format::Json => {
+            output::json(&json!({"appended": 1, "what_if": to_json(&Default::default())}))
+        }
+        Format::Table => output::line(&format!("{hunt}: the definition is replaced")),
+    }
 }
 
 #[expect(clippy::print_stderr, reason = "a prompt is no part of the output")]

@@ -270,6 +270,12 @@ pub(super) fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
         .events
         .iter()
         .for_each(|event| *kinds.entry(kind_name(event)).or_default() += 1);
+    for event in &answer.events {
+        if let Some(proto::event::Kind::HuntRescheduled(moved)) = &event.kind {
+            let end = format_time_if(moved.ends_at.as_ref()).unwrap_or_default();
+            output::warn(&[format!("this moves the hunt's end to {end}")]);
+        }
+    }
     if let Some(count) = kinds.get("clue_revoked") {
         output::warn(&[format!(
             "this takes {} away",

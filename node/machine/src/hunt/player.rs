@@ -79,6 +79,8 @@ pub(crate) struct Gains {
     pub(crate) claims: Vec<(usize, LogOrder)>,
     /// The last adjustment by hand that has added points.
     pub(crate) raise: Option<LogOrder>,
+    /// The sum of all adjustments by hand. `raise` is a gain only while this is positive.
+    pub(crate) adjusted: i64,
 }
 
 /// The limits of one player's attempts at one clue, where they differ from the clue's.
@@ -288,7 +290,7 @@ impl Player {
         let solve = self.positions.iter().rev().find(|solve| solve.points > 0);
         let claims = gains.claims.iter().map(|(_, claim)| *claim);
         claims
-            .chain(gains.raise)
+            .chain(gains.raise.filter(|_| gains.adjusted > 0))
             .chain(solve.map(Solve::order))
             .max()
     }

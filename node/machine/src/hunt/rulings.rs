@@ -131,14 +131,14 @@ impl Hunt {
             RulingKind::ClueRevoked => deduction = self.revoke(event.player, clue)?,
             RulingKind::PointsAdjusted { delta } => {
                 registered(&mut self.players, event.player)?.rerank(&mut self.ranking, |player| {
-                    if delta <= 0 {
-                        deduction = player.deduct(delta.unsigned_abs(), &self.rules);
-                        return;
+                    match delta {
+                        ..=0 => deduction = player.deduct(delta.unsigned_abs(), &self.rules),
+                        _ => player.add_points(delta, &self.rules),
                     }
-                    player.add_points(delta, &self.rules);
                     // An amendment pays for solves and claims, which have their own positions.
                     if let (Some(gains), false) = (&mut player.gains, ruling.of_amendment) {
-                        gains.raise = Some(at.order());
+                        gains.adjusted = gains.adjusted.saturating_add(delta);
+                        gains.raise = (delta > 0).then(|| at.order()).or(gains.raise);
                     }
                 });
             }
@@ -173,7 +173,10 @@ impl Hunt {
             RulingKind::ProgressCorrected(ref progress) => {
                 self.correct_progress(event.player, clue?, progress)?;
             }
-            RulingKind::TreasureCorrected(claim) => {
+            RulingKind::TreasureCorrected(mut claim) => {
+                if let Some(claim) = &mut claim {
+                    claim.offset = claim.offset.min(at.offset);
+                }
                 deduction = self.correct_treasure(event.player, &ruling.clue, claim, effects)?;
             }
             RulingKind::HuntRescheduled { ends_at } => self.reschedule(ends_at, at)?,

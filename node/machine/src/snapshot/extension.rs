@@ -140,6 +140,7 @@ pub(super) fn put_score(out: &mut Vec<u8>, player: &Player) {
             put_order(out, claim);
         });
         out.put_option(gains.raise, put_order);
+        out.put_zigzag(gains.adjusted);
     }
 }
 
@@ -171,6 +172,7 @@ pub(super) fn read_score(
                 ))
             })?,
             raise: reader.option(what, read_order)?,
+            adjusted: reader.zigzag(what)?,
         });
     }
     Ok(())

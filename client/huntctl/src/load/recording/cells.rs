@@ -31,7 +31,10 @@ fn unix_ns(text: &str) -> Option<i128> {
 pub(super) fn looks_like_time(text: &str) -> bool {
     let digits = text.chars().filter(char::is_ascii_digit).count();
     unix_ns(text).is_some()
-        || (text.starts_with(|c: char| c.is_ascii_digit()) && text.contains(':') && digits >= 6)
+        || (text.starts_with(|c: char| c.is_ascii_digit())
+            && !text.contains([';', '\t', '|'])
+            && text.contains(':')
+            && digits >= 6)
 }
 
 /// Parses a time, in `zone` if it has no offset. Also returns whether that zone has the time twice.
@@ -73,8 +76,9 @@ const WRONG: [&str; 10] = ["n", "no", "false", "0", "0.0", "incorrect", "wrong",
 /// Returns whether a verdict means a right answer. The meaning of F depends on the file: beside T it
 /// is false, and beside Y or N it is a free answer, which solves the puzzle.
 pub(super) fn read_verdict(text: &str, has: impl Fn(&str) -> bool) -> Result<bool, String> {
+    let has_true = has("t") || has("true");
     match &*text.to_lowercase() {
-        "f" if has("t") != (has("y") || has("n")) => Ok(!has("t")),
+        "f" if has_true != (has("y") || has("n")) => Ok(!has_true),
         "f" => Err("\"F\" may be false or a free answer; write Y or N".to_owned()),
         word if RIGHT.contains(&word) || WRONG.contains(&word) => Ok(RIGHT.contains(&word)),
         _ => Err(format!(

@@ -242,7 +242,10 @@ fn sort(rows: &mut [Row], notes: &mut Vec<String>) {
     notes.push(format!(
         "line {line} is earlier than the one before, so the guesses are sorted by time"
     ));
-    if rows.is_sorted_by_key(|row| -time(row)) {
+    let steps = rows
+        .array_windows()
+        .map(|[a, b]| (time(b) - time(a)).signum());
+    if steps.sum::<i128>() < 0 {
         rows.reverse();
     }
     rows.sort_by_key(time);

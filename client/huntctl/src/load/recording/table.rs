@@ -100,6 +100,13 @@ impl Rows<'_> {
                 })?
             }
         };
+        let mut inner = field.split(['\r', '\n']).skip(1);
+        if inner.any(|line| is_guess(line.split(separator).map(str::trim))) {
+            let place = LineColumn::of(self.text, self.text.len() - start.len());
+            return Err(format!(
+                "{place}: what begins with this quotation mark takes in the next guess; write each one inside twice"
+            ));
+        }
         let written = &self.text[self.offset..self.text.len() - rest.len()];
         let unquoted = written.trim_matches('"');
         self.is_spaced |= unquoted.trim() != unquoted;
@@ -107,6 +114,11 @@ impl Rows<'_> {
         self.offset = self.text.len() - rest.len().saturating_sub(1);
         Ok(rest.starts_with(separator))
     }
+}
+
+/// Whether the fields of a line are those of a guess, and so no title, header or part of a field.
+fn is_guess<'a>(mut fields: impl Iterator<Item = &'a str> + Clone) -> bool {
+    fields.clone().count() >= COLUMNS.len() - 1 && fields.any(super::cells::looks_like_time)
 }
 
 /// Splits a text after its closing quotation mark. Two quotation marks stand for one.
@@ -180,13 +192,15 @@ impl<'a> Table<'a> {
                     _ => break,
                 };
                 let filled = fields.iter().filter(|field| !field.is_empty()).count();
-                let is_guess =
-                    filled > 2 && fields.iter().any(|it| super::cells::looks_like_time(it));
+                let is_guess = filled > 3 && is_guess(fields.iter().map(String::as_str));
                 let found = match columns.find(&fields, has_header) {
                     _ if has_header && is_guess => {
                         Err("no header; if it is the first guess, give --no-header".to_owned())
                     }
-                    Ok(places) if filled > 2 => Ok(places),
+                    // A wrong separator can give enough fields too, with other separators in its time.
+                    Ok(places) if filled > 2 && !fields[places[0]].contains(&SEPARATORS[1..]) => {
+                        Ok(places)
+                    }
                     found => {
                         let lack = found.err().unwrap_or("too few fields".to_owned());
                         Err(format!(

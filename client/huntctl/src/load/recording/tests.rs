@@ -364,3 +364,24 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn no_guess_is_lost_in_a_field_a_title_or_a_wrong_separator() {
+    let (header, time) = ("time,team,puzzle,guess,verdict", "2024-07-01T10:00Z");
+    let merged = format!("{header}\n{time},x,p,\"5 inch,N\n{time},y,p,a,Y\n{time},x,p,6\",N");
+    assert!(
+        parse(&merged)
+            .expect_err("it hides y")
+            .contains("takes in the next guess")
+    );
+    let titled = format!("Guess log,exported,{time}\n{header}\n{time},x,p,a,Y");
+    assert_eq!(parse(&titled).expect("valid").guesses.len(), 1);
+    let listed = parse_with(&format!("{time};x;p;a,b,c,d,e;Y"), "--no-header");
+    assert_eq!(listed.expect("valid").guesses[0].text, "a,b,c,d,e");
+    let mixed = format!("{header}\n{time},x,p,a,True\n{time},y,p,b,F\n{time},z,p,c,N");
+    assert!(
+        parse(&mixed)
+            .expect_err("ambiguous")
+            .contains("may be false")
+    );
+}

@@ -30,6 +30,7 @@ struct Player {
     /// The offsets of the claim, and of the last adjustment upwards.
     claim: Option<u64>,
     raise: Option<u64>,
+    adjusted: i64,
 }
 
 impl Player {
@@ -41,7 +42,7 @@ impl Player {
         let solves = self.solves.iter().filter(|it| it.2 > 0).map(|it| it.1);
         solves
             .chain(self.claim.filter(|_| self.has_gold))
-            .chain(self.raise)
+            .chain(self.raise.filter(|_| self.adjusted > 0))
             .max()
     }
 
@@ -325,6 +326,7 @@ impl Model {
             }
             PointsAdjusted { delta } => {
                 let player = &mut self.players[who?];
+                player.adjusted += delta;
                 if *delta <= 0 {
                     return Ok(player.deduct(delta.unsigned_abs(), self.is_level_8));
                 }

@@ -320,7 +320,8 @@ async fn a_worker_that_stands_still_loses_its_keys_and_its_late_effects_are_refu
     let mut other = stage.worker("other");
     for _ in 0..2 {
         let handler = other.next().await;
-        assert_eq!(handler.seen(), ("one", 2));
+        // The stop may have outrun the announcement of a start.
+        assert!(matches!(handler.seen(), ("one", 1 | 2)));
         handler.append_to("h0");
     }
     stage.lags(0).await;

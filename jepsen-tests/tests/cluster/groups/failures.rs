@@ -77,7 +77,14 @@ async fn a_dead_workers_deliveries_come_again_after_its_lease() {
     let (died, mut second) = (Instant::now(), stage.worker("second"));
     let again = second.next().await;
     assert!(died.elapsed() >= Duration::from_secs(2), "I18");
-    assert!(again.seen() == ("one", 2) && again.delivery.fence > held.delivery.fence);
+    assert!(again.delivery.fence > held.delivery.fence);
+
+    // The first death may have outrun the announcement of its start. This one cannot.
+    drop(second);
+    let attempt = again.delivery.attempt + 1;
+    let mut second = stage.worker("replacement");
+    let again = second.next().await;
+    assert_eq!(again.seen(), ("one", attempt));
 
     // If the leader dies too, nobody knows what was in hand, and no attempt is counted.
     drop(second);
@@ -85,7 +92,7 @@ async fn a_dead_workers_deliveries_come_again_after_its_lease() {
     stage.cluster.node(leader).kill().await.expect("killed");
     let mut third = stage.worker("third");
     let last = third.next().await;
-    assert!(last.seen() == ("one", 2) && last.delivery.fence > again.delivery.fence);
+    assert!(last.seen() == ("one", attempt) && last.delivery.fence > again.delivery.fence);
     last.done();
     stage.lags(0).await;
 }

@@ -42,7 +42,7 @@ pub enum Caveat {
     DefinitionStays,
     /// Treasures would have other winners.
     #[error(
-        "{0} players get the points of other treasures, but the lists of winners stay as they are, so a claim that succeeds later is paid again"
+        "{0} players get the points of other treasures, but the lists of winners stay as they are, so ties follow the recorded claims, and a claim that succeeds later is paid again"
     )]
     WinnersStay(u64),
     /// Some players have points that an amendment with one of these caveats gave them.

@@ -154,7 +154,13 @@ proptest! {
         let is_reachable = before.len() == wanted.len();
         prop_assert_eq!(what_if.amendment.caveats.iter().any(|it| matches!(it, Caveat::RowsDiffer(_))), !is_reachable);
         if is_reachable {
-            prop_assert_eq!(board(game.hunt()), wanted);
+            let mut boards = [board(game.hunt()), wanted];
+            // The claims of a changed treasure stay as recorded, and they break ties.
+            if changed.treasures != game.hunt().definition().treasures {
+                prop_assert!(what_if.amendment.caveats.contains(&Caveat::DefinitionStays));
+                boards.iter_mut().for_each(|rows| rows.sort());
+            }
+            prop_assert_eq!(&boards[0], &boards[1]);
         }
     }
 

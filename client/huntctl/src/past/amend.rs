@@ -1,5 +1,6 @@
 //! `hunt amend`.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Write as _};
 
 use huntlog_client::proto::EventType::{ClueAttempted, HintTaken, TreasureClaimed};
@@ -41,15 +42,17 @@ pub(crate) async fn amend(
         .as_deref()
         .map(DefinitionFile::read)
         .transpose()?;
-    if let Some(file) = &file
-        && get_hunt(client, &change.hunt).await?.state() == proto::HuntState::Draft
-    {
-        let replaced = replace(client, session, format, &change.hunt, file, yes);
-        match submit_definition(file, replaced).await {
-            // Below feature level 8, answers, points and attempts can still be amended.
-            Err(Failure::Refused(why)) if why.contains("FEATURE_LEVEL") => output::warn(&[why]),
-            result => return result,
+    if let Some(file) = &file {
+        let hunt = get_hunt(client, &change.hunt).await?;
+        if hunt.state() == proto::HuntState::Draft {
+            let replaced = replace(client, session, format, &change.hunt, file, yes);
+            match submit_definition(file, replaced).await {
+                // Below feature level 8, answers, points and attempts can still be amended.
+                Err(Failure::Refused(why)) if why.contains("FEATURE_LEVEL") => output::warn(&[why]),
+                result => return result,
+            }
         }
+        check_no_new_clue(&hunt, file)?;
     }
     let may_be_impossible = file.is_some() || change.starts_at.or(change.ends_at).is_some();
     let request = request_of(client, change, file).await?;
@@ -133,6 +136,19 @@ pub(crate) async fn amend(
     match format {
         Format::Json => output::json(&json!({"appended": appended, "what_if": to_json(&answer)})),
         Format::Table => output::line(&format!("{hunt}: {appended} events appended")),
+    }
+}
+
+/// Fails if the file has a clue that the hunt lacks: an amendment would drop it.
+fn check_no_new_clue(hunt: &proto::Hunt, file: &DefinitionFile) -> Result<(), Failure> {
+    let known = hunt.definition.iter().flat_map(|it| &it.clues);
+    let known = BTreeSet::from_iter(known.map(|it| &it.id));
+    match (file.definition.clues.iter()).find(|it| !known.contains(&it.id)) {
+        Some(new) => Err(Failure::Refused(format!(
+            "the hunt has no clue `{}`, and clues can be added only to a draft; nothing was changed",
+            new.id
+        ))),
+        None => Ok(()),
     }
 }
 

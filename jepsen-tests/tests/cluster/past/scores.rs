@@ -57,6 +57,10 @@ async fn a_draft_is_replaced_extended_and_played_with_signed_points_and_exact_an
         .done_quietly();
     played.ask("hunt start d").await.done();
     played
+        .ask(&format!("hunt amend d --yes --file {first}"))
+        .await
+        .refused("has no clue `old`");
+    played
         .ask("hunt amend d --yes --starts-at 2021-01-01T00:00Z")
         .await
         .refused("no event makes");

@@ -19,12 +19,14 @@ pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {
 
 /// Returns the nanoseconds of a Unix time of this century, in seconds or milliseconds.
 fn unix_ns(text: &str) -> Option<i128> {
-    let number = i128::from(text.parse::<u64>().ok()?);
-    match text.len() {
-        10 => Some(number * 1_000_000_000),
-        13 => Some(number * 1_000_000),
-        _ => None,
-    }
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let digits = match whole.len() {
+        10 => 9,
+        13 => 6,
+        _ => return None,
+    };
+    let ns = format!("{whole}{fraction:0<digits$.digits$}").parse::<u64>();
+    ns.ok().map(i128::from)
 }
 
 /// Whether a field is a time in any notation, and so no name of a column.
@@ -43,11 +45,15 @@ pub(super) fn read_time(text: &str, zone: Option<&TimeZone>) -> Result<(Timestam
         return Ok((time, false));
     }
     // Databases put a space before the offset.
-    let joined = text
+    let mut joined = text
         .replace(" UTC", "Z")
         .replace(" +", "+")
         .replace(" -", "-");
-    match (parse_time(&joined), zone, text.parse::<DateTime>()) {
+    // Spreadsheets leave out the leading zero of the hour.
+    if joined.get(10..11) == Some(" ") && joined.get(12..13) == Some(":") {
+        joined.insert(11, '0');
+    }
+    match (parse_time(&joined), zone, joined.parse::<DateTime>()) {
         (Ok(time), ..) => Ok((time, false)),
         (Err(TimeError::NoOffset(_)), Some(zone), Ok(local)) => {
             let ambiguous = zone.to_ambiguous_timestamp(local);

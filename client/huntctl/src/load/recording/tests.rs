@@ -97,6 +97,8 @@ fn every_dialect_gives_the_same_guesses() {
         (local.clone(), "--timezone +02:00", ""),
         (local.replace(":00,", ":00 +0200,"), "", ""),
         (plain.replace("2024-07-01T08:00Z", "1719820800"), "", ""),
+        (plain.replace("2024-07-01T08:00Z", "1719820800.00"), "", ""),
+        (plain.replace("T08:00Z", " 8:00 UTC"), "", ""),
     ] {
         let recording = parse_with(&text, flags).unwrap_or_else(|it| panic!("{text}: {it}"));
         assert_eq!(sent(&recording), wanted, "{text}");

@@ -1,6 +1,6 @@
 //! huntlog's server: a Raft-replicated event log for treasure hunts.
 //!
-//! `node/ARCHITECTURE.md` has the map of these modules, with the direction of their
+//! `docs/internals/architecture.md` has the map of these modules, with the direction of their
 //! dependencies.
 
 mod admin_http;

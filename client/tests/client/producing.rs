@@ -1,5 +1,5 @@
 //! Tests of sessions, appends and retries. I2, I3, I4, I5, I10 and I11 are the invariants
-//! of `node/ARCHITECTURE.md` that the tests cover.
+//! of `docs/internals/invariants.md` that the tests cover.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -105,7 +105,7 @@ async fn append_all(producer: &Producer, numbers: std::ops::Range<u64>) -> Vec<(
     acknowledged
 }
 
-/// Invariants I2, I3, I5 in ARCHITECTURE.md.
+/// Invariants I2, I3, I5.
 #[tokio::test]
 async fn every_fault_leaves_each_batch_applied_once_and_in_order() {
     for seed in 0..6 {
@@ -122,7 +122,7 @@ async fn every_fault_leaves_each_batch_applied_once_and_in_order() {
     }
 }
 
-/// Invariant I3 in ARCHITECTURE.md.
+/// Invariant I3.
 #[tokio::test]
 async fn an_answer_that_is_lost_is_asked_for_again_and_comes_as_a_duplicate() {
     let peers = Peers::start(1);
@@ -288,7 +288,7 @@ async fn a_leader_that_refuses_by_the_clocks_is_not_left() {
     assert_eq!(received, [(0, 6)].into());
 }
 
-/// Invariant I4 in ARCHITECTURE.md.
+/// Invariant I4.
 #[tokio::test]
 async fn a_session_opened_elsewhere_fences_this_producer() {
     let peers = Peers::start(1);
@@ -308,7 +308,7 @@ async fn a_session_opened_elsewhere_fences_this_producer() {
     append(&producer, 3).await.expect("the new one goes on");
 }
 
-/// Invariant I4 in ARCHITECTURE.md.
+/// Invariant I4.
 #[tokio::test]
 async fn a_fenced_producer_does_not_take_the_session_back_when_it_opens_it_again() {
     let peers = Peers::start(1);
@@ -365,7 +365,7 @@ async fn one_client_opens_a_name_once_at_a_time() {
     assert_eq!(again.last_sequence(), 1);
 }
 
-/// Invariant I10 in ARCHITECTURE.md.
+/// Invariant I10.
 #[tokio::test]
 async fn a_batch_that_was_only_ever_refused_is_not_applied() {
     let peers = Peers::start(1);
@@ -392,7 +392,7 @@ async fn a_batch_that_was_only_ever_refused_is_not_applied() {
     assert_eq!(numbers, [1]);
 }
 
-/// Invariant I10 in ARCHITECTURE.md.
+/// Invariant I10.
 #[tokio::test]
 async fn errors_say_when_nobody_knows_whether_the_batch_was_applied() {
     let peers = Peers::start(1);
@@ -545,7 +545,7 @@ async fn other_content_under_a_used_number_is_refused() {
     append(&producer, 3).await.expect("goes on");
 }
 
-/// Invariants I3, I10 in ARCHITECTURE.md.
+/// Invariants I3, I10.
 #[tokio::test]
 async fn a_forgotten_session_is_opened_anew_for_what_was_never_applied() {
     let peers = Peers::start(1);
@@ -598,7 +598,7 @@ async fn a_failed_expectation_is_not_applied_and_the_session_goes_on() {
     assert_eq!(appended.sequence, 3);
 }
 
-/// Invariant I11 in ARCHITECTURE.md.
+/// Invariant I11.
 #[tokio::test]
 async fn at_most_a_window_of_batches_is_under_way() {
     let peers = Peers::start(1);
@@ -625,7 +625,7 @@ async fn at_most_a_window_of_batches_is_under_way() {
     assert_eq!(peers.state().unanswered_max, 32);
 }
 
-/// Invariant I11 in ARCHITECTURE.md.
+/// Invariant I11.
 #[tokio::test]
 async fn a_refusal_for_want_of_room_halves_what_a_client_has_under_way() {
     for (refused, window) in [(false, 256), (true, 128)] {
@@ -674,7 +674,7 @@ async fn a_refusal_for_want_of_room_halves_what_a_client_has_under_way() {
     }
 }
 
-/// Invariant I11 in ARCHITECTURE.md.
+/// Invariant I11.
 #[tokio::test]
 async fn a_full_buffer_makes_appending_wait() {
     let peers = Peers::start(1);

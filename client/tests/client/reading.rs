@@ -1,5 +1,5 @@
 //! Tests of reads, subscriptions and queries. I5 refers to an invariant in
-//! `node/ARCHITECTURE.md`: events have one order, without gaps.
+//! `docs/internals/invariants.md`: events have one order, without gaps.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ async fn read(client: &Client, request: proto::ReadRequest) -> Result<Vec<u64>, 
     Ok(offsets)
 }
 
-/// Invariant I5 in ARCHITECTURE.md.
+/// Invariant I5.
 #[tokio::test]
 async fn a_read_goes_on_where_it_broke_off() {
     let peers = Peers::start(3);
@@ -95,7 +95,7 @@ async fn what_cannot_be_read_is_refused_at_once() {
     assert!(matches!(error, CallError::Refused(r) if r.reason == ErrorReason::NotFound));
 }
 
-/// Invariant I5 in ARCHITECTURE.md.
+/// Invariant I5.
 #[tokio::test]
 async fn a_subscription_survives_its_nodes_without_gap_or_duplicate() {
     let mut peers = Peers::start(3);

@@ -1,7 +1,7 @@
 //! Checkers of the cluster's guarantees: one file for each invariant that can be judged
 //! from a history. They are pure functions from a history to its violations.
 //!
-//! The invariants are those of `node/ARCHITECTURE.md`. A run has no verdict if it did too
+//! The invariants are those of `docs/internals/invariants.md`. A run has no verdict if it did too
 //! little, or if its data was not read to the end. That is not a pass.
 
 mod atomic;

@@ -193,7 +193,7 @@ proptest! {
 /// Judges the histories of real runs. `HUNTLOG_HISTORIES` names a directory that
 /// contains the runs' directories, each with a `history.jsonl`.
 #[test]
-#[ignore = "needs histories: jepsen-tests/README.md"]
+#[ignore = "needs histories: docs/internals/testing.md"]
 fn the_search_agrees_with_runs() {
     let runs = std::env::var_os("HUNTLOG_HISTORIES").expect("a directory with runs");
     let runs = std::fs::read_dir(runs).expect("a directory");

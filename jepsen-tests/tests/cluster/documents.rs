@@ -11,11 +11,11 @@ use huntlog_client::proto::ErrorReason;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-const TLS_PAGE: &str = "cluster-configs/operating/tls.md";
-const PARTITIONS_PAGE: &str = "cluster-configs/operating/partitions.md";
-const ACCESS_PAGE: &str = "cluster-configs/operating/access.md";
+const TLS_PAGE: &str = "docs/operating/tls.md";
+const PARTITIONS_PAGE: &str = "docs/operating/partitions.md";
+const ACCESS_PAGE: &str = "docs/operating/access.md";
 
-/// A test program for the producer in client/README.md. The producer must survive a lost
+/// A test program for the producer in docs/developing/clients.md. The producer must survive a lost
 /// answer, and a batch that breaks a rule.
 const PRODUCER_GOES_ON: &str = "python - 127.0.0.1:7650 <<'PYTHON'
 import grpc
@@ -187,7 +187,7 @@ async fn check(page: &str) {
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
     let mut all: Vec<Block> = match page {
-        "README.md" | "cluster-configs/operating/install.md" | TLS_PAGE | PARTITIONS_PAGE => {
+        "README.md" | "docs/operating/install.md" | TLS_PAGE | PARTITIONS_PAGE => {
             Vec::new()
         }
         ACCESS_PAGE => {
@@ -259,7 +259,7 @@ async fn the_commands_for_access_work() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_python_producer_produces() {
     if let Some(python) = crate::python_client::interpreter() {
-        let page = "client/README.md";
+        let page = "docs/developing/clients.md";
         let mut all = blocks(page);
         all.push(Block {
             commands: PRODUCER_GOES_ON.to_owned(),
@@ -272,15 +272,15 @@ async fn the_python_producer_produces() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
 async fn performance_is_measured_as_its_page_says() {
-    check("node/PERFORMANCE.md").await;
+    check("docs/performance.md").await;
 }
 
 #[test]
 fn figures_are_replaced_after_a_complete_measurement_only() {
     let dir = checkout();
-    let page = dir.path().join("node/PERFORMANCE.md");
+    let page = dir.path().join("docs/performance.md");
     fs::create_dir(dir.path().join("node")).expect("made");
-    fs::copy(repository().join("node/PERFORMANCE.md"), &page).expect("copied");
+    fs::copy(repository().join("docs/performance.md"), &page).expect("copied");
     let before = fs::read_to_string(&page).expect("readable");
     for command in [
         "bench --write",
@@ -328,7 +328,7 @@ fn wording_that_has_to_be_read_twice_is_found() {
 
 #[test]
 fn every_reason_is_explained_to_operators() {
-    let page = repository().join("cluster-configs/operating/errors.md");
+    let page = repository().join("docs/reference/errors.md");
     let page = fs::read_to_string(page).expect("readable");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
     let explained: Vec<&str> = rows

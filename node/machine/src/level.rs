@@ -131,10 +131,10 @@ mod tests {
         assert!(parts(newest) <= parts(env!("CARGO_PKG_VERSION")));
     }
 
-    /// Level numbers are assigned in the table in ARCHITECTURE, so the code must agree with it.
+    /// Level numbers are assigned in the table of formats, so the code must agree with it.
     #[test]
-    fn the_architecture_lists_every_level() {
-        let document = include_str!("../../ARCHITECTURE.md");
+    fn the_page_of_formats_lists_every_level() {
+        let document = include_str!("../../../docs/internals/formats.md");
         let rows = document.lines();
         let row = rows
             .into_iter()

@@ -4,7 +4,7 @@
 //! Commands go in, outcomes come out, and nothing else: no clock, no storage, no network,
 //! no randomness. Time enters with each entry. The same log gives the same state,
 //! outcomes, records and digests on every node (I7). The invariants I1 to I12 are listed
-//! in node/ARCHITECTURE.md.
+//! in docs/internals/invariants.md.
 //!
 //! ```text
 //! Batch --encode_batch--> EncodedCommand --EntryBuilder--> entry bytes

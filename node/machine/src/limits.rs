@@ -17,7 +17,7 @@
 //! no limit on winners.
 //!
 //! The node has limits of its own, above all on messages and on memory: see the table of
-//! sizes in ARCHITECTURE.
+//! sizes in `docs/reference/limits.md`.
 
 pub use huntlog_ids::ID_BYTES_MAX;
 

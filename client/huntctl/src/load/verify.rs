@@ -2,7 +2,7 @@
 //!
 //! Each node is read from its own copy, with a stale read that waits until the node has
 //! caught up with the cluster. These are the checks, with the invariants of
-//! `node/ARCHITECTURE.md`:
+//! `docs/internals/invariants.md`:
 //!
 //! - every acknowledged event is at its offset, unchanged (I2);
 //! - no batch occurs twice: a session's events come in sequence order, each batch within

@@ -1,5 +1,5 @@
 //! Tests of huntctl as a process, against a fake cluster. I2, I3, I5 and I10 are the
-//! invariants of `node/ARCHITECTURE.md` that the tests cover.
+//! invariants of `docs/internals/invariants.md` that the tests cover.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -115,7 +115,7 @@ fn recording(rows: usize) -> String {
 
 const ROWS: usize = 420;
 
-/// Invariants I2, I3, I5 in ARCHITECTURE.md.
+/// Invariants I2, I3, I5.
 #[tokio::test]
 async fn a_recording_is_replayed_in_order_and_every_verdict_agrees() {
     let space = Workspace::new();

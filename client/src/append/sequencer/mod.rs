@@ -3,7 +3,7 @@
 //! It has no IO, clock or outside randomness, so a simulation can drive it just as a
 //! connection does.
 //!
-//! These rules keep the invariants I3 and I10 of `node/ARCHITECTURE.md`:
+//! These rules keep the invariants I3 and I10 of `docs/internals/invariants.md`:
 //!
 //! - A batch keeps its sequence until an answer to it arrives (I3). Up to a window of
 //!   batches is in flight; they are answered in the order sent.

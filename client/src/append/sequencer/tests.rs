@@ -1,5 +1,5 @@
 //! Tests of the sequencer's rules, one by one. I3, I4, I10 and I12 are the invariants of
-//! `node/ARCHITECTURE.md` that the tests cover.
+//! `docs/internals/invariants.md` that the tests cover.
 
 use std::collections::BTreeMap;
 
@@ -143,7 +143,7 @@ fn overload_holds_the_session_back_and_the_timer_says_until_when() {
     assert_eq!(send_all(&mut session, resume), [(1, "a")]);
 }
 
-/// Invariant I10 in ARCHITECTURE.md.
+/// Invariant I10.
 #[test]
 fn unknown_is_sticky_over_later_refusals() {
     let mut session = open(0);
@@ -156,7 +156,7 @@ fn unknown_is_sticky_over_later_refusals() {
     assert_eq!(outcomes(&mut session), [("a", Err(Disposition::Unknown))]);
 }
 
-/// Invariant I10 in ARCHITECTURE.md.
+/// Invariant I10.
 #[test]
 fn a_deadline_is_not_applied_only_when_every_attempt_was_refused_for_certain() {
     let mut session = open(0);
@@ -241,7 +241,7 @@ fn after_a_fence_what_was_applied_is_asked_for_again_and_the_rest_moves() {
     );
 }
 
-/// Invariant I4 in ARCHITECTURE.md.
+/// Invariant I4.
 #[test]
 fn a_fenced_session_is_dead() {
     let mut session = open(0);
@@ -322,7 +322,7 @@ fn a_forgotten_session_gives_unknown_batches_back_and_renumbers_the_others() {
     assert_eq!(send_all(&mut session, SECOND), [(1, "b"), (2, "c")]);
 }
 
-/// Invariant I12 in ARCHITECTURE.md.
+/// Invariant I12.
 #[test]
 fn a_cluster_that_lost_acknowledged_batches_is_reported() {
     let mut session = open(0);

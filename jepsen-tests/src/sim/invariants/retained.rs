@@ -1,5 +1,5 @@
 //! Retention deletes no more history than configured: the newest bytes stay, and so does
-//! everything that no snapshot covers (ARCHITECTURE, D22).
+//! everything that no snapshot covers (decision D22).
 
 /// The part of the log that a node retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

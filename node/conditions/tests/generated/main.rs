@@ -47,7 +47,7 @@ fn the_dashboards_are_the_table_s() {
 fn the_runbooks_are_the_table_s() {
     let mut page = "<!-- Generated from node/conditions; do not edit. -->\n# Runbooks\n\n\
         One entry for each condition that `huntctl doctor`, an alert or `/readyz` can name.\n\
-        [Monitoring](monitoring.md) says how to set them up. Commands that name no address of\n\
+        [Monitoring](../../docs/operating/monitoring.md) says how to set them up. Commands that name no address of\n\
         a node and do not ask the cluster are meant for the machine concerned.\n"
         .to_owned();
     for severity in Severity::ALL.into_iter().rev() {

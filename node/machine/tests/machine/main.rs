@@ -1,5 +1,5 @@
 //! Tests of the machine from outside: one binary, one module per concern. I1, I2 and so
-//! on are the invariants in node/ARCHITECTURE.md.
+//! on are the invariants in docs/internals/invariants.md.
 #![allow(
     clippy::unwrap_used,
     clippy::cast_possible_truncation,

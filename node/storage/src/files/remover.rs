@@ -275,7 +275,7 @@ mod tests {
         assert_eq!(files.list(DIR).unwrap(), ["of somebody else"]);
     }
 
-    /// The thread's queue is limited, here to two files (I11 of `node/ARCHITECTURE.md`).
+    /// The thread's queue is limited, here to two files (I11 of `docs/internals/invariants.md`).
     #[test]
     fn what_is_too_much_for_the_thread_is_removed_at_once() {
         let world = World::new();

@@ -20,8 +20,7 @@ use rustix::fs::Mode;
 use tokio::signal::unix::Signal;
 
 /// jemalloc. Most of a node's memory is freed out of order, and not by the thread that
-/// allocated it, which makes glibc's allocator slow. Decision D32 has figures for both
-/// allocators.
+/// allocated it, which makes glibc's allocator slow.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

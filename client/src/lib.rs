@@ -33,6 +33,16 @@
 //! - **Finding the leader**, and continuing reads and subscriptions at another node when a
 //!   node fails.
 
+/// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
+macro_rules! planted {
+    ($bug:ident) => {
+        cfg_select! {
+            feature = "planted-bugs" => huntlog_planted::is_planted(huntlog_planted::Bug::$bug),
+            _ => false,
+        }
+    };
+}
+
 mod append;
 mod backoff;
 mod client;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use futures::future::{Abortable, BoxFuture, FutureExt, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1;
 use tokio::sync::{mpsc, oneshot};
 
@@ -278,7 +277,7 @@ impl Connection {
             .get(answer.session.as_str())
             .into_iter()
             .flatten();
-        if is_planted(Bug::AnswerCreditedByName) {
+        if planted!(AnswerCreditedByName) {
             let mut named = claims
                 .clone()
                 .flat_map(|claim| self.sessions.range(claim.sessions()));

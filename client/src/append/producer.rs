@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1;
 use prost::Message;
 use tokio::sync::{oneshot, watch};
@@ -280,7 +279,7 @@ impl Producer {
                 max: limits::BATCH_BYTES,
             }));
         }
-        if is_planted(Bug::UnknownSentElsewhere) && self.pin.is_none() {
+        if planted!(UnknownSentElsewhere) && self.pin.is_none() {
             let ticket = self.send_batch(partition, body.clone(), count, numbering);
             let (answer, next) = (
                 ticket.await?.await,

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1;
 use huntlog_proto::v1::CommittedEvent;
 
@@ -96,7 +95,7 @@ impl Subscription {
         });
         cursor.note_filter(self.pages.filtered);
         let mut events = page.events;
-        if is_planted(Bug::SubscriptionBeginsLate) {
+        if planted!(SubscriptionBeginsLate) {
             events.retain(|event| event.revision != 2);
         }
         match cursor.take_page(&mut events, page.next_offset) {
@@ -107,7 +106,7 @@ impl Subscription {
 
     fn request(&self, partition: u32) -> v1::SubscribeRequest {
         use v1::subscribe_request::Start as At;
-        let too_far = u64::from(is_planted(Bug::SubscriptionSkips));
+        let too_far = u64::from(planted!(SubscriptionSkips));
         let start = match &self.cursor {
             Some(cursor) => At::FromOffset(cursor.next_offset() + too_far),
             None => At::FromEnd(()),

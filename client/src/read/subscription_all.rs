@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1::{CommittedEvent, ErrorReason, Filter};
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -141,7 +140,7 @@ impl SubscriptionAll {
             fetched.and_then(Result::ok).ok_or(CallError::Closed)?;
         let next_offset = subscription.next_offset().expect("known since the start");
         self.offsets[partition] = next_offset;
-        if is_planted(Bug::CursorTakesOtherProgress) {
+        if planted!(CursorTakesOtherProgress) {
             self.offsets.fill(next_offset);
         }
         self.buffered = partition;

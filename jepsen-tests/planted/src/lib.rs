@@ -1,9 +1,9 @@
 //! Known bugs of replicated logs, planted on purpose to prove that the harness finds them.
 //!
-//! Each bug is one line at the place where the mistake would be made, usually an `if
-//! is_planted(..)`. The state machine calls the bug's function in [`machine`] instead. With the
-//! feature `planted-bugs`, a process can plant one bug in itself. Without the feature,
-//! [`is_planted`] is the constant `false`, and the compiler removes every trace of the bugs.
+//! Each bug is one use of the macro `planted!` at the place where the mistake would be made: a
+//! condition, or in the state machine a call of the bug's function in [`machine`]. With the feature
+//! `planted-bugs`, a process can plant one bug in itself. Without the feature, no product crate
+//! depends on this one.
 
 #[cfg(feature = "planted-bugs")]
 mod chosen;

@@ -13,7 +13,6 @@ use crate::{Bug, is_planted};
 
 /// Replaces a duplicate batch's sequence number with the session's next number, so that the
 /// batch is applied again.
-#[inline]
 pub fn no_dedup(sequence: &mut u64, next: u64) {
     if is_planted(Bug::NoDedup) {
         *sequence = next.max(*sequence);
@@ -21,7 +20,6 @@ pub fn no_dedup(sequence: &mut u64, next: u64) {
 }
 
 /// Drops all sessions before they are written to a snapshot.
-#[inline]
 pub fn snapshot_without_sessions(sessions: &mut impl Iterator) {
     if is_planted(Bug::SnapshotWithoutSessions) {
         sessions.for_each(drop);
@@ -29,7 +27,6 @@ pub fn snapshot_without_sessions(sessions: &mut impl Iterator) {
 }
 
 /// Drops the sessions of a loaded snapshot.
-#[inline]
 pub fn dedup_wiped_by_restart<T>(sessions: &mut Vec<T>) {
     if is_planted(Bug::DedupWipedByRestart) {
         sessions.clear();
@@ -37,7 +34,6 @@ pub fn dedup_wiped_by_restart<T>(sessions: &mut Vec<T>) {
 }
 
 /// Replaces the recorded revision in a duplicate's answer with the current one.
-#[inline]
 pub fn outcomes_not_recorded(revision: &mut u64, now: impl FnOnce() -> u64) {
     if is_planted(Bug::OutcomesNotRecorded) {
         *revision = now();
@@ -45,7 +41,6 @@ pub fn outcomes_not_recorded(revision: &mut u64, now: impl FnOnce() -> u64) {
 }
 
 /// Makes a fenced epoch pass for the current one.
-#[inline]
 pub fn fenced_epoch_accepted(epoch: &mut u64, current: u64) {
     if is_planted(Bug::FencedEpochAccepted) {
         *epoch = current.max(*epoch);
@@ -54,7 +49,6 @@ pub fn fenced_epoch_accepted(epoch: &mut u64, current: u64) {
 
 /// Sets the sessions' idle clock to the node's own time, instead of the log's time. This
 /// clock decides when sessions expire.
-#[inline]
 pub fn expiry_by_wall_clock(idle_clock_ms: &mut u64) {
     if is_planted(Bug::ExpiryByWallClock) {
         let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -64,7 +58,6 @@ pub fn expiry_by_wall_clock(idle_clock_ms: &mut u64) {
 }
 
 /// Puts the items into the order of a hash map.
-#[inline]
 pub fn hash_map_iterated<T>(items: &mut Vec<T>) {
     if is_planted(Bug::HashMapIterated) {
         let hashed: HashMap<usize, T> = items.drain(..).enumerate().collect();
@@ -73,7 +66,6 @@ pub fn hash_map_iterated<T>(items: &mut Vec<T>) {
 }
 
 /// Raises a treasure's limit by one winner.
-#[inline]
 pub fn claim_counted_twice(limit: &mut u32) {
     if is_planted(Bug::ClaimCountedTwice) {
         *limit = limit.saturating_add(1);
@@ -81,7 +73,6 @@ pub fn claim_counted_twice(limit: &mut u32) {
 }
 
 /// Replaces the level in force with the highest level that the release can read.
-#[inline]
 pub fn applied_below_level(in_force: &mut u32, readable: u32) {
     if is_planted(Bug::AppliedBelowLevel) {
         *in_force = readable;
@@ -89,7 +80,6 @@ pub fn applied_below_level(in_force: &mut u32, readable: u32) {
 }
 
 /// Sets the state's level to the highest that the release can read.
-#[inline]
 pub fn level_of_the_release(in_force: &mut u32, readable: u32) {
     if is_planted(Bug::LevelOfTheRelease) {
         *in_force = readable;
@@ -98,7 +88,6 @@ pub fn level_of_the_release(in_force: &mut u32, readable: u32) {
 
 /// Includes the feature level in the digest as soon as the release supports doing so, whichever
 /// level is in force.
-#[inline]
 pub fn digest_covers_too_early(is_covered: &mut bool, is_readable: bool) {
     if is_planted(Bug::DigestCoversTooEarly) {
         *is_covered |= is_readable;
@@ -106,18 +95,10 @@ pub fn digest_covers_too_early(is_covered: &mut bool, is_readable: bool) {
 }
 
 /// Makes a partition assume that it is the only one, and so owns every slot.
-#[inline]
 pub fn slot_not_checked(partitions: &mut u32) {
     if is_planted(Bug::SlotNotChecked) {
         *partitions = 1;
     }
-}
-
-/// Returns whether a batch of another partition is refused without using its sequence up.
-#[inline]
-#[must_use]
-pub fn not_here_not_recorded() -> bool {
-    is_planted(Bug::NotHereNotRecorded)
 }
 
 #[cfg(all(test, not(feature = "planted-bugs")))]
@@ -136,7 +117,6 @@ mod tests {
 }
 
 /// Makes an older fence pass for the current one.
-#[inline]
 pub fn fence_not_checked(fence: &mut u64, current: u64) {
     if is_planted(Bug::FenceNotChecked) {
         *fence = current;
@@ -144,7 +124,6 @@ pub fn fence_not_checked(fence: &mut u64, current: u64) {
 }
 
 /// Drops all groups before they are written to a snapshot.
-#[inline]
 pub fn snapshot_without_groups(groups: &mut impl Iterator) {
     if is_planted(Bug::SnapshotWithoutGroups) {
         groups.for_each(drop);
@@ -152,7 +131,6 @@ pub fn snapshot_without_groups(groups: &mut impl Iterator) {
 }
 
 /// Takes a draining share from its owner at once.
-#[inline]
 pub fn granted_while_draining<T>(owner: &mut Option<T>, draining: bool) {
     if is_planted(Bug::GrantedWhileDraining) && draining {
         *owner = None;
@@ -160,7 +138,6 @@ pub fn granted_while_draining<T>(owner: &mut Option<T>, draining: bool) {
 }
 
 /// Lowers a group's floor to the offset of a replayed event.
-#[inline]
 pub fn replay_moves_floor(floor: &mut u64, offset: u64) {
     if is_planted(Bug::ReplayMovesFloor) {
         *floor = offset.min(*floor);
@@ -168,7 +145,6 @@ pub fn replay_moves_floor(floor: &mut u64, offset: u64) {
 }
 
 /// Replaces the log's time with the node's own.
-#[inline]
 pub fn backoff_by_own_clock(time_ms: &mut u64) {
     if is_planted(Bug::BackoffByOwnClock) {
         let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -177,7 +153,6 @@ pub fn backoff_by_own_clock(time_ms: &mut u64) {
 }
 
 /// Applies the acknowledgements of a refused batch.
-#[inline]
 pub fn acks_despite_refusal<T>(acknowledge: impl FnOnce() -> T) {
     if is_planted(Bug::AcksDespiteRefusal) {
         acknowledge();
@@ -185,7 +160,6 @@ pub fn acks_despite_refusal<T>(acknowledge: impl FnOnce() -> T) {
 }
 
 /// Drops an event's effects before they are indexed.
-#[inline]
 pub fn effects_not_indexed(effects: &mut impl Iterator) {
     if is_planted(Bug::EffectsNotIndexed) {
         effects.for_each(drop);
@@ -193,7 +167,6 @@ pub fn effects_not_indexed(effects: &mut impl Iterator) {
 }
 
 /// Moves the time of a moment a millisecond back.
-#[inline]
 pub fn time_bound_exclusive(time_ms: &mut u64) {
     if is_planted(Bug::TimeBoundExclusive) {
         *time_ms = time_ms.saturating_sub(1);
@@ -201,37 +174,20 @@ pub fn time_bound_exclusive(time_ms: &mut u64) {
 }
 
 /// Drops the last of several entries that a fold reads together.
-#[inline]
 pub fn changes_one_short(indexes: &mut Vec<u64>) {
     if is_planted(Bug::ChangesOneShort) && indexes.len() > 1 {
         indexes.pop();
     }
 }
 
-/// Returns whether a fold skips an event.
-#[inline]
-#[must_use]
-pub fn clock_left_out_of_fold(is_of_clock: bool) -> bool {
-    is_planted(Bug::ClockLeftOutOfFold) && is_of_clock
-}
-
 /// Moves a checkpoint one entry back.
-#[inline]
 pub fn checkpoint_one_entry_early(next_index: &mut u64) {
     if is_planted(Bug::CheckpointOneEntryEarly) {
         *next_index = next_index.saturating_sub(1);
     }
 }
 
-/// Returns whether a what-if skips an event.
-#[inline]
-#[must_use]
-pub fn rejected_left_out_of_what_if(is_rejected: bool) -> bool {
-    is_planted(Bug::RejectedLeftOutOfWhatIf) && is_rejected
-}
-
 /// Replaces the offset of a credited attempt with the credit's own.
-#[inline]
 pub fn credit_at_own_offset(offset: &mut u64, own: u64) {
     if is_planted(Bug::CreditAtOwnOffset) {
         *offset = own;
@@ -239,7 +195,6 @@ pub fn credit_at_own_offset(offset: &mut u64, own: u64) {
 }
 
 /// Drops the keys that a stopping worker retains.
-#[inline]
 pub fn running_keys_given_up<T>(retained: &mut Vec<T>) {
     if is_planted(Bug::RunningKeysGivenUp) {
         retained.clear();

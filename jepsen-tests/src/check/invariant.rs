@@ -6,7 +6,10 @@ use serde::Serialize;
 
 /// An invariant that can be judged from a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[expect(missing_docs, reason = "docs/internals/invariants.md says what they hold")]
+#[expect(
+    missing_docs,
+    reason = "docs/internals/invariants.md says what they hold"
+)]
 pub enum Invariant {
     I2,
     I3,

@@ -187,9 +187,7 @@ async fn check(page: &str) {
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
     let mut all: Vec<Block> = match page {
-        "README.md" | "docs/operating/install.md" | TLS_PAGE | PARTITIONS_PAGE => {
-            Vec::new()
-        }
+        "README.md" | "docs/operating/install.md" | TLS_PAGE | PARTITIONS_PAGE => Vec::new(),
         ACCESS_PAGE => {
             let mut tls = blocks(TLS_PAGE);
             let healthy = tls.iter().position(|it| it.shown.starts_with("healthy"));

@@ -1,7 +1,6 @@
 //! The machine: a fold over the log.
 
 use bytes::Bytes;
-use huntlog_planted::machine as planted;
 use thiserror::Error;
 
 use crate::apply::{Application, Scratch};
@@ -193,7 +192,7 @@ impl Machine {
     /// only `levels`. The setting is not part of the state.
     pub fn accept_levels(&mut self, levels: LevelRange) {
         self.levels = levels;
-        planted::level_of_the_release(&mut self.view.level, levels.max);
+        planted!(level_of_the_release(&mut self.view.level, levels.max));
     }
 
     /// Returns the current state. A clone of the view is not affected by later entries.
@@ -239,7 +238,10 @@ impl Machine {
             time_ms: view.time_ms,
         };
         let mut covers_level = view.level >= LEVELS;
-        planted::digest_covers_too_early(&mut covers_level, self.levels.max >= LEVELS);
+        planted!(digest_covers_too_early(
+            &mut covers_level,
+            self.levels.max >= LEVELS
+        ));
         let Finished {
             record,
             digest,
@@ -286,7 +288,7 @@ impl Machine {
     fn check_level(&self, log_id: LogId, needs: &Needs<'_>) -> Result<(), ApplyError> {
         let (need, mut have) = (needs.level, self.view.level);
         let supported = self.levels;
-        planted::applied_below_level(&mut have, supported.max);
+        planted!(applied_below_level(&mut have, supported.max));
         if need > have.min(supported.max) {
             return Err(ApplyError::AboveLevel { log_id, need, have });
         }

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, Stream, StreamExt as _, stream};
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::peer;
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use parking_lot::Mutex;
@@ -95,7 +94,7 @@ impl Waiting {
             .is_some_and(|it| matches!(it.result, Some(Matched(_))));
         let answered = self.newest.extract_if(.., |partition, (sequence, _)| {
             (*partition, *sequence) == (answer.partition, answer.sequence)
-                || is_planted(Bug::BeatAcksEveryGroup) && matched
+                || planted!(BeatAcksEveryGroup) && matched
         });
         for (_, (_, sender)) in answered {
             let refused = || Status::aborted("the partition has not taken the heartbeat");

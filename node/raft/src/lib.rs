@@ -3,6 +3,16 @@
 //! The rest of the node sees a [`Group`] and plain types. Storage, apply and replication
 //! for openraft stay in this crate.
 
+/// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
+macro_rules! planted {
+    ($bug:ident) => {
+        cfg_select! {
+            feature = "planted-bugs" => huntlog_planted::is_planted(huntlog_planted::Bug::$bug),
+            _ => false,
+        }
+    };
+}
+
 mod beats;
 pub mod blocking;
 mod contacts;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use huntlog_ids::{NodeId, PartitionId};
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::peer;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
@@ -384,7 +383,7 @@ impl PeerRaft {
     /// # Errors
     /// UNAVAILABLE when this node does not lead or reaches no quorum.
     pub async fn read_index(&self) -> Result<peer::ReadIndexResponse, Status> {
-        if is_planted(Bug::DeposedLeaderReads)
+        if planted!(DeposedLeaderReads)
             && let Some(applied) = self.raft.metrics().borrow_watched().last_applied
         {
             return Ok(peer::ReadIndexResponse {
@@ -398,7 +397,7 @@ impl PeerRaft {
             let linearizer = linearizer
                 .map_err(|error| Status::unavailable(format!("no read index: {error}; retry")))?;
             let read_log_id = linearizer.read_log_id().log_id();
-            if !is_planted(Bug::OldResponseConfirmsRead) {
+            if !planted!(OldResponseConfirmsRead) {
                 self.await_quorum(read_log_id.leader_id, arrival).await?;
             }
             Ok(peer::ReadIndexResponse {

@@ -27,7 +27,6 @@ use huntlog_machine::{
     ApplyError, Digest, DigestCheck, EncodedCommand, FIRST_LEVEL, encode_partitions,
     encode_raise_level,
 };
-use huntlog_planted::{Bug, is_planted};
 use huntlog_raft::{
     Group, GroupParts, GroupStartError, GroupState, MachineRules, NodeId, PartitionId, Peers,
     RaftTimings,
@@ -405,7 +404,7 @@ impl Partition {
         if !self.is_founded() {
             return Err(WriteError::NoLeader);
         }
-        if need == FIRST_LEVEL || is_planted(Bug::AppliedBelowLevel) {
+        if need == FIRST_LEVEL || planted!(AppliedBelowLevel) {
             return Ok(());
         }
         let have = self.level();

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use huntlog_machine::history::Filter;
 use huntlog_machine::{ApplyError, DigestCheck, Machine};
-use huntlog_planted::{Bug, is_planted};
 use huntlog_storage::PartitionLog;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
@@ -212,7 +211,7 @@ impl Replica {
     ) -> Result<AppliedMark, u64> {
         let mark = self
             .wait_mark(deadline, |mark| {
-                mark.end_offset >= end_offset || is_planted(Bug::MinOffsetIgnored)
+                mark.end_offset >= end_offset || planted!(MinOffsetIgnored)
             })
             .await
             .map_err(|mark| mark.end_offset)?;

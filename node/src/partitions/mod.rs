@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use huntlog_planted::{Bug, is_planted};
 use huntlog_raft::{MemberNode, NodeId, PartitionId};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -169,7 +168,7 @@ impl Partitions {
             .values()
             .map(|partition| partition.group().state().committed_members());
         let removals = members.filter(|members| members.has_removed(node)).count();
-        removals == self.count as usize || is_planted(Bug::GroupRemovalEndsNode) && removals > 0
+        removals == self.count as usize || planted!(GroupRemovalEndsNode) && removals > 0
     }
 
     /// Shuts all partitions down gracefully.

@@ -16,7 +16,6 @@ use crate::segment::{
 use crate::state::PartitionState;
 use bytes::BytesMut;
 use huntlog_ids::PartitionId;
-use huntlog_planted::{Bug, is_planted};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
@@ -227,7 +226,7 @@ impl Engine {
         });
         for (partition, state) in &self.states {
             let was_idle = |last: &ClosedSegment| !last.footer.0.contains_key(partition);
-            if is_planted(Bug::CheckpointOmitsIdle) && self.closed.back().is_some_and(was_idle) {
+            if planted!(CheckpointOmitsIdle) && self.closed.back().is_some_and(was_idle) {
                 continue;
             }
             builder.push(&state.checkpoint(*partition));
@@ -317,7 +316,7 @@ impl Engine {
 /// Returns a vote as if it were partition 0's. This is a planted bug, which tests switch on to
 /// prove that they detect it.
 fn misfiled_vote(frame: &Frame) -> Option<Frame> {
-    let misfiled = is_planted(Bug::VotesUnderOneKey) && matches!(frame.kind, FrameKind::Vote(_));
+    let misfiled = planted!(VotesUnderOneKey) && matches!(frame.kind, FrameKind::Vote(_));
     misfiled.then(|| Frame {
         partition: PartitionId(0),
         kind: frame.kind.clone(),

@@ -29,6 +29,16 @@
 //! | `removed/` | deleted segments and snapshots whose space is not freed yet | |
 //! | `lock` | held by the process that has the directory open | |
 
+/// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
+macro_rules! planted {
+    ($bug:ident) => {
+        cfg_select! {
+            feature = "planted-bugs" => huntlog_planted::is_planted(huntlog_planted::Bug::$bug),
+            _ => false,
+        }
+    };
+}
+
 pub mod limits;
 
 mod data_version;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use huntlog_ids::partition_of;
-use huntlog_planted::machine as planted;
 
 use crate::codec::batch::{BatchRef, Body, CommandRef};
 use crate::codec::definition::EncodedDefinition;
@@ -65,7 +64,7 @@ impl Scratch {
     fn note_topics(&mut self, kind: EventType) {
         self.topics.add_kind(kind);
         let mut effects = Effects::just_put(&self.effects);
-        planted::effects_not_indexed(&mut effects);
+        planted!(effects_not_indexed(&mut effects));
         effects.for_each(|effect| self.topics.add_effect(effect.effect_type()));
     }
 }
@@ -341,7 +340,7 @@ impl<'e> Application<'_, 'e> {
                 return self.refuse(Refusal::AckStale { position, why });
             }
             StoredOutcome::Plain { base_revision, .. } => {
-                planted::outcomes_not_recorded(base_revision, || self.hunts[0].revision);
+                planted!(outcomes_not_recorded(base_revision, || self.hunts[0].revision));
             }
             StoredOutcome::Outcomes(_) | StoredOutcome::Dropped => {}
         }
@@ -375,13 +374,15 @@ impl<'e> Application<'_, 'e> {
         let acks = batch.acks().expect(VALIDATED);
         let kept = if let Some(position) = self.foreign_hunt(command) {
             self.scratch.record.not_here(position);
-            if planted::not_here_not_recorded() {
+            if planted!(NotHereNotRecorded) {
                 return BatchResult::Refused(self.not_here(batch, position));
             }
             StoredOutcome::NotHere { position }
         } else if let Some((expectation, actual)) = self.unexpected_revision(&body, &hunts) {
             self.scratch.record.revision_mismatch(expectation, actual);
-            planted::acks_despite_refusal(|| self.acknowledge(&acks, &body, &hunts));
+            planted!(acks_despite_refusal(
+                || self.acknowledge(&acks, &body, &hunts)
+            ));
             StoredOutcome::RevisionMismatch {
                 expectation,
                 actual,
@@ -436,7 +437,7 @@ impl<'e> Application<'_, 'e> {
     /// A hunt that exists here was checked when it was created, and is not hashed again.
     fn foreign_hunt(&self, command: &EncodedCommandRef<'_>) -> Option<u32> {
         let mut count = self.view.partition_count;
-        planted::slot_not_checked(&mut count);
+        planted!(slot_not_checked(&mut count));
         if count == 1 {
             return None;
         }

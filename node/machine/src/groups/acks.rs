@@ -1,6 +1,5 @@
 //! The acknowledgements in batches: checking them, applying them, and their rejected effects.
 
-use huntlog_planted::machine as planted;
 use thiserror::Error;
 
 use super::{Ack, Decision, Failure, Groups, KeyProgress, OnRejected, Replayed};
@@ -66,7 +65,7 @@ impl Groups {
         let group = group.ok_or(Stale::GroupUnknown)?;
         let (owner, granted) = group.shares.grant_of(&ack.key);
         let mut fence = ack.fence;
-        planted::fence_not_checked(&mut fence, granted);
+        planted!(fence_not_checked(&mut fence, granted));
         if fence < granted {
             return Err(Stale::Fenced);
         }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use huntlog_planted::machine as planted;
 use imbl::OrdMap;
 use thiserror::Error;
 
@@ -204,7 +203,7 @@ impl ConsumerGroup {
                 let offsets = self.select(&selection, |parked| !parked.replaying);
                 for offset in &offsets {
                     self.parked[offset].replaying = true;
-                    planted::replay_moves_floor(&mut self.floor, *offset);
+                    planted!(replay_moves_floor(&mut self.floor, *offset));
                 }
                 offsets.len() as u64
             }
@@ -391,7 +390,7 @@ impl ConsumerGroup {
         if !state.held {
             let backoff = || policy.backoff.delay_ms(&self.name, offset, attempts);
             let mut now_ms = decision.time_ms;
-            planted::backoff_by_own_clock(&mut now_ms);
+            planted!(backoff_by_own_clock(&mut now_ms));
             state.retry_at_ms = now_ms.saturating_add(failure.delay_ms.unwrap_or_else(backoff));
         }
     }

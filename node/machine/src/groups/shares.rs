@@ -8,8 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use huntlog_planted::machine as planted;
-
 use super::{Key, Stopping};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::limits::{RETAINED_KEYS_MAX, SHARES};
@@ -132,7 +130,7 @@ impl Shares {
             (owner == Some(name)).then_some((key, Retained { worker, fence }))
         };
         let mut retained: Vec<_> = running.into_iter().filter_map(retain).collect();
-        planted::running_keys_given_up(&mut retained);
+        planted!(running_keys_given_up(&mut retained));
         self.stopping.insert(name.clone());
         self.take_keys(&worker);
         self.retained.extend(retained);
@@ -181,7 +179,7 @@ impl Shares {
             if let Some(left) = share.owner.as_ref().and_then(|owner| room.get_mut(owner)) {
                 share.draining = *left == 0;
                 *left = left.saturating_sub(1);
-                planted::granted_while_draining(&mut share.owner, share.draining);
+                planted!(granted_while_draining(&mut share.owner, share.draining));
             }
         }
 

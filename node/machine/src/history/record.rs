@@ -16,7 +16,6 @@
 //! not cover them, since they follow from the entry and the decisions.
 
 use bytes::Bytes;
-use huntlog_planted::machine as planted;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::changes::{Judged, put_change};
@@ -320,7 +319,7 @@ impl RecordWriter {
         header.put(covered);
         covered.put_len(self.clock_events);
         covered.put_raw(&self.clock);
-        planted::hash_map_iterated(&mut self.base_revisions);
+        planted!(hash_map_iterated(&mut self.base_revisions));
         covered.put_len(self.base_revisions.len());
         for &revision in &self.base_revisions {
             covered.put_varint(revision);

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use huntlog_planted::machine as planted;
 use imbl::Vector;
 
 use super::player::Deduction;
@@ -188,7 +187,7 @@ impl Hunt {
         if player.holds_places() {
             let winners = &mut self.winners[index];
             let mut limit = definition.limit;
-            planted::claim_counted_twice(&mut limit);
+            planted!(claim_counted_twice(&mut limit));
             if winners.len() >= limit as usize {
                 return Err(RejectReason::TreasureExhausted);
             }

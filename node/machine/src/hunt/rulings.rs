@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use huntlog_planted::machine as planted;
-
 use super::player::Deduction;
 use super::rules::{ClueIndex, clear_bit, has_bit, set_bit};
 use super::{EntryIndex, Hunt, LastSolve, Position, Rules, Solve, UnlockedNames, registered};
@@ -101,7 +99,7 @@ impl Hunt {
                 let player = registered(&mut self.players, event.player)?;
                 let (clue, mut offset) =
                     (clue?, attempt_offset.unwrap_or(at.offset).min(at.offset));
-                planted::credit_at_own_offset(&mut offset, at.offset);
+                planted!(credit_at_own_offset(&mut offset, at.offset));
                 let mut solve = Solve {
                     at: LastSolve {
                         offset,

@@ -2,8 +2,6 @@
 
 use std::ops::ControlFlow;
 
-use huntlog_planted::machine as planted;
-
 use super::{Archive, Change, Past, PastError, Point, Visitor};
 use crate::effect::{Effects, EventNames};
 use crate::hunt::{PLAYER_BYTES, Position, Rules, UnlockedNames};
@@ -150,7 +148,7 @@ impl Fold {
         self.folded.size_bytes = hunt.size_bytes();
         self.unsaved = 0;
         let mut next_index = self.next_index;
-        planted::checkpoint_one_entry_early(&mut next_index);
+        planted!(checkpoint_one_entry_early(&mut next_index));
         archive.cache(Checkpoint {
             next_index,
             size_bytes: self.folded.size_bytes,
@@ -297,7 +295,7 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
         change: &Change<'_>,
     ) -> Result<ControlFlow<()>, DecodeError> {
         self.fold.unsaved += 1;
-        if change.rejected.is_some() || planted::clock_left_out_of_fold(change.is_of_clock) {
+        if change.rejected.is_some() || planted!(ClockLeftOutOfFold) && change.is_of_clock {
             return Ok(ControlFlow::Continue(()));
         }
         if change.offset >= self.end_offset {

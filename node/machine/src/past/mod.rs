@@ -31,7 +31,6 @@ pub use crate::history::changes::Change;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use huntlog_planted::machine as planted;
 use thiserror::Error;
 
 use crate::codec::Reader;
@@ -249,7 +248,7 @@ impl<A: Archive> Past<A> {
                 return Ok(ControlFlow::Continue(()));
             };
             next = run_last + 1;
-            planted::changes_one_short(&mut run);
+            planted!(changes_one_short(&mut run));
 
             for log_index in run {
                 let damaged = damaged(log_index);

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use huntlog_planted::machine as planted;
-
 use super::{Archive, Past, PastError, damaged};
 use crate::history::{self, Filter};
 use crate::{Hunt, RecordHeader, View};
@@ -189,7 +187,7 @@ impl<A: Archive> Past<A> {
     }
 
     fn locate_time(&mut self, mut time_ms: u64) -> Found<Option<Point>, A> {
-        planted::time_bound_exclusive(&mut time_ms);
+        planted!(time_bound_exclusive(&mut time_ms));
         let later = self.search(|header| header.time_ms > time_ms)?;
         let last = later
             .checked_sub(1)

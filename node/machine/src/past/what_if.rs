@@ -13,8 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use huntlog_planted::machine as planted;
-
 use super::amendment::{self, Amendment, Caveat};
 use super::fold::Folded;
 use super::settings::{Setting, Settings};
@@ -304,7 +302,7 @@ impl<A: Archive> Visitor<A> for Comparison<'_> {
             own.run_clock(at, Some(&recorded), &past.limits);
             other.run_clock(at, Some(&recorded), &past.limits);
         }
-        if change.is_of_clock || planted::rejected_left_out_of_what_if(change.rejected.is_some()) {
+        if change.is_of_clock || planted!(RejectedLeftOutOfWhatIf) && change.rejected.is_some() {
             return Ok(ControlFlow::Continue(()));
         }
 

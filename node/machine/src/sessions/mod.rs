@@ -17,7 +17,6 @@ pub(crate) use results::{Queued, RESULT_BYTES, ResultQueue, StoredResult};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use huntlog_planted::machine as planted;
 use imbl::{OrdMap, Vector};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -220,7 +219,7 @@ impl SessionTable<'_> {
         let step_ms = elapsed_ms.min(self.limits.idle_step_ms_max);
         let clock_ms = &mut self.sessions.idle_clock_ms;
         *clock_ms = clock_ms.saturating_add(step_ms);
-        planted::expiry_by_wall_clock(clock_ms);
+        planted!(expiry_by_wall_clock(clock_ms));
         for _ in 0..self.limits.forgotten_per_entry_max {
             match self.oldest_idle_for(self.limits.session_idle_ms) {
                 Some(oldest) => self.forget(oldest),
@@ -347,7 +346,7 @@ impl SessionTable<'_> {
         };
         let (mut epoch, mut sequence) = (batch.epoch, batch.sequence);
         let current = self.sessions.session(slot).epoch;
-        planted::fenced_epoch_accepted(&mut epoch, current);
+        planted!(fenced_epoch_accepted(&mut epoch, current));
         if epoch < current {
             return Admission::Refused(Refusal::Fenced {
                 epoch: current,
@@ -360,7 +359,7 @@ impl SessionTable<'_> {
             return Admission::Refused(Refusal::SessionUnknown);
         }
         let next = self.touch(slot).last_sequence + 1;
-        planted::no_dedup(&mut sequence, next);
+        planted!(no_dedup(&mut sequence, next));
         if sequence == next {
             return Admission::Apply { slot };
         }

@@ -5,7 +5,6 @@ use crate::NodeId;
 use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 
-use huntlog_planted::machine as planted;
 use imbl::Vector;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -302,7 +301,7 @@ impl Parts {
                 .by_name
                 .insert(Arc::clone(&group.name), Arc::new(group));
         }
-        planted::dedup_wiped_by_restart(&mut self.sessions);
+        planted!(dedup_wiped_by_restart(&mut self.sessions));
         let (sessions, session_index) =
             Sessions::restore(self.sessions, self.results, self.idle_clock_ms, self.uses);
         self.view.sessions = sessions;

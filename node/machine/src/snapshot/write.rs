@@ -3,7 +3,6 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use huntlog_planted::machine as planted;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -63,7 +62,7 @@ impl View {
             }
         }
         let mut sessions = self.sessions.iter();
-        planted::snapshot_without_sessions(&mut sessions);
+        planted!(snapshot_without_sessions(&mut sessions));
         for session in sessions {
             frames.frame(Frame::Session, |frame| put_session(frame, session))?;
         }
@@ -80,7 +79,7 @@ impl View {
             })?;
         }
         let mut groups = self.groups();
-        planted::snapshot_without_groups(&mut groups);
+        planted!(snapshot_without_groups(&mut groups));
         for group in groups {
             put_group(&mut frames, group)?;
         }

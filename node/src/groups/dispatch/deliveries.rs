@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use huntlog_machine::groups::{Failure, Key, OnRejected, Parked, Replayed, Stale};
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::encoded::{Events, WorkPage};
 use huntlog_proto::v1;
 
@@ -135,7 +134,7 @@ impl Dispatcher {
     ) {
         if let Some(stream) = self.stream_mut(link) {
             stream.received += 1;
-            if is_planted(Bug::ConfirmBeforeCommit) {
+            if planted!(ConfirmBeforeCommit) {
                 stream.confirmed = stream.received;
             }
         }
@@ -371,7 +370,7 @@ impl Dispatcher {
             attempts = listed
                 .filter(|listed| listed.next_offset == position)
                 .map_or(0, |listed| listed.attempts);
-            if is_planted(Bug::AttemptsForgotten) && lane.alone_to == 0 && attempts > 1 {
+            if planted!(AttemptsForgotten) && lane.alone_to == 0 && attempts > 1 {
                 (attempts, lane.alone_to) = (0, position + 1);
             }
             let is_alone = attempts > 0 || position < lane.alone_to;

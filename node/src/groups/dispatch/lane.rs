@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use huntlog_machine::groups::{Failure, Key, KeyState};
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::encoded::Events;
 
 use crate::limits;
@@ -215,7 +214,7 @@ impl Lane {
             && let Some(last) = self.queue.pop_back()
         {
             self.bytes -= last.weight;
-            if !is_planted(Bug::LookAheadNotReadAgain) {
+            if !planted!(LookAheadNotReadAgain) {
                 self.unread_from = Some(last.offset);
             }
             self.cap_bytes = (!self.is_blocked).then_some(bytes_max);

@@ -8,7 +8,6 @@ use std::ops::Range;
 
 use huntlog_machine::groups::{Failure, Key, Replayed};
 use huntlog_machine::history::Filter;
-use huntlog_planted::{Bug, is_planted};
 
 use super::{Dispatcher, ReplayStage};
 use crate::groups::source::Chunk;
@@ -186,7 +185,7 @@ impl Dispatcher {
             }
             self.read_to = fetched.offset;
             let lane = self.touch(&fetched.key);
-            if lane.is_blocked && !is_planted(Bug::LookAheadNotReadAgain) {
+            if lane.is_blocked && !planted!(LookAheadNotReadAgain) {
                 lane.unread_from.get_or_insert(fetched.offset);
             } else if lane.unread_from.is_none() && !lane.is_blocked {
                 let is_first = !lane.is_ready && lane.hand.is_none();

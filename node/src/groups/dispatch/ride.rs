@@ -8,7 +8,6 @@ use std::sync::Arc;
 use huntlog_machine::RELEASE_0_7;
 use huntlog_machine::groups::{Failure, Key, KeyProgress, Settle, Stopping};
 use huntlog_machine::limits::SHARES;
-use huntlog_planted::{Bug, is_planted};
 
 use super::seats::{Seat, Stage};
 use super::{Dispatcher, ReplayStage};
@@ -78,7 +77,7 @@ impl Dispatcher {
                 }
                 None => {
                     next_offset != floor
-                        && !(is_planted(Bug::FloorPassesWaitingKey) && lane.hand.is_none())
+                        && !(planted!(FloorPassesWaitingKey) && lane.hand.is_none())
                 }
             };
             is_settled |= listed.is_none() && next_offset >= floor;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use huntlog_machine::groups::{Key, Worker};
 use huntlog_machine::limits::SHARES;
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::v1;
 use tokio::sync::Notify;
 
@@ -167,7 +166,7 @@ impl Dispatcher {
         for receipt in attach
             .in_hand
             .into_iter()
-            .filter(|_| !is_planted(Bug::InHandIgnored))
+            .filter(|_| !planted!(InHandIgnored))
         {
             match self.check_receipt(&link, &receipt) {
                 Ok(()) => {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use huntlog_planted::{Bug, is_planted};
 use huntlog_proto::peer;
 use huntlog_raft::{Group, Leadership, NodeId, PartitionId, Peers, Purpose};
 use parking_lot::Mutex;
@@ -133,7 +132,7 @@ pub(in crate::partition) struct Asker {
 
 impl Asker {
     pub(in crate::partition) async fn ask(self) -> Answer {
-        if is_planted(Bug::NoReadIndex) {
+        if planted!(NoReadIndex) {
             return Ok(0);
         }
         let (leader, response) = match self.group.leadership() {

@@ -15,7 +15,6 @@ use crate::tail::{Arrival, TailEntry, bytes_of};
 use crate::writer::{Done, Room};
 use bytes::Bytes;
 use huntlog_ids::{LogId, PartitionId};
-use huntlog_planted::{Bug, is_planted};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -74,7 +73,7 @@ impl PartitionLog {
             drop(live);
             return done(Err(WriteError::Refused { reason }));
         }
-        if is_planted(Bug::AcknowledgeBeforeSync) {
+        if planted!(AcknowledgeBeforeSync) {
             std::mem::replace(&mut done, Box::new(drop))(Ok(()));
         }
         let groups = split(entries);
@@ -305,8 +304,8 @@ impl PartitionLog {
 /// prove that they detect it.
 fn is_left_out(kind: &FrameKind) -> bool {
     match kind {
-        FrameKind::Vote(_) => is_planted(Bug::VoteNotPersisted),
-        FrameKind::Truncate { .. } => is_planted(Bug::TruncationNotPersisted),
+        FrameKind::Vote(_) => planted!(VoteNotPersisted),
+        FrameKind::Truncate { .. } => planted!(TruncationNotPersisted),
         _ => false,
     }
 }

@@ -13,8 +13,8 @@ pub use inspect::{InspectArgs, InspectFailure};
 use clap::{Arg, ArgMatches, Args, Command as Clap, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
+use crate::auth::Policy;
 use crate::config::{Config, Fault, Faults, KEYS, Loaded, Severity, Sources, disagreements, flag};
-use crate::gate::Policy;
 
 const EXIT_STATUS_HELP: &str = "\
 Exit status:

@@ -14,19 +14,21 @@ macro_rules! planted {
 }
 
 mod admin_http;
-mod answers;
+mod admission;
 mod api;
+mod auth;
 pub mod cli;
 pub mod cluster;
 pub mod config;
-mod gate;
-mod groups;
-pub mod host;
+mod consumer;
 pub mod limits;
-pub mod node;
 mod partition;
-mod partitions;
-mod peer_port;
+mod peer;
+pub mod platform;
+mod routing;
+pub mod server;
 pub mod signals;
+mod status;
 pub mod telemetry;
+mod transport;
 pub mod wire;

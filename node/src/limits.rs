@@ -144,18 +144,18 @@ const _: () = assert!(EVENT_BYTES_MAX <= DEFINITION_BYTES_MAX);
 
 /// Responses below this size do not count towards the limits on unread responses, because they
 /// take no more memory than the open requests themselves.
-pub const UNTAKEN_BYTES_COUNTED_MIN: usize = 64 * KIB;
+pub const UNSENT_BYTES_COUNTED_MIN: usize = 64 * KIB;
 /// Maximum size of the untaken answers of one connection: those that the client has not
 /// received yet. An answer that would exceed it is refused.
-pub const UNTAKEN_BYTES_PER_CONNECTION_MAX: usize = 32 * MIB;
+pub const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 32 * MIB;
 /// Maximum size of all answers that a node's clients have not read yet. Pages of events
 /// count towards it, but only their own budgets limit them. This total includes those
 /// budgets.
-pub const UNTAKEN_BYTES_MAX: usize =
+pub const UNSENT_BYTES_MAX: usize =
     128 * MIB + READ_BUFFERS_BYTES_MAX + SUBSCRIBER_BUFFERS_BYTES_MAX;
 
-const _: () = assert!(ANSWER_BYTES_MAX <= UNTAKEN_BYTES_PER_CONNECTION_MAX);
-const _: () = assert!(4 * UNTAKEN_BYTES_PER_CONNECTION_MAX <= UNTAKEN_BYTES_MAX);
+const _: () = assert!(ANSWER_BYTES_MAX <= UNSENT_BYTES_PER_CONNECTION_MAX);
+const _: () = assert!(4 * UNSENT_BYTES_PER_CONNECTION_MAX <= UNSENT_BYTES_MAX);
 
 // --- Connections and requests -----------------------------------------------
 
@@ -213,8 +213,8 @@ pub const CLIENT_STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 /// to wait for this node to read them. h2 also limits the number of unread frames, and closes a
 /// connection beyond [`SMALL_FRAMES_UNREAD_MIN`] of them if they are very small.
 pub const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// The number of unread DATA frames that a client connection can always have. h2 charges each up
-/// to 256 bytes against half of the connection's window, and neither hyper nor tonic can change that.
+/// The number of unread DATA frames that a client connection can always have. h2 charges each up to
+/// 256 bytes against half of the connection's window, and neither hyper nor tonic can change that.
 pub const SMALL_FRAMES_UNREAD_MIN: usize = CLIENT_CONNECTION_WINDOW_BYTES as usize / 2 / 256;
 /// Silence after which a client is sent a keepalive ping.
 pub const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -691,8 +691,9 @@ const _: () = {
 /// Maximum size of a configuration file.
 pub const CONFIG_FILE_BYTES_MAX: usize = MIB;
 
-/// The entries that two nodes compare, by their distance from the last one that both have committed.
-/// The last ones can be equal although the logs have forked, since blank entries have no content.
+/// The entries that two nodes compare, by their distance from the last one that both have
+/// committed. The last ones can be equal although the logs have forked, since blank entries have no
+/// content.
 pub const COMPARED_ENTRIES: [u64; 6] = [0, 1, 2, 4, 16, 64];
 
 // Groups.
@@ -713,22 +714,23 @@ pub const UNCONFIRMED_MAX: usize = 8_192;
 pub const SETTLEMENTS_MAX: usize = UNCONFIRMED_MAX + WORKER_CREDIT_MAX as usize;
 /// The first and the longest wait after a handler was unavailable, if the worker names none.
 pub const UNAVAILABLE_WAIT_MS: (u64, u64) = (1_000, 60_000);
-/// The number of keys that are unavailable in a row, at which their worker gets nothing for a while.
+/// The number of keys that are unavailable in a row, at which their worker gets nothing for a
+/// while.
 pub const UNAVAILABLE_KEYS_MAX: u32 = 3;
 /// The largest message of a worker's stream.
 pub const WORK_MESSAGE_BYTES_MAX: usize = 8 * MIB;
 /// The most acknowledgements in a batch.
 pub const BATCH_ACKS_MAX: usize = 256;
-/// The most keys in one report of a host.
-pub const RIDE_KEYS_MAX: usize = 8_192;
+/// The most keys in one progress commit.
+pub const PROGRESS_KEYS_MAX: usize = 8_192;
 /// The least time between two reports, and also the longest wait of a report for an entry. So a
 /// settlement is proposed within twice this time.
-pub const RIDE_INTERVAL: Duration = Duration::from_millis(10);
+pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval at which a floor is written that has only passed events of no interest.
 pub const IDLE_FLOOR_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval at which a host counts time against leases.
+/// The interval at which a coordinator counts time against leases.
 pub const GROUP_TICK: Duration = Duration::from_millis(250);
-/// The time for which a worker's first message waits for a leader, and then for its host.
+/// The time for which a worker's first message waits for a leader, and then for its coordinator.
 pub const ATTACH_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The events that one group keeps in memory before their delivery.
 pub const LOOK_AHEAD_BYTES_MAX: usize = 16 * MIB;
@@ -749,7 +751,7 @@ pub const LAG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The most that a report or a worker's message says of one key.
 const KEY_REPORT_BYTES_MAX: usize = 2 * ID_BYTES_MAX + GROUP_REASON_BYTES_MAX + 72;
-const _: () = assert!(RIDE_KEYS_MAX * KEY_REPORT_BYTES_MAX + MIB / 2 <= COMMAND_BYTES_MAX);
+const _: () = assert!(PROGRESS_KEYS_MAX * KEY_REPORT_BYTES_MAX + MIB / 2 <= COMMAND_BYTES_MAX);
 const _: () = assert!(SETTLEMENTS_MAX * KEY_REPORT_BYTES_MAX <= WORK_MESSAGE_BYTES_MAX);
 // A worker's session is named `group/GROUP/WORKER`.
 const _: () = assert!(GROUP_NAME_BYTES_MAX + WORKER_NAME_BYTES_MAX + 7 <= ID_BYTES_MAX);

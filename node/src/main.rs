@@ -13,7 +13,7 @@ use huntlog_node::cli::{
 };
 use huntlog_node::cluster::FormationError;
 use huntlog_node::config::Config;
-use huntlog_node::node::{Node, NodeError};
+use huntlog_node::server::{Node, NodeError};
 use huntlog_node::signals::StopSignals;
 use huntlog_node::telemetry::{LogQueue, Metrics, init_logs};
 use rustix::fs::Mode;

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::congestion::Windows;
 use super::sequencer::{Advice, Moment};
 use super::session::{OpenSession, Opened, Owner, ProducerId, SessionId, Work};
-use super::uplink::{News, Uplink};
+use super::stream_pool::{PoolEvent, StreamPool};
 use crate::cluster::Cluster;
 use crate::error::CallError;
 use crate::status::{handling, refusal_of_failure};
@@ -77,7 +77,7 @@ pub(crate) fn connect(cluster: &Arc<Cluster>) -> Arc<[Commands]> {
             owners: BTreeMap::new(),
             timers: BTreeSet::new(),
             openings: FuturesUnordered::new(),
-            uplink: Uplink::new(Arc::clone(cluster), Arc::clone(&windows)),
+            streams: StreamPool::new(Arc::clone(cluster), Arc::clone(&windows)),
         };
         tokio::spawn(connection.run(commands));
         sender
@@ -95,7 +95,7 @@ struct Connection {
     owners: BTreeMap<ProducerId, Arc<Owner>>,
     timers: BTreeSet<(Moment, SessionId)>,
     openings: FuturesUnordered<Abortable<BoxFuture<'static, (SessionId, Opened)>>>,
-    uplink: Uplink,
+    streams: StreamPool,
 }
 
 /// The maximum number of times that the task yields to collect more commands before it sends.
@@ -108,17 +108,17 @@ impl Connection {
         let mut is_orphaned = false;
         while !(is_orphaned && self.sessions.is_empty()) {
             self.gather(&mut commands).await;
-            let news = self.uplink.doubt_silent_node();
-            self.on_news(news);
-            self.uplink.connect_routes();
-            for partition in self.uplink.waiting_partitions() {
+            let event = self.streams.doubt_silent_node();
+            self.on_pool_event(event);
+            self.streams.connect_routes();
+            for partition in self.streams.waiting_partitions() {
                 self.send_batches(partition);
             }
-            let uplink = self.uplink.next_timer();
+            let streams = self.streams.next_timer();
             let session = self.timers.first().map(|(moment, _)| *moment);
-            let wake = uplink.into_iter().chain(session).min();
+            let wake = streams.into_iter().chain(session).min();
             tokio::select! {
-                news = self.uplink.next() => self.on_news(news),
+                event = self.streams.next() => self.on_pool_event(event),
                 command = commands.recv(), if !is_orphaned => match command {
                     Some(command) => self.on_command(command),
                     None => is_orphaned = true,
@@ -147,7 +147,7 @@ impl Connection {
                 }
             }
             // No more commands are on the way, or every session has work.
-            if waiting == 0 || self.uplink.queued_sessions() == self.sessions.len() {
+            if waiting == 0 || self.streams.queued_sessions() == self.sessions.len() {
                 break;
             }
         }
@@ -228,25 +228,25 @@ impl Connection {
         }
     }
 
-    fn on_news(&mut self, news: News) {
-        match news {
-            News::Answers(link, answers) => {
+    fn on_pool_event(&mut self, event: PoolEvent) {
+        match event {
+            PoolEvent::Responses(link, answers) => {
                 for answer in answers {
                     match answer {
-                        Ok(answer) if self.uplink.is_routed_over(answer.partition, link) => {
+                        Ok(answer) if self.streams.is_routed_over(answer.partition, link) => {
                             self.on_answer(answer)
                         }
                         // Ignore the answer: the partition has abandoned this stream, and resends
                         // its batches.
                         Ok(_) => {}
                         Err(why) => {
-                            let partitions = self.uplink.lose_link(link, &why);
-                            self.on_news(News::Lost(partitions, None));
+                            let partitions = self.streams.lose_link(link, &why);
+                            self.on_pool_event(PoolEvent::Lost(partitions, None));
                         }
                     }
                 }
             }
-            News::Lost(partitions, refusal) => {
+            PoolEvent::Lost(partitions, refusal) => {
                 let ids = self
                     .sessions
                     .keys()
@@ -262,13 +262,13 @@ impl Connection {
                     }
                 }
             }
-            News::Other => {}
+            PoolEvent::Other => {}
         }
     }
 
     fn lose_route(&mut self, partition: u32, why: &str) {
-        let news = self.uplink.lose_route(partition, why);
-        self.on_news(news);
+        let event = self.streams.lose_route(partition, why);
+        self.on_pool_event(event);
     }
 
     fn on_answer(&mut self, mut answer: v1::AppendStreamResponse) {
@@ -296,17 +296,17 @@ impl Connection {
             Some(v1::append_stream_response::Result::Appended(appended)) => Ok(appended),
             Some(v1::append_stream_response::Result::Failure(failure)) => {
                 let refusal = refusal_of_failure(failure);
-                self.uplink.heed_quota(partition, &refusal);
+                self.streams.heed_quota(partition, &refusal);
                 Err(refusal)
             }
             None => return self.lose_route(partition, "an answer without a result"),
         };
         let refused_as = result.as_ref().err().map(handling);
         let (sent, advice) = session.answered(answer.epoch, answer.sequence, result);
-        self.uplink.answered(partition, sent, refused_as);
+        self.streams.answered(partition, sent, refused_as);
         match advice {
             Advice::Continue => {}
-            Advice::Unavailable(refusal) => self.uplink.pause(partition, &refusal),
+            Advice::Unavailable(refusal) => self.streams.pause(partition, &refusal),
             Advice::BreakStream => {
                 self.lose_route(partition, "an answer that does not fit what was sent")
             }
@@ -316,16 +316,16 @@ impl Connection {
 
     /// Sends as many batches as allowed, round-robin over a partition's sessions.
     fn send_batches(&mut self, partition: u32) {
-        while let Some(id) = self.uplink.dequeue(partition) {
+        while let Some(id) = self.streams.dequeue(partition) {
             let Some(session) = self.sessions.get_mut(&id) else {
                 continue;
             };
-            if self.cluster.is_partitioned() && self.uplink.defer_batch(id, session.next_bytes()) {
+            if self.cluster.is_partitioned() && self.streams.defer_batch(id, session.next_bytes()) {
                 break;
             }
             session.queued = false;
             if let Some((request, events)) = session.next_request() {
-                self.uplink.send(request, events);
+                self.streams.send(request, events);
                 self.attend(id);
             }
         }
@@ -387,7 +387,7 @@ impl Connection {
         }
         if !session.queued && session.has_work() {
             session.queued = true;
-            self.uplink.enqueue(id);
+            self.streams.enqueue(id);
         }
         // Only ever move the timer earlier. Firing too soon just causes an extra check, which
         // is cheaper than resetting the timer on every answer.

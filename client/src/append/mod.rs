@@ -22,7 +22,7 @@ mod route;
 pub mod sequencer;
 mod session;
 mod stream;
-mod uplink;
+mod stream_pool;
 
 pub use appended::{Appended, EventAppended, Ticket};
 pub(crate) use buffer::Buffer;

@@ -1,4 +1,4 @@
-//! The two halves of an uplink: a route for each partition, and a link for each node in use.
+//! The two halves of a stream pool: a route for each partition, and a link for each node in use.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

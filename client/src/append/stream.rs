@@ -28,7 +28,7 @@ pub(super) enum StreamEvent {
     Leader(u32, String),
     /// The answers that have arrived. If the last item is an error, it says why the stream has
     /// ended.
-    Answers(Answers),
+    Responses(Responses),
 }
 
 /// The reason why a stream has no more events.
@@ -39,7 +39,7 @@ pub(super) enum Broken {
     Lost(String),
 }
 
-pub(super) type Answers = Vec<Result<v1::AppendStreamResponse, String>>;
+pub(super) type Responses = Vec<Result<v1::AppendStreamResponse, String>>;
 
 /// The maximum number of answers read at once. Answers are delivered in groups because callers
 /// that are answered together submit their next events together, and those events then share a
@@ -135,7 +135,7 @@ async fn call(
     let leader = leader.map(|leader| Ok(StreamEvent::Leader(partition, leader.to_owned())));
     let answers = response.into_inner().map_err(chain);
     let answers = answers.ready_chunks(ANSWERS_AT_ONCE);
-    Ok(stream::iter(leader).chain(answers.map(|answers| Ok(StreamEvent::Answers(answers)))))
+    Ok(stream::iter(leader).chain(answers.map(|answers| Ok(StreamEvent::Responses(answers)))))
 }
 
 fn broken(error: impl std::error::Error + 'static) -> Broken {

@@ -1,11 +1,11 @@
 //! The client's view of its cluster: the nodes, their leaders, and calls to them.
 
-mod answers;
 mod calls;
 mod channels;
 mod directory;
 mod leaders;
 mod members;
+mod responses;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -18,10 +18,10 @@ use crate::backoff::Backoff;
 use crate::error::ConfigError;
 use crate::limits;
 use crate::options::ClientOptions;
-pub(crate) use answers::LEADER_HEADER;
 pub(crate) use calls::Repeat;
 pub(crate) use channels::{Attempt, Channels};
 use directory::Directory;
+pub(crate) use responses::LEADER_HEADER;
 
 /// The partition whose members are the cluster's.
 pub(crate) const MEMBERS_PARTITION: u32 = 0;

@@ -14,7 +14,7 @@ use crate::{Client, Producer, limits};
 
 /// A delivery whose handler has succeeded with effects.
 pub(super) struct Handled {
-    /// The number under which the attendant knows the delivery.
+    /// The number under which the partition worker knows the delivery.
     pub(super) number: u64,
     pub(super) receipt: v1::Receipt,
     pub(super) effects: Vec<v1::Event>,
@@ -129,8 +129,8 @@ impl EffectWriter {
                 });
                 fates.push((batch[0].number, Fate::Failed(failure)));
             } else {
-                // The batch may be applied yet. The deliveries come again unless it is, and only one
-                // acknowledgement of each can succeed.
+                // The batch may be applied yet. The deliveries come again unless it is, and only
+                // one acknowledgement of each can succeed.
                 let why = cause
                     .as_ref()
                     .map_or("the outcome is unknown".to_owned(), Cause::to_string);

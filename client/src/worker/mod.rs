@@ -2,22 +2,22 @@
 //!
 //! A worker has one task for each partition. The task keeps a stream to the partition's leader,
 //! starts a handler for each delivery, and settles it. Handlers outlive streams: after a failure
-//! the task attaches again with what it has in hand, and nothing is delivered twice.
+//! the task attaches again with what it has in flight, and nothing is delivered twice.
 //!
 //! | module | content |
 //! |---|---|
 //! | `handler` | what a handler gets and returns, and running one |
-//! | `attendant` | the task of one partition |
+//! | `partition_worker` | the task of one partition |
 //! | `starts` | announcing the handlers that start |
-//! | `line` | one stream, and the lease that it renews |
+//! | `stream` | one stream, and the lease that it renews |
 //! | `effects` | appending the handlers' events together with their acknowledgements |
 //! | `warning` | the warnings for an operator |
 
-mod attendant;
 mod effects;
 mod handler;
-mod line;
+mod partition_worker;
 mod starts;
+mod stream;
 mod warning;
 
 use std::collections::HashMap;
@@ -36,8 +36,8 @@ pub use warning::Warning;
 
 use crate::Client;
 use crate::error::CallError;
-use attendant::Attendant;
 use handler::Handler;
+use partition_worker::PartitionWorker;
 
 /// Settings of a [`Worker`].
 #[derive(Debug, Clone)]
@@ -47,7 +47,7 @@ pub struct WorkerOptions {
     pub name: Option<String>,
     /// The most handlers that run at a time, over all partitions.
     pub concurrency: usize,
-    /// The most deliveries to have in hand in each partition, 1 to 4,096; by default twice
+    /// The most deliveries to have in flight in each partition, 1 to 4,096; by default twice
     /// `concurrency`. Those that wait for a handler do not time out.
     pub credit: Option<u32>,
     /// The time after which a handler is cancelled, and its attempt has failed.
@@ -169,7 +169,8 @@ impl Worker {
         }
     }
 
-    /// Calls `warn` with the partition of each [`Warning`], instead of logging it. It must not block.
+    /// Calls `warn` with the partition of each [`Warning`], instead of logging it. It must not
+    /// block.
     pub fn on_warning(self, warn: impl Fn(u32, Warning<'_>) + Send + Sync + 'static) -> Self {
         Self {
             warn: Box::new(warn),
@@ -244,7 +245,7 @@ impl Worker {
             .pin()
             .map_or(0..partitions, |pin| pin..pin + 1)
         {
-            attendants.spawn(Attendant::new(shared.clone(), partition).run());
+            attendants.spawn(PartitionWorker::new(shared.clone(), partition).run());
         }
         let mut stop = stop.fuse();
         loop {

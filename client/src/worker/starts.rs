@@ -1,5 +1,5 @@
-//! The starts of handlers. If a worker dies, only the deliveries whose start the leader has heard of
-//! use up an attempt.
+//! The starts of handlers. If a worker dies, only the deliveries whose start the leader has heard
+//! of use up an attempt.
 //!
 //! A handler usually starts while its announcement is on its way. One that kills the process can
 //! outrun it, so the leader asks the next worker to wait until the announcement has arrived.
@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 /// A delivery's number, and for a handler that waits, the sender that lets it start.
 pub(super) type Start = (u64, Option<oneshot::Sender<()>>);
 
-/// The end by which a handler's task tells its attendant of its start.
+/// The end by which a handler's task tells its partition worker of its start.
 #[derive(Clone)]
 pub(super) struct Announcer(mpsc::UnboundedSender<Start>);
 
@@ -17,7 +17,7 @@ impl Announcer {
     /// Announces the start of delivery `number`. With `waits`, returns once the leader knows.
     pub(super) async fn announce(&self, number: u64, waits: bool) {
         let (arrived, arrival) = waits.then(oneshot::channel).unzip();
-        // Without its attendant, this task is about to be cancelled.
+        // Without its partition worker, this task is about to be cancelled.
         let _ = self.0.send((number, arrived));
         if let Some(arrival) = arrival {
             let _ = arrival.await;

@@ -13,10 +13,10 @@ use huntlog_node::config::{
     LogFormat, Member, NodeConfig, RaftConfig, RetentionConfig, SecurityConfig, SnapshotConfig,
     TlsConfig, TlsMode,
 };
-use huntlog_node::host::{
-    BindError, ByteStream, Dial, Host, HostStorageError, Listen, NodeId, Port as NodePort,
+use huntlog_node::platform::{
+    BindError, ByteStream, Dial, HostStorageError, Listen, NodeId, Platform, Port as NodePort,
 };
-use huntlog_node::node::Node;
+use huntlog_node::server::Node;
 use huntlog_node::telemetry::Metrics;
 use huntlog_storage::{OpenReport, Options, Storage};
 use parking_lot::Mutex;
@@ -150,7 +150,7 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
 }
 
 /// The simulated machine under a node.
-struct SimHost {
+struct SimPlatform {
     ip: IpAddr,
     way: Route,
     disk: Disk,
@@ -159,7 +159,7 @@ struct SimHost {
     levels: LevelRange,
 }
 
-impl Host for SimHost {
+impl Platform for SimPlatform {
     fn bind<'a>(
         &'a self,
         listen: &'a ListenConfig,
@@ -361,7 +361,7 @@ pub(super) fn node_process(
     let id = config.node.id;
     let (limits, look_ahead_bytes) = (setup.limits.clone(), setup.look_ahead_bytes);
     let main = async move {
-        let host = Arc::new(SimHost {
+        let host = Arc::new(SimPlatform {
             ip: node_ip(id),
             way,
             disk,

@@ -12,7 +12,6 @@ use huntlog_client::proto::{CommittedEvent, Consistency, ReadRequest, Stale, con
 use huntlog_jepsen::history::producer_name;
 use huntlog_jepsen::{Cluster, NodeProcess, OPENRAFT_CORE_ENDED, binary};
 use prost::Message as _;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tonic::Status;
@@ -87,18 +86,10 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
 
 /// Sends a GET to an admin port and returns the whole answer.
 pub(crate) async fn get(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).await.expect("it listens");
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream
-        .write_all(request.as_bytes())
-        .await
-        .expect("the request is taken");
-    let mut answer = String::new();
-    stream
-        .read_to_string(&mut answer)
-        .await
-        .expect("the answer is text");
-    answer
+    let stream = TcpStream::connect(address).await.expect("it listens");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}");
+    let response = huntlog_jepsen::http_exchange(stream, &request).await;
+    response.expect("a response")
 }
 
 /// Waits until the node `id` itself stores all events before `end_offset`. Then returns

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use fed::{Fed, batch, event, names, report};
 use huntlog_machine::{
-    BatchResult, CommandResult, EncodedCommand, EventKind, encode_batch, history,
+    BatchResult, CommandResult, EncodedCommand, EventKind, committed, encode_batch,
 };
 
 /// The most events that the proposer puts into an entry.
@@ -153,7 +153,7 @@ fn read_back(criterion: &mut Criterion) {
     group.throughput(Throughput::Elements(EVENTS_PER_ENTRY as u64));
     group.bench_function("batches of 128", |bencher| {
         bencher.iter(|| {
-            let events = history::events(&entry, &record).expect("sound");
+            let events = committed::events(&entry, &record).expect("sound");
             events.filter(Result::is_ok).count()
         });
     });

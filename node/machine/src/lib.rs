@@ -10,7 +10,7 @@
 //! Batch --encode_batch--> EncodedCommand --EntryBuilder--> entry bytes
 //!                                                             | the log
 //! Applied { results, record } <--Machine::apply--------------+
-//! (entry, record) --history::events--> CommittedEvent         queries, View
+//! (entry, record) --committed::events--> CommittedEvent         queries, View
 //! ```
 //!
 //! | module | content |
@@ -20,7 +20,7 @@
 //! | `workflow` | the states of a hunt and their transitions, as one table |
 //! | `hunt` | one hunt: rules, players, scoreboard, unlocked clues |
 //! | `sessions` | exactly-once: sequences, epochs, results, forgetting |
-//! | `groups` | consumer groups: progress, retries, parked events, shares |
+//! | `groups` | consumer groups: progress, retries, parked events, key shards |
 //! | `topics` | the entries that have each kind of event and of effect |
 //! | `outcome`, `effect`, `reject` | the results of batches and events |
 //! | `apply`, `machine`, `view` | the fold over the log, and queries on its state |
@@ -52,12 +52,12 @@ macro_rules! planted {
 mod answer;
 mod apply;
 mod codec;
+pub mod committed;
 mod definition;
 mod digest;
 mod effect;
 mod event;
 pub mod groups;
-pub mod history;
 mod hunt;
 mod id;
 mod level;
@@ -67,6 +67,7 @@ mod machine;
 mod names;
 mod outcome;
 pub mod past;
+pub mod record;
 mod reject;
 mod ruling;
 mod sessions;
@@ -92,7 +93,6 @@ pub use definition::{
 pub use digest::{Digest, DigestCheck};
 pub use effect::{Effect, EffectType, Effects};
 pub use event::{Batch, Event, EventKind, EventType, ExpectedRevision};
-pub use history::RecordHeader;
 pub use hunt::{
     ClueProgress, ClueStats, EntryIndex, Frozen, Hunt, LastSolve, PlayerRef, PlayerStatus,
     Scoreboard, ScoreboardRow, TreasureStats,
@@ -110,6 +110,7 @@ pub use outcome::{
     Applied, BatchOutcome, BatchResult, CommandResult, EventOutcome, Outcomes, Refusal,
     SessionRefusal,
 };
+pub use record::RecordHeader;
 pub use reject::RejectReason;
 pub use ruling::{Claim, EncodedRuling, Progress, Ruling, RulingKind};
 pub use sessions::SessionInfo;

@@ -122,11 +122,11 @@ const _: () = {
     assert!(limits.unlocked_bytes_per_entry < limits.result_budget_bytes / 8);
 };
 
-/// The number of shares of a group, which is also its most workers.
-pub const SHARES: usize = 256;
+/// The number of shards of a group, which is also its most workers.
+pub const SHARDS: usize = 256;
 
 /// The most keys that the stopping workers of a group retain together. A worker whose running
-/// handlers do not fit keeps its shares until they do.
+/// handlers do not fit keeps its shards until they do.
 pub const RETAINED_KEYS_MAX: usize = 1_024;
 
 /// The most clues of a hunt.

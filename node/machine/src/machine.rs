@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::apply::{Application, Scratch};
+use crate::apply::{ApplyContext, Scratch};
 use crate::codec::entry::Needs;
-use crate::history::record::{Finished, RecordHeader};
 use crate::level::LEVELS;
 use crate::names::Names;
+use crate::record::{Finished, RecordHeader};
 use crate::sessions::SessionIndex;
 use crate::{
     Applied, CommandResult, DecodeError, Digest, EntryRef, LevelRange, Limits, LogId, PartitionId,
@@ -155,7 +155,7 @@ impl Machine {
         // Nothing below can fail, so an entry is applied whole or not at all.
         let first_offset = self.view.end_offset;
         self.scratch.clear(&self.view.limits);
-        let application = Application {
+        let application = ApplyContext {
             view: &mut self.view,
             hunt_names: &mut self.hunt_names,
             session_index: &mut self.session_index,

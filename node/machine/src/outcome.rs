@@ -27,7 +27,7 @@ pub struct Applied {
     /// The result of each command, in order.
     pub results: Vec<CommandResult>,
     /// The encoded decisions, to be stored beside the log.
-    /// [`history::events`](crate::history::events) makes the committed events from the
+    /// [`committed::events`](crate::committed::events) makes the committed events from the
     /// entry and this record.
     pub record: Bytes,
     /// Whether the record leaves out clues that the entry unlocked, because it has no
@@ -72,7 +72,7 @@ pub enum BatchResult {
     /// applied now.
     DuplicateDropped {
         /// The index of the entry that applied the batch. With this index,
-        /// [`history::batch_outcome`](crate::history::batch_outcome) reads the outcome
+        /// [`record::batch_outcome`](crate::committed::batch_outcome) reads the outcome
         /// from the log. The index is always known for the session's last batch.
         ///
         /// `None` if the index is no longer known. Such a batch was either applied, or

@@ -6,7 +6,7 @@
 
 use imbl::OrdMap;
 
-use crate::history::Filter;
+use crate::committed::Filter;
 use crate::{EffectType, EntryIndex, EventType, View};
 
 /// The number of the first effect's topic. The kinds of events have the numbers below it.

@@ -23,8 +23,8 @@ use crate::peer_wire::{append_to_proto, log_id_to_proto, snapshot_meta_to_proto,
 use crate::snapshot::{SnapshotFile, chunks, encode_meta};
 use crate::types::{Entry, LogId, Payload, SnapshotMeta, Vote, plain_log_id, raft_log_id};
 use crate::{
-    AppliedEntry, ApplyObserver, Group, GroupParts, LocalIdentity, MachineRules, MemberNode,
-    NodeId, PartitionId, Peers, RaftTimings, Tcp,
+    AppliedEntry, ApplyObserver, LocalIdentity, MachineRules, MemberNode, NodeId, PartitionId,
+    Peers, RaftGroup, RaftGroupParts, RaftTimings, Tcp,
 };
 
 const PARTITION: PartitionId = PartitionId(0);
@@ -77,7 +77,7 @@ impl ApplyObserver for Checkpoint {
 }
 
 struct Node {
-    group: Group,
+    group: RaftGroup,
     machine: Arc<RwLock<Machine>>,
     storage: Storage,
     /// Passed after each sync of the log, before anybody learns of it.
@@ -135,7 +135,7 @@ impl Node {
             levels: LevelRange::SUPPORTED,
         };
         let machine = Arc::new(RwLock::new(rules.empty(PARTITION)));
-        let group = Group::start(GroupParts {
+        let group = RaftGroup::start(RaftGroupParts {
             partition: PARTITION,
             node_id: OWN,
             cluster_name: "test".to_owned(),

@@ -10,14 +10,14 @@ use crate::limits;
 
 /// A node's budgets for the data that leaders send it. All its groups share them.
 #[derive(Debug, Clone)]
-pub(crate) struct Intake {
+pub(crate) struct InboundBudget {
     /// Permits for the bytes of entries.
     pub(crate) bytes: Arc<Semaphore>,
     /// Permits for receiving snapshots.
     pub(crate) installs: Arc<Semaphore>,
 }
 
-impl Default for Intake {
+impl Default for InboundBudget {
     fn default() -> Self {
         Self {
             bytes: Arc::new(Semaphore::new(
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn requests_wait_until_those_before_them_are_answered() {
-        let requests = InFlight::new(100, Intake::default().bytes);
+        let requests = InFlight::new(100, InboundBudget::default().bytes);
         let answers = requests.clone().answers();
         let takes = |bytes| requests.reserve_bytes(bytes).now_or_never();
         assert_eq!(takes(60), Some(Some(())));
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn one_that_is_larger_than_the_room_goes_alone() {
-        let requests = InFlight::new(100, Intake::default().bytes);
+        let requests = InFlight::new(100, InboundBudget::default().bytes);
         let answers = requests.clone().answers();
         assert_eq!(requests.reserve_bytes(1).now_or_never(), Some(Some(())));
         assert_eq!(requests.reserve_bytes(1_000).now_or_never(), None);
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn nobody_waits_for_answers_that_do_not_come() {
-        let requests = InFlight::new(100, Intake::default().bytes);
+        let requests = InFlight::new(100, InboundBudget::default().bytes);
         let answers = requests.clone().answers();
         assert_eq!(requests.reserve_bytes(100).now_or_never(), Some(Some(())));
         let mut waiting = Box::pin(requests.reserve_bytes(1));

@@ -1,6 +1,6 @@
 //! openraft, and everything that uses its types.
 //!
-//! The rest of the node sees a [`Group`] and plain types. Storage, apply and replication
+//! The rest of the node sees a [`RaftGroup`] and plain types. Storage, apply and replication
 //! for openraft stay in this crate.
 
 /// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
@@ -13,7 +13,6 @@ macro_rules! planted {
     };
 }
 
-mod beats;
 pub mod blocking;
 mod contacts;
 mod core_queries;
@@ -22,6 +21,7 @@ mod entry;
 mod group;
 #[cfg(test)]
 mod guard_tests;
+mod heartbeats;
 mod in_flight;
 pub mod limits;
 mod log_store;
@@ -44,20 +44,20 @@ mod state_machine;
 mod ticks;
 mod types;
 
-pub use beats::gather_beats;
 pub use dial::{ByteStream, Dial, Tcp};
 pub use entry::{EntryFormatError, entry_data};
 pub use group::{
-    Group, GroupParts, GroupStartError, GroupState, GroupWatch, Leadership, MemberProgress,
-    Progress, Role,
+    Leadership, MemberProgress, Progress, RaftGroup, RaftGroupParts, RaftStartError, RaftStatus,
+    RaftWatch, Role,
 };
+pub use heartbeats::coalesce_heartbeats;
 pub use huntlog_ids::{LogId, NodeId, PartitionId};
 pub use members::{Members, MembersChange, ProposeError};
 pub use membership_wire::{member_from_proto, member_to_proto};
 pub use options::RaftTimings;
 pub use peer_service::{LeaderConnection, PeerRaft};
 pub use peers::{LocalIdentity, PROTOCOL_VERSION, Peers, Purpose};
-pub use proposal::{Answered, Proposal, Stopped, Unanswered};
+pub use proposal::{EntryResults, Proposal, ProposalError, Stopped};
 pub use snapshot::SnapshotDescription;
 pub use state_machine::{AppliedEntry, ApplyObserver, MachineRules, warn_of_cut_record};
 pub use types::{Ballot, MemberNode, retired_ids};

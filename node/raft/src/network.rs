@@ -310,7 +310,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             self.failures = 0;
 
             // Pass the answers on, up to the first failure or conflict.
-            let answers = Answers {
+            let answers = Responses {
                 link: self,
                 incoming,
                 _requests: requests,
@@ -483,8 +483,8 @@ fn transfer_refusal(
 }
 
 /// Ends a stream of requests when it is dropped. The transport polls the requests on a task of its
-/// own, also after the call has failed. It would otherwise take requests that are meant for the next
-/// stream, and read entries that are no longer protected from a purge.
+/// own, also after the call has failed. It would otherwise take requests that are meant for the
+/// next stream, and read entries that are no longer protected from a purge.
 struct EndRequests(AbortHandle);
 
 impl Drop for EndRequests {
@@ -494,7 +494,7 @@ impl Drop for EndRequests {
 }
 
 /// The answers of an append stream.
-struct Answers<'s, S> {
+struct Responses<'s, S> {
     link: &'s PeerLink,
     incoming: S,
     _requests: EndRequests,
@@ -508,7 +508,7 @@ struct Answers<'s, S> {
     due: Option<Instant>,
 }
 
-impl<S> Answers<'_, S>
+impl<S> Responses<'_, S>
 where
     S: Stream<Item = Result<peer::AppendEntriesResponse, Status>> + Unpin,
 {

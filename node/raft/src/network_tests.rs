@@ -32,12 +32,12 @@ fn answers<'s>(
     sent: &[Stamp],
     results: Vec<Wire>,
     status: Option<Status>,
-) -> Answers<'s, Incoming> {
+) -> Responses<'s, Incoming> {
     let response = |result| peer::AppendEntriesResponse {
         result: Some(result),
     };
     let incoming = results.into_iter().map(response).map(Ok);
-    Answers {
+    Responses {
         link,
         incoming: stream::iter(Vec::from_iter(incoming.chain(status.map(Err)))),
         _requests: EndRequests(AbortHandle::new_pair().0),

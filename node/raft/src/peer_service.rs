@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::contacts::Contacts;
-use super::in_flight::{InFlight, Intake};
+use super::in_flight::{InFlight, InboundBudget};
 use super::peer_wire::{
     PeerWireError, append_from_proto, log_id_to_proto, optional_log_id, snapshot_from_proto,
     vote_from_proto, vote_request_from_proto, vote_response_to_proto, vote_to_proto,
@@ -37,7 +37,7 @@ pub struct PeerRaft {
     snapshots: huntlog_storage::SnapshotStore,
     partition: PartitionId,
     contacts: Arc<Contacts>,
-    intake: Intake,
+    inbound: InboundBudget,
     /// A single permit, which limits this group to one incoming snapshot: queued, in transfer, or
     /// being installed.
     installs: Arc<Semaphore>,
@@ -84,7 +84,7 @@ impl PeerRaft {
             snapshots,
             partition,
             contacts,
-            intake: peers.intake.clone(),
+            inbound: peers.inbound.clone(),
             installs: Arc::new(Semaphore::new(1)),
             leader: watch::Sender::new(None),
             last_beat: Arc::default(),
@@ -187,7 +187,7 @@ impl PeerRaft {
     ) -> BoxStream<'static, Result<peer::AppendEntriesResponse, Status>> {
         let in_flight = InFlight::new(
             limits::REPLICATION_IN_FLIGHT_BYTES_MAX,
-            self.intake.bytes.clone(),
+            self.inbound.bytes.clone(),
         );
         let header = first.header.as_ref();
         let feature_level_max = header.map_or(0, |header| header.feature_level_max);
@@ -282,7 +282,7 @@ impl PeerRaft {
         self.check_term(&vote)?;
         // Snapshots of different groups wait their turn, and flow control pauses their senders. If
         // they were refused instead, this node would sit idle while the senders back off.
-        let turn = self.intake.installs.clone().acquire_owned().await;
+        let turn = self.inbound.installs.clone().acquire_owned().await;
         let mut reception =
             SnapshotReception::start(&self.snapshots, self.partition, start.size_bytes)?;
         loop {

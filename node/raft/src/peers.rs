@@ -11,9 +11,9 @@ use parking_lot::{Mutex, RwLock};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::beats::BeatStream;
 use crate::dial::{Dial, connect_lazy};
-use crate::in_flight::Intake;
+use crate::heartbeats::BeatStream;
+use crate::in_flight::InboundBudget;
 use crate::limits;
 use crate::types::MemberNode;
 
@@ -63,7 +63,7 @@ pub struct Peers {
     beats: Mutex<BTreeMap<NodeId, BeatStream>>,
     /// The peers for which this node's latest request failed.
     lost: Mutex<BTreeMap<NodeId, Lost>>,
-    pub(crate) intake: Intake,
+    pub(crate) inbound: InboundBudget,
 }
 
 /// The address, the expected peer and the purpose of a connection.
@@ -88,7 +88,7 @@ impl Peers {
             beats: Mutex::default(),
             channels: Mutex::new(BTreeMap::new()),
             lost: Mutex::default(),
-            intake: Intake::default(),
+            inbound: InboundBudget::default(),
         }
     }
 

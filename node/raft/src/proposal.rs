@@ -14,11 +14,11 @@ pub trait Proposal: Send + 'static {
     /// Called once a quorum has the entry on disk.
     fn committed(&mut self) {}
     /// Called once the entry is applied, or once this node can no longer learn its outcome.
-    fn ended(self, answer: Result<Answered, Unanswered>);
+    fn ended(self, answer: Result<EntryResults, ProposalError>);
 }
 
-impl Proposal for oneshot::Sender<Result<Answered, Unanswered>> {
-    fn ended(self, answer: Result<Answered, Unanswered>) {
+impl Proposal for oneshot::Sender<Result<EntryResults, ProposalError>> {
+    fn ended(self, answer: Result<EntryResults, ProposalError>) {
         // The receiver may have gone away.
         let _ = self.send(answer);
     }
@@ -26,7 +26,7 @@ impl Proposal for oneshot::Sender<Result<Answered, Unanswered>> {
 
 /// An applied entry's answer.
 #[derive(Debug, Clone)]
-pub struct Answered {
+pub struct EntryResults {
     /// The entry's log index.
     pub log_index: u64,
     /// The machine's answer.
@@ -35,7 +35,7 @@ pub struct Answered {
 
 /// The reason why a proposed entry has no answer.
 #[derive(Debug, Clone)]
-pub enum Unanswered {
+pub enum ProposalError {
     /// The entry was not appended, because this node does not lead. Names the leader, if it
     /// is known.
     NotLeader(Option<(NodeId, Option<MemberNode>)>),
@@ -74,17 +74,17 @@ impl<P: Proposal> Waiting<ClientWriteResult<TypeConfig>> for P {
                     unreachable!("a normal entry is answered by the machine");
                 };
                 let log_index = response.log_id.index;
-                Ok(Answered { log_index, applied })
+                Ok(EntryResults { log_index, applied })
             }
             Some(Err(ClientWriteError::ForwardToLeader(forward))) => {
                 let leader = forward.leader_id;
-                Err(Unanswered::NotLeader(
+                Err(ProposalError::NotLeader(
                     leader.map(|leader| (leader, forward.leader_node)),
                 ))
             }
             // The entry may have reached other nodes before it was discarded here.
-            Some(Err(_)) => Err(Unanswered::LeadershipLost),
-            None => Err(Unanswered::Stopped(Stopped::ended())),
+            Some(Err(_)) => Err(ProposalError::LeadershipLost),
+            None => Err(ProposalError::Stopped(Stopped::ended())),
         });
     }
 }

@@ -14,9 +14,9 @@ use http::{HeaderValue, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::listener::BoundedListener;
+use crate::auth::{AuditLine, ConnectionAuth, Security};
 use crate::config::ANY_HOST;
-use crate::gate::{AuditLine, Pass, Security};
-use crate::host::Port;
+use crate::platform::Port;
 
 /// Whether a request is trusted: it comes over loopback, or its caller is authenticated. Every
 /// request that reaches a handler has this value in its extensions.
@@ -26,7 +26,7 @@ pub(super) struct Trusted(pub(super) bool);
 /// The other end of a connection.
 #[derive(Debug, Clone)]
 pub(super) struct Visitor {
-    pass: Arc<Pass>,
+    auth: Arc<ConnectionAuth>,
     /// The permit that allows the connection to stay open between requests.
     place: Arc<OnceLock<OwnedSemaphorePermit>>,
 }
@@ -34,7 +34,7 @@ pub(super) struct Visitor {
 impl Connected<IncomingStream<'_, BoundedListener>> for Visitor {
     fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> Self {
         Self {
-            pass: stream.io().pass.clone(),
+            auth: stream.io().auth.clone(),
             place: Arc::default(),
         }
     }
@@ -63,9 +63,9 @@ impl Guard {
         })
     }
 
-    /// Refuses requests that a web page has made a browser send. The `Host` header reveals a page
-    /// that points its own name at this port (DNS rebinding), and the `Origin` header reveals any
-    /// other page.
+    /// Refuses requests that a web page has made a browser send. The `Platform` header reveals a
+    /// page that points its own name at this port (DNS rebinding), and the `Origin` header reveals
+    /// any other page.
     fn check_browser(&self, request: &Request) -> Result<(), (StatusCode, &'static str)> {
         let values = |name| {
             request
@@ -110,13 +110,13 @@ impl Guard {
 /// Passes a request on to `next`, or refuses it and closes its connection.
 pub(super) async fn guard_request(
     State(guard): State<Arc<Guard>>,
-    ConnectInfo(Visitor { pass, place }): ConnectInfo<Visitor>,
+    ConnectInfo(Visitor { auth, place }): ConnectInfo<Visitor>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let security = &guard.security;
     let about = || AuditLine {
-        remote: pass.remote,
+        remote: auth.remote,
         method: Some(Port::Admin.label()),
         ..AuditLine::default()
     };
@@ -135,9 +135,9 @@ pub(super) async fn guard_request(
         "/metrics" => (&guard.scrapers, security.config.listen.metrics_open),
         _ => (&guard.people, false),
     };
-    let unknown = match pass.is_loopback() {
+    let unknown = match auth.is_loopback() {
         true => None,
-        false => security.authenticate(&pass, request.headers()).err(),
+        false => security.authenticate(&auth, request.headers()).err(),
     };
     request.extensions_mut().insert(Trusted(unknown.is_none()));
     if let Some(why) = unknown.filter(|_| !is_open) {

@@ -6,9 +6,10 @@ use std::{io, sync::Arc};
 use axum::serve::Listener;
 use futures::stream::{BoxStream, StreamExt as _};
 
-use crate::gate::{Acceptor, Connection, Security, connections};
-use crate::host::{Listen, Port};
+use crate::auth::Security;
 use crate::limits;
+use crate::platform::{Listen, Port};
+use crate::transport::{Acceptor, Connection, connections};
 
 /// A listener with a limited number of connections. At the limit, the connection that has
 /// been idle for longest is closed to make room for the next.

@@ -20,12 +20,10 @@ use self::{
     listener::BoundedListener,
     probes::{livez, readyz},
 };
-use crate::{
-    gate::Security,
-    host::Listen,
-    limits,
-    telemetry::{Health, Metrics},
-};
+use crate::auth::Security;
+use crate::limits;
+use crate::platform::Listen;
+use crate::telemetry::{Health, Metrics};
 
 mod guard;
 mod listener;

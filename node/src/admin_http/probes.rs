@@ -89,7 +89,7 @@ fn state_for(sources: &Sources, Trusted(trusted): Trusted) -> HealthState {
     let mut state = sources.health.state();
     if !trusted {
         let messages = state
-            .troubles
+            .unready
             .values_mut()
             .chain(state.warnings.values_mut());
         messages.chain(&mut state.failure).for_each(String::clear);

@@ -7,10 +7,11 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use crate::answers::ApiError;
-use crate::gate::{Call, Caller, NodeContext};
+use crate::auth::Caller;
 use crate::limits;
 use crate::partition::{Committed, Partition, WriteError, WriteResult};
+use crate::routing::{Call, NodeContext};
+use crate::status::ApiError;
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::wire::{
     FieldFault, InvalidRequest, NamedCommand, append_response, batch_command, is_settled,

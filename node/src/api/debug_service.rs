@@ -10,10 +10,11 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::reading::duration_to_proto;
-use crate::answers::{ApiError, Operation};
-use crate::gate::{Call, Caller, NodeContext};
-use crate::host::describe_host;
+use crate::auth::Caller;
 use crate::limits;
+use crate::platform::describe_host;
+use crate::routing::{Call, NodeContext};
+use crate::status::{ApiError, Operation};
 use crate::wire::page_size_within;
 
 /// The `DebugService` of a node.

@@ -18,14 +18,14 @@ use super::append::{
 use super::append_stream::AppendStream;
 use super::forward_read::{StreamKind, forward_read};
 use super::reading::{Begun, start_read, start_subscribe};
-use crate::answers::{ApiError, Operation};
-use crate::gate::{
-    Call, ConnectionInfo, DeliveryStream, LEADER, NodeContext, Route, add_header, forward_unary,
-};
+use crate::admission::PageStream;
 use crate::limits;
 use crate::partition::Partition;
+use crate::routing::{Call, LEADER, NodeContext, Route, add_header, forward_unary};
+use crate::status::{ApiError, Operation};
 use crate::telemetry::{AppendTrace, Method};
-use crate::wire::{Sight, level_needed, open_session_command, open_session_response};
+use crate::transport::ConnectionInfo;
+use crate::wire::{Visibility, level_needed, open_session_command, open_session_response};
 
 /// The `EventService` of a node.
 pub(crate) struct EventApi {
@@ -58,11 +58,11 @@ impl EventApi {
         call: Call,
         kind: StreamKind,
         ask: impl FnOnce(EventServiceClient<Channel>, Request<Q>) -> F,
-    ) -> Result<Response<DeliveryStream>, Status>
+    ) -> Result<Response<PageStream>, Status>
     where
         F: Future<Output = Result<Response<Streaming<Page>>, Status>>,
     {
-        let filtered = Sight::of(&call.caller.identity).hides_events();
+        let filtered = Visibility::of(&call.caller.identity).hides_events();
         let stream = match begun.map_err(|error| error.into_status(Operation::Read))? {
             Begun::Here(stream) => stream,
             Begun::Elsewhere {
@@ -216,7 +216,7 @@ impl EventService for EventApi {
         Ok(response)
     }
 
-    type ReadStream = DeliveryStream;
+    type ReadStream = PageStream;
 
     async fn read(
         &self,
@@ -230,7 +230,7 @@ impl EventService for EventApi {
             .await
     }
 
-    type SubscribeStream = DeliveryStream;
+    type SubscribeStream = PageStream;
 
     async fn subscribe(
         &self,

@@ -11,14 +11,14 @@ use tokio::time::timeout_at;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::answers::{ApiError, Operation};
-use crate::gate::{
-    Call, Delivery, DeliveryStream, FORWARDED_PUBLIC, NodeContext, RemoteNode, Stopped, add_header,
-    delivery, describe, is_from_huntlog,
-};
+use crate::admission::{PageQueue, PageStream, Stopped, page_queue};
 use crate::limits;
 use crate::partition::{HistoryElsewhere, Partition, ReadEventsError, Replica};
-use crate::wire::Sight;
+use crate::routing::{
+    Call, FORWARDED_PUBLIC, NodeContext, RemoteNode, add_header, describe, is_from_huntlog,
+};
+use crate::status::{ApiError, Operation};
+use crate::wire::Visibility;
 use huntlog_raft::Purpose;
 
 /// The kind of a stream of events.
@@ -84,7 +84,7 @@ pub(super) async fn forward_read<Q, F>(
     kind: StreamKind,
     message: Q,
     send: impl FnOnce(EventServiceClient<Channel>, Request<Q>) -> F,
-) -> Result<DeliveryStream, Status>
+) -> Result<PageStream, Status>
 where
     F: Future<Output = Result<Response<Streaming<Page>>, Status>>,
 {
@@ -93,7 +93,10 @@ where
         replica,
     } = holder;
     let refused = |error: ApiError| error.into_status(Operation::Read);
-    let place = context.reserve_forwarded_read().map_err(refused)?;
+    let place = context
+        .budgets()
+        .reserve_forwarded_read()
+        .map_err(refused)?;
     // Reads and writes are forwarded on separate connections, so that a slow reader does
     // not fill the flow-control window that acknowledgements need.
     let channel = holder
@@ -104,7 +107,7 @@ where
     let mut request = holder.request(context.peers(), &call.caller, message);
     // Otherwise the holder would send a page for each frozen event that the filter matches, and
     // the time of that page would give the event away.
-    if Sight::of(&call.caller.identity).is_public() {
+    if Visibility::of(&call.caller.identity).is_public() {
         add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
     }
     if call.deadline_named {
@@ -116,13 +119,13 @@ where
         Ok(Err(status)) => return Err(failure(&holder, status)),
         Err(_) => return Err(refused(ApiError::Deadline)),
     };
-    let (delivery, stream) = delivery(from_offset);
-    let watch = delivery.watch();
+    let (page_queue, stream) = page_queue(from_offset);
+    let watch = page_queue.watch();
     let context = context.clone();
     tokio::spawn(async move {
-        let sight = Sight::of(&call.caller.identity);
+        let visibility = Visibility::of(&call.caller.identity);
         let ended = tokio::select! {
-            ended = pass_on(&mut pages, &delivery, sight, &replica, kind) => ended.map_err(|status| failure(&holder, status)),
+            ended = pass_on(&mut pages, &page_queue, visibility, &replica, kind) => ended.map_err(|status| failure(&holder, status)),
             () = watch.abandoned() => return,
             () = context.drained(), if kind == StreamKind::Subscription => Err(refused(context.why_draining())),
         };
@@ -132,12 +135,12 @@ where
     Ok(stream)
 }
 
-/// Relays the events of `pages` that `sight` lets the caller see. The holder can send more: its
-/// access file can differ from this node's, and an earlier release has none.
+/// Relays the events of `pages` that `visibility` lets the caller see. The holder can send more:
+/// its access file can differ from this node's, and an earlier release has none.
 async fn pass_on(
     pages: &mut Streaming<Page>,
-    delivery: &Delivery,
-    sight: Sight<'_>,
+    page_queue: &PageQueue,
+    visibility: Visibility<'_>,
     replica: &Replica,
     kind: StreamKind,
 ) -> Result<(), Status> {
@@ -148,10 +151,10 @@ async fn pass_on(
     while wanted > 0
         && let Some(mut page) = pages.message().await?
     {
-        if !sight.is_whole() {
+        if !visibility.is_whole() {
             // This node's own state has to tell whether the page's events are frozen or hidden.
             let mut view = None;
-            if sight.is_public() {
+            if visibility.is_public() {
                 let mut marks = replica.tail().watch();
                 drop(
                     marks
@@ -160,20 +163,20 @@ async fn pass_on(
                 );
                 view = Some(replica.machine().view().clone());
             }
-            let sight = sight.within(view.as_ref());
+            let visibility = visibility.within(view.as_ref());
             let events = page.events.take().decode();
             for event in events.map_err(|error| Status::internal(error.to_string()))? {
                 if wanted == 0 {
                     page.head.next_offset = event.offset;
                     break;
                 }
-                wanted -= sight.add_decoded(event, &mut page.events);
+                wanted -= visibility.add_decoded(event, &mut page.events);
             }
         }
         // Free the spare capacity left by decoding: the queue counts only the encoded size.
         page.events = page.events.take();
         let size_bytes = page.encoded_len();
-        match delivery.send(page, size_bytes, None).await {
+        match page_queue.send(page, size_bytes, None).await {
             Ok(()) => {}
             // The client went away, or it stalled and has already received that error.
             Err(Stopped::Gone | Stopped::Stalled) => return Ok(()),

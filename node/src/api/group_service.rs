@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use huntlog_ids::partition_of;
+use huntlog_machine::committed::Filter;
 use huntlog_machine::groups::{ConsumerGroup, Control, GroupChange, GroupCommand, Key, KeyOrder};
-use huntlog_machine::history::Filter;
 use huntlog_machine::{CommandResult, RELEASE_0_5, View, encode_group_command};
 use huntlog_proto::encoded::group_service_server::GroupService;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
@@ -17,27 +17,30 @@ use tonic::{Request, Response, Status, Streaming};
 use super::append::committed;
 use super::reading::read_view;
 use super::work_stream::{WorkStream, start_work};
-use crate::answers::{ApiError, Operation, partly_done};
-use crate::gate::{Call, NodeContext, Route, forward_unary};
-use crate::groups::{
-    Hosts, differing_partitions, earliest_anywhere, earliest_for_parked, may_have_events,
-    measure_standing, offset_at_time,
+use crate::consumer::{
+    Coordinators, differing_partitions, earliest_anywhere, earliest_for_parked, may_have_events,
+    measure_stats, offset_at_time,
 };
 use crate::limits;
 use crate::partition::Partition;
+use crate::routing::{Call, NodeContext, Route, forward_unary};
+use crate::status::{ApiError, Operation, partly_done};
 use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position, page_size_within};
 
 /// The `GroupService` of a node.
 pub(crate) struct GroupApi {
     context: Arc<NodeContext>,
-    hosts: Arc<Hosts>,
+    coordinators: Arc<Coordinators>,
 }
 
 type Changes = Vec<v1::PartitionChange>;
 
 impl GroupApi {
-    pub(crate) fn new(context: Arc<NodeContext>, hosts: Arc<Hosts>) -> Self {
-        Self { context, hosts }
+    pub(crate) fn new(context: Arc<NodeContext>, coordinators: Arc<Coordinators>) -> Self {
+        Self {
+            context,
+            coordinators,
+        }
     }
 
     /// Audits a change, and makes it in each of its partitions. `forward` sends the request to the
@@ -198,12 +201,11 @@ impl GroupApi {
                 if dry_run {
                     let (view, state) = self.group_at(id, &group, None, call).await?;
                     let state = state.rewound(offset.unwrap_or(u64::MAX).min(view.end_offset()));
-                    let standing =
-                        measure_standing(&self.context, partition, &view, &state).await?;
+                    let stats = measure_stats(&self.context, partition, &view, &state).await?;
                     return Ok(v1::PartitionChange {
                         partition: id.0,
-                        changed: standing.lag_events,
-                        estimated: standing.estimated,
+                        changed: stats.lag_events,
+                        estimated: stats.estimated,
                     });
                 }
                 GroupChange::Control {
@@ -356,24 +358,24 @@ impl GroupApi {
         group: &ConsumerGroup,
     ) -> Result<v1::GroupPartition, ApiError> {
         let partition = self.context.to_read(view.partition())?;
-        let _place = self.context.reserve_read()?;
-        let standing = measure_standing(&self.context, &partition, view, group).await?;
+        let _place = self.context.budgets().reserve_read()?;
+        let stats = measure_stats(&self.context, &partition, view, group).await?;
         Ok(v1::GroupPartition {
             as_of: Some(as_of),
             lag: Some(v1::GroupLag {
-                events: standing.lag_events,
-                age: Some(wire::duration_to_proto(standing.lag_ms)),
-                estimated: standing.estimated,
+                events: stats.lag_events,
+                age: Some(wire::duration_to_proto(stats.lag_ms)),
+                estimated: stats.estimated,
             }),
             settled_offset: group.lowest_offset(),
             paused: group.paused.as_deref().map(str::to_owned),
             workers: wire::workers_to_proto(group),
-            retrying_keys: standing.retrying_keys,
-            held_keys: standing.held_keys,
+            retrying_keys: stats.retrying_keys,
+            held_keys: stats.held_keys,
             parked_events: u32::try_from(group.parked_count()).unwrap_or(u32::MAX),
-            stalled: standing.stalled,
-            gap: standing.gap.map(wire::gap_to_proto),
-            loss: Some(standing.loss).filter(|loss| *loss != v1::GroupLoss::default()),
+            stalled: stats.stalled,
+            gap: stats.gap.map(wire::gap_to_proto),
+            loss: Some(stats.loss).filter(|loss| *loss != v1::GroupLoss::default()),
             rejected_effects: group.rejected_effects,
         })
     }
@@ -501,7 +503,7 @@ macro_rules! group_service {
                 request: Request<Streaming<v1::WorkRequest>>,
             ) -> Result<Response<WorkStream>, Status> {
                 let call = Call::of(&request);
-                start_work(&self.context, &self.hosts, call, request.into_inner()).await
+                start_work(&self.context, &self.coordinators, call, request.into_inner()).await
             }
         }
     };

@@ -9,14 +9,14 @@ use huntlog_proto::v1::hunt_service_server::HuntService;
 use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
-use super::history::{HistoryStream, start_history};
-use super::past::{self, Answered, Seen};
+use super::past::{self, Queried, Seen};
 use super::reading::read_view;
-use crate::answers::{ApiError, Operation};
-use crate::gate::{Call, NodeContext};
+use super::scoreboard_history::{HistoryStream, start_history};
 use crate::limits;
+use crate::routing::{Call, NodeContext};
+use crate::status::{ApiError, Operation};
 use crate::wire::{
-    InvalidRequest, ReadLevel, Sight, clue_stats_to_proto, consistency_from_proto, fill_page,
+    InvalidRequest, ReadLevel, Visibility, clue_stats_to_proto, consistency_from_proto, fill_page,
     find_player, hunt_id, hunt_to_proto, merge_by_id, page, page_size_within, player_id,
     player_to_proto, rows_to_proto, summary_to_proto,
 };
@@ -58,7 +58,7 @@ impl HuntApi {
         &self,
         request: &v1::GetHuntRequest,
         call: &Call,
-    ) -> Answered<v1::GetHuntResponse> {
+    ) -> Queried<v1::GetHuntResponse> {
         let partition = self.admit(&request.hunt, request.partition, call)?;
         let Seen { hunt, as_of, .. } = past::see(
             &self.context,
@@ -70,7 +70,7 @@ impl HuntApi {
         )
         .await?;
         let mut answer = hunt_to_proto(&hunt);
-        Sight::of(&call.caller.identity).redact_hunt(&hunt, &mut answer);
+        Visibility::of(&call.caller.identity).redact_hunt(&hunt, &mut answer);
         Ok(v1::GetHuntResponse {
             hunt: Some(answer),
             as_of: Some(as_of),
@@ -124,7 +124,7 @@ impl HuntApi {
         &self,
         request: &v1::GetPlayerRequest,
         call: &Call,
-    ) -> Answered<v1::GetPlayerResponse> {
+    ) -> Queried<v1::GetPlayerResponse> {
         player_id(&request.hunt, &request.player)?;
         let partition = self.admit(&request.hunt, request.partition, call)?;
         let Seen {
@@ -155,7 +155,7 @@ impl HuntApi {
         &self,
         request: &v1::ListPlayersRequest,
         call: &Call,
-    ) -> Answered<v1::ListPlayersResponse> {
+    ) -> Queried<v1::ListPlayersResponse> {
         let partition = self.admit(&request.hunt, 0, call)?;
         let page = page(request.page_size, &request.page_token)?;
         let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
@@ -176,7 +176,7 @@ impl HuntApi {
         &self,
         request: &v1::GetScoreboardRequest,
         call: &Call,
-    ) -> Answered<v1::GetScoreboardResponse> {
+    ) -> Queried<v1::GetScoreboardResponse> {
         let partition = self.admit(&request.hunt, request.partition, call)?;
         let size = page_size_within(request.page_size, limits::SCOREBOARD_ROWS_MAX)?;
         let Seen { hunt, as_of, .. } = past::see(
@@ -205,6 +205,22 @@ fn answer<A>(result: Result<A, ApiError>) -> Result<Response<A>, Status> {
         .map_err(|error| error.into_status(Operation::Read))
 }
 
+/// Serves a request with a method of [`HuntApi`], or repeats `$rpc` on a node that has the history.
+macro_rules! serve_or_forward {
+    ($api:ident.$method:ident, $request:ident, $rpc:ident) => {{
+        let call = Call::of(&$request);
+        let served = $api.$method($request.get_ref(), &call).await;
+        past::respond_or_forward(
+            &$api.context,
+            served,
+            &call,
+            $request,
+            async |mut to, it| to.client.$rpc(it).await,
+        )
+        .await
+    }};
+}
+
 #[tonic::async_trait]
 impl HuntService for HuntApi {
     async fn get_hunt(
@@ -213,7 +229,7 @@ impl HuntService for HuntApi {
     ) -> Result<Response<v1::GetHuntResponse>, Status> {
         let call = Call::of(&request);
         let answered = self.hunt(request.get_ref(), &call).await;
-        past::answer_or_forward(
+        past::respond_or_forward(
             &self.context,
             answered,
             &call,
@@ -221,7 +237,7 @@ impl HuntService for HuntApi {
             async |mut holder, request| {
                 let mut answer = holder.client.get_hunt(request).await?;
                 if let Some(hunt) = &mut answer.get_mut().hunt {
-                    Sight::of(&call.caller.identity).redact_definition(&mut hunt.definition);
+                    Visibility::of(&call.caller.identity).redact_definition(&mut hunt.definition);
                 }
                 Ok(answer)
             },
@@ -241,7 +257,7 @@ impl HuntService for HuntApi {
             start_history(&self.context, partition, request.get_ref(), &call).await
         }
         .await;
-        past::answer_or_forward(
+        past::respond_or_forward(
             &self.context,
             started,
             &call,
@@ -264,7 +280,7 @@ impl HuntService for HuntApi {
             past::what_if(&self.context, partition, request.get_ref().clone(), &call).await
         }
         .await;
-        past::answer_or_forward(
+        past::respond_or_forward(
             &self.context,
             answered,
             &call,
@@ -293,47 +309,20 @@ impl HuntService for HuntApi {
         &self,
         request: Request<v1::GetPlayerRequest>,
     ) -> Result<Response<v1::GetPlayerResponse>, Status> {
-        let call = Call::of(&request);
-        let answered = self.player(request.get_ref(), &call).await;
-        past::answer_or_forward(
-            &self.context,
-            answered,
-            &call,
-            request,
-            async |mut holder, request| holder.client.get_player(request).await,
-        )
-        .await
+        serve_or_forward!(self.player, request, get_player)
     }
 
     async fn list_players(
         &self,
         request: Request<v1::ListPlayersRequest>,
     ) -> Result<Response<v1::ListPlayersResponse>, Status> {
-        let call = Call::of(&request);
-        let answered = self.players(request.get_ref(), &call).await;
-        past::answer_or_forward(
-            &self.context,
-            answered,
-            &call,
-            request,
-            async |mut holder, request| holder.client.list_players(request).await,
-        )
-        .await
+        serve_or_forward!(self.players, request, list_players)
     }
 
     async fn get_scoreboard(
         &self,
         request: Request<v1::GetScoreboardRequest>,
     ) -> Result<Response<v1::GetScoreboardResponse>, Status> {
-        let call = Call::of(&request);
-        let answered = self.scoreboard(request.get_ref(), &call).await;
-        past::answer_or_forward(
-            &self.context,
-            answered,
-            &call,
-            request,
-            async |mut holder, request| holder.client.get_scoreboard(request).await,
-        )
-        .await
+        serve_or_forward!(self.scoreboard, request, get_scoreboard)
     }
 }

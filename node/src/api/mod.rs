@@ -1,27 +1,25 @@
-//! The public services: thin handlers over the partitions.
+//! The handlers of the public gRPC services.
 //!
 //! Any node takes any request. It answers a read itself, or forwards it if only another
 //! node still has the events. It forwards a write to the leader. Reads and appends are
 //! forwarded at most once.
 
-mod admin_service;
+mod admin;
 mod append;
 mod append_stream;
-mod cluster_watch;
 mod debug_service;
 mod event_service;
 mod forward_read;
 mod group_service;
 mod health_service;
-mod history;
 mod hunt_service;
-mod member_calls;
 mod page_sender;
 mod past;
 mod reading;
+mod scoreboard_history;
 mod work_stream;
 
-pub(crate) use admin_service::AdminApi;
+pub(crate) use admin::AdminApi;
 pub(crate) use debug_service::DebugApi;
 pub(crate) use event_service::EventApi;
 pub(crate) use group_service::GroupApi;

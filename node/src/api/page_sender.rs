@@ -6,17 +6,17 @@ use std::sync::atomic::Ordering;
 
 use huntlog_access::Identity;
 use huntlog_machine::DecodeError;
-use huntlog_machine::history::CommittedEvent;
+use huntlog_machine::committed::CommittedEvent;
 use huntlog_proto::encoded::{Events, Page, PageHead};
 use huntlog_raft::PartitionId;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::answers::ApiError;
-use crate::gate::{Delivery, MessageBudget, Stopped, shrink};
+use crate::admission::{MessageBudget, PageQueue, Stopped, shrink};
 use crate::limits;
 use crate::partition::{AppliedMark, EventReader, Flow, ReadEventsError, Replica};
-use crate::wire::Sight;
+use crate::status::ApiError;
+use crate::wire::Visibility;
 
 /// The reason why a delivery was interrupted.
 #[derive(Debug)]
@@ -49,8 +49,13 @@ struct PageInProgress {
 }
 
 impl PageInProgress {
-    fn add(&mut self, sight: Sight<'_>, log_index: u64, committed: &CommittedEvent<'_>) -> Flow {
-        match sight.add_committed(self.partition, log_index, committed, &mut self.events) {
+    fn add(
+        &mut self,
+        visibility: Visibility<'_>,
+        log_index: u64,
+        committed: &CommittedEvent<'_>,
+    ) -> Flow {
+        match visibility.add_committed(self.partition, log_index, committed, &mut self.events) {
             Ok(added) => self.wanted -= added,
             Err(source) => self.damage = Some((log_index, source)),
         }
@@ -70,7 +75,7 @@ impl PageInProgress {
 pub(super) struct PageSender {
     identity: Arc<Identity>,
     reader: EventReader,
-    delivery: Delivery,
+    page_queue: PageQueue,
     /// The fields that are the same in every page: all but the events and the next offset.
     head: PageHead,
     budget: MessageBudget,
@@ -84,13 +89,13 @@ pub(super) struct PageSender {
 }
 
 impl PageSender {
-    /// Creates a sender that passes the events of `reader` that `identity` sees to `delivery`.
+    /// Creates a sender that passes the events of `reader` that `identity` sees to `page_queue`.
     /// It sends at most `max_events`; 0 means no limit. Messages in progress count against
     /// `budget`.
     pub(super) fn new(
         identity: Arc<Identity>,
         reader: EventReader,
-        delivery: Delivery,
+        page_queue: PageQueue,
         max_events: u64,
         budget: MessageBudget,
         head: PageHead,
@@ -98,7 +103,7 @@ impl PageSender {
         Self {
             identity,
             reader,
-            delivery,
+            page_queue,
             budget,
             batch: PageInProgress {
                 partition: PartitionId(head.partition),
@@ -168,15 +173,15 @@ impl PageSender {
     /// Reads the next events into the current page. Returns whether `end` was reached.
     async fn chunk(&mut self, end: AppliedMark) -> Result<bool, Interruption> {
         if self.permit.is_none() {
-            self.permit = Some(self.budget.reserve(&self.delivery).await?);
+            self.permit = Some(self.budget.reserve(&self.page_queue).await?);
         }
-        let sight = Sight::of(&self.identity);
+        let visibility = Visibility::of(&self.identity);
         // The view is taken after `end`, so it has applied every event that is read.
-        let view = sight.is_public().then(|| self.reader.view());
-        let (batch, sight) = (&mut self.batch, sight.within(view.as_ref()));
+        let view = visibility.is_public().then(|| self.reader.view());
+        let (batch, visibility) = (&mut self.batch, visibility.within(view.as_ref()));
         let reached = self
             .reader
-            .next_chunk(end, |index, event| batch.add(sight, index, event))
+            .next_chunk(end, |index, event| batch.add(visibility, index, event))
             .await?;
         if let Some((index, source)) = self.batch.damage.take() {
             return Err(ReadEventsError::Decode { index, source }.into());
@@ -200,7 +205,7 @@ impl PageSender {
             },
             events: self.batch.events.take(),
         };
-        self.delivery.send(page, bytes, permit).await?;
+        self.page_queue.send(page, bytes, permit).await?;
         self.last_sent = Instant::now();
         self.announced = true;
         Ok(())

@@ -19,29 +19,29 @@ use tonic::{Request, Response, Status};
 
 use super::forward_read::failure;
 use super::reading::read_view;
-use crate::answers::{ApiError, Operation, Resource};
-use crate::gate::{Call, NodeContext, RemoteNode};
 use crate::limits;
 use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
+use crate::routing::{Call, NodeContext, RemoteNode};
+use crate::status::{ApiError, Operation, Resource};
 use crate::wire::{
-    At, InvalidRequest, ReadLevel, Sight, as_of_point, at_from_proto, changed_definition,
+    At, InvalidRequest, ReadLevel, Visibility, as_of_point, at_from_proto, changed_definition,
     consistency_from_proto, find_hunt, timestamp_of_ms, what_if_to_proto,
 };
 
 /// The reason why this node has no answer.
-pub(super) enum Unanswered {
+pub(super) enum QueryError {
     Failed(ApiError),
     /// Another node keeps more of the history.
     Elsewhere(RemoteNode),
 }
 
-impl<E: Into<ApiError>> From<E> for Unanswered {
+impl<E: Into<ApiError>> From<E> for QueryError {
     fn from(error: E) -> Self {
         Self::Failed(error.into())
     }
 }
 
-pub(super) type Answered<T> = Result<T, Unanswered>;
+pub(super) type Queried<T> = Result<T, QueryError>;
 
 /// A hunt as a caller may see it.
 pub(super) struct Seen {
@@ -59,7 +59,7 @@ pub(super) async fn see(
     at: Option<v1::Moment>,
     consistency: Option<v1::Consistency>,
     call: &Call,
-) -> Answered<Seen> {
+) -> Queried<Seen> {
     if let Some(at) = at_from_proto(at, "at")? {
         let (question, past) =
             Question::open(context, partition, id, &[at], consistency, call).await?;
@@ -86,7 +86,7 @@ pub(super) async fn see(
     let (view, mut as_of) = read_view(context, partition, consistency, call).await?;
     let mut hunt = find_hunt(&view, id).ok_or_else(|| ApiError::HuntUnknown(id.to_owned()))?;
     as_of.frozen = hunt.frozen().is_some();
-    if let Some(frozen) = Sight::of(&call.caller.identity).frozen(hunt) {
+    if let Some(frozen) = Visibility::of(&call.caller.identity).frozen(hunt) {
         (hunt, as_of.offset) = (&frozen.hunt, frozen.end_offset);
         as_of.time = Some(timestamp_of_ms(frozen.time_ms));
     }
@@ -121,7 +121,7 @@ pub(super) async fn what_if(
     partition: PartitionId,
     request: v1::WhatIfRequest,
     call: &Call,
-) -> Answered<v1::WhatIfResponse> {
+) -> Queried<v1::WhatIfResponse> {
     let at = at_from_proto(request.at, "at")?;
     let outcomes_max = match request.outcomes_max as usize {
         0 => limits::PAGE_ITEMS_DEFAULT,
@@ -236,13 +236,13 @@ impl Question {
         past: Past<LogArchive>,
         call: &Call,
         fold: impl FnOnce(&mut Past<LogArchive>) -> Result<T, ApiError> + Send + 'static,
-    ) -> Answered<(Past<LogArchive>, T)> {
+    ) -> Queried<(Past<LogArchive>, T)> {
         let folded = timeout_at(call.deadline, self.run(work, past, fold)).await;
         match folded.unwrap_or(Err(ApiError::Deadline)) {
             Err(error @ ApiError::Past(PastError::NotKept { .. })) if !call.forwarded => Err(self
                 .find_holder()
                 .await?
-                .map_or(error.into(), Unanswered::Elsewhere)),
+                .map_or(error.into(), QueryError::Elsewhere)),
             folded => Ok(folded?),
         }
     }
@@ -320,9 +320,9 @@ impl Holder {
 }
 
 /// Returns this node's answer, or that of the node which keeps the history.
-pub(super) async fn answer_or_forward<Q, A, F>(
+pub(super) async fn respond_or_forward<Q, A, F>(
     context: &NodeContext,
-    answered: Answered<A>,
+    answered: Queried<A>,
     call: &Call,
     request: Request<Q>,
     ask: impl FnOnce(Holder, Request<Q>) -> F,
@@ -333,10 +333,10 @@ where
     let failed = |error: ApiError| error.into_status(Operation::Read);
     let holder = match answered {
         Ok(answer) => return Ok(Response::new(answer)),
-        Err(Unanswered::Failed(error)) => return Err(failed(error)),
-        Err(Unanswered::Elsewhere(holder)) => holder,
+        Err(QueryError::Failed(error)) => return Err(failed(error)),
+        Err(QueryError::Elsewhere(holder)) => holder,
     };
-    let _place = context.reserve_forwarded_read().map_err(failed)?;
+    let _place = context.budgets().reserve_forwarded_read().map_err(failed)?;
     let channel = holder
         .channel(context.peers(), Purpose::Read)
         .map_err(failed)?;

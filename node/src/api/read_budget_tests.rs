@@ -7,15 +7,16 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
 use super::*;
+use crate::admission::PageStream;
 use crate::api::reading::{Begun, start_read};
-use crate::gate::{Call, DeliveryStream};
+use crate::routing::Call;
 
 const EVENTS: usize = 8;
 
 impl Cluster {
     /// Begins a read from the start of the log, and returns its stream.
-    async fn begin_read(&self) -> DeliveryStream {
-        let call = Call::new(&MetadataMap::new(), crate::gate::Caller::local());
+    async fn begin_read(&self) -> PageStream {
+        let call = Call::new(&MetadataMap::new(), crate::auth::Caller::local());
         match start_read(&self.context, from_offset(0), call).await {
             Ok(Begun::Here(stream)) => stream,
             Ok(Begun::Elsewhere { .. }) => panic!("it is all here"),
@@ -23,7 +24,7 @@ impl Cluster {
         }
     }
 
-    async fn begin_reads(&self, count: usize) -> Vec<DeliveryStream> {
+    async fn begin_reads(&self, count: usize) -> Vec<PageStream> {
         let mut streams = Vec::new();
         for _ in 0..count {
             streams.push(self.begin_read().await);

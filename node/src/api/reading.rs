@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_ids::partition_of;
-use huntlog_machine::history::Filter;
+use huntlog_machine::committed::Filter;
 use huntlog_machine::{RELEASE_0_5, View};
 use huntlog_proto::encoded::PageHead;
 use huntlog_proto::v1;
@@ -14,12 +14,13 @@ use tokio::time::timeout_at;
 
 use super::forward_read::{Holder, holder};
 use super::page_sender::{Interruption, PageSender};
-use crate::answers::{ApiError, Operation, Resource};
-use crate::gate::{Call, DeliveryStream, DeliveryWatch, NodeContext, Stopped, delivery};
+use crate::admission::{PageQueueWatch, PageStream, Stopped, page_queue};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
+use crate::routing::{Call, NodeContext};
+use crate::status::{ApiError, Operation, Resource};
 use crate::telemetry::Metrics;
 use crate::wire::{
-    FieldFault, InvalidRequest, ReadLevel, Sight, consistency_from_proto, filter_from_proto,
+    FieldFault, InvalidRequest, ReadLevel, Visibility, consistency_from_proto, filter_from_proto,
     settle_filter, timestamp_of_ms,
 };
 
@@ -92,7 +93,7 @@ pub(super) fn duration_to_proto(duration: Duration) -> Option<prost_types::Durat
 /// The result of starting a read: a local stream, or the node to forward the request to.
 pub(super) enum Begun<Q> {
     /// The stream begins on this node.
-    Here(DeliveryStream),
+    Here(PageStream),
     /// This node no longer has the requested events, but another node does.
     Elsewhere {
         /// The node that has the events.
@@ -115,7 +116,7 @@ pub(super) async fn start_read(
     let filter = filter_from_proto(request.filter)?;
     call.caller.check_filter(asked.filter.as_ref())?;
     check_hunts_here(&filter, &partition)?;
-    let slot = OpenStream::new(context, context.reserve_read()?, Resource::Reads);
+    let slot = OpenStream::new(context, context.budgets().reserve_read()?, Resource::Reads);
     let level = consistency_from_proto(request.consistency);
     let end = read_mark(&partition, level, &call).await?;
     if level == ReadLevel::Linearizable && request.from_offset > end.end_offset {
@@ -135,7 +136,7 @@ pub(super) async fn start_read(
                 from_offset: request.from_offset,
                 // The holder would also count events that are hidden from the caller, so this node
                 // enforces `max_events` itself.
-                request: match Sight::of(&call.caller.identity).hides_events() {
+                request: match Visibility::of(&call.caller.identity).hides_events() {
                     true => v1::ReadRequest {
                         max_events: 0,
                         ..asked
@@ -145,9 +146,9 @@ pub(super) async fn start_read(
             });
         }
     };
-    let (delivery, stream) = delivery(request.from_offset);
-    let watch = delivery.watch();
-    let budget = context.read_budget().clone();
+    let (page_queue, stream) = page_queue(request.from_offset);
+    let watch = page_queue.watch();
+    let budget = context.budgets().read_budget().clone();
     let head = PageHead {
         partition: request.partition,
         end_offset: end.end_offset,
@@ -157,7 +158,7 @@ pub(super) async fn start_read(
     let mut follower = PageSender::new(
         call.caller.identity.clone(),
         reader,
-        delivery,
+        page_queue,
         request.max_events,
         budget,
         head,
@@ -198,7 +199,7 @@ pub(super) async fn start_subscribe(
     check_hunts_here(&filter, &partition)?;
     let slot = OpenStream::new(
         context,
-        context.reserve_subscriber()?,
+        context.budgets().reserve_subscriber()?,
         Resource::Subscribers,
     );
     let from_offset = first_offset(&partition, start, &call).await?;
@@ -214,9 +215,9 @@ pub(super) async fn start_subscribe(
             });
         }
     };
-    let (delivery, stream) = delivery(from_offset);
-    let watch = delivery.watch();
-    let budget = context.subscriber_budget().clone();
+    let (page_queue, stream) = page_queue(from_offset);
+    let watch = page_queue.watch();
+    let budget = context.budgets().subscriber_budget().clone();
     let head = PageHead {
         partition: request.partition,
         ..PageHead::default()
@@ -224,7 +225,7 @@ pub(super) async fn start_subscribe(
     let mut follower = PageSender::new(
         call.caller.identity.clone(),
         reader,
-        delivery,
+        page_queue,
         0,
         budget,
         head,
@@ -330,7 +331,7 @@ impl OpenStream {
 
     /// Sends the client the stream's final status, unless the client has gone away or has
     /// been told that it stalled.
-    fn conclude(self, watch: &DeliveryWatch, ended: Result<(), Interruption>) {
+    fn conclude(self, watch: &PageQueueWatch, ended: Result<(), Interruption>) {
         match ended {
             Ok(()) => watch.finish(Ok(())),
             Err(Interruption::Failed(error)) => {

@@ -1,41 +1,31 @@
 //! Tests of the services of a cluster of one: a real partition on a real disk, called over
 //! a real connection.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use huntlog_proto::encoded::event_service_server::EventServiceServer;
-use huntlog_proto::encoded::group_service_server::GroupServiceServer;
 use huntlog_proto::v1;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::admin_service_server::AdminServiceServer;
 use huntlog_proto::v1::append_stream_response::Result as StreamResult;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
-use huntlog_proto::v1::hunt_service_server::HuntServiceServer;
-use huntlog_raft::{
-    LocalIdentity, MachineRules, MemberNode, NodeId, PartitionId, Peers, RaftTimings,
-};
-use huntlog_storage::{Options, Storage};
-use tempfile::TempDir;
+use huntlog_raft::NodeId;
 use tokio::net::TcpListener;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Code, Status};
 use tonic_types::{ErrorInfo, StatusExt as _};
 
 use super::*;
-use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
-use crate::gate::{
-    Acceptor, AccessLayer, NodeContext, RequestsLayer, RpcLayer, Security, connections,
-};
-use crate::groups::Hosts;
+use crate::auth::Security;
+use crate::cluster::MemberChanger;
 use crate::limits;
-use crate::partition::{LogClock, Partition, PartitionParts, SnapshotEvery};
-use crate::partitions::Partitions;
-use crate::telemetry::{Condition, Health};
-use crate::telemetry::{Metrics, RpcPort};
+use crate::partition::Partition;
+use crate::routing::NodeContext;
+use crate::server::tests::Nodes;
+use crate::telemetry::RpcPort;
+use crate::transport::{Acceptor, AccessLayer, RequestsLayer, connections};
 
 #[path = "read_budget_tests.rs"]
 mod read_budget;
@@ -44,102 +34,23 @@ mod sizes;
 
 struct Cluster {
     context: Arc<NodeContext>,
-    changer: Arc<MemberChanger>,
     partition: Arc<Partition>,
-    metrics: Arc<Metrics>,
+    endpoint: Endpoint,
     channel: Channel,
-    _dir: TempDir,
+    nodes: Nodes,
 }
 
 impl Cluster {
-    /// Starts a node that leads its cluster of one.
+    /// Starts a cluster of one at the first feature level, which has the fewest limits on requests.
     async fn start() -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (storage, _) = Storage::open(dir.path(), Options::default()).expect("it is fresh");
-        let peers = Arc::new(Peers::new(
-            LocalIdentity {
-                cluster_name: "test".to_owned(),
-                cluster_id: "c".repeat(32),
-                node_id: NodeId(1),
-                node_uuid: "1".repeat(32),
-                levels: huntlog_machine::LevelRange::SUPPORTED,
-                partitions: 1,
-            },
-            Arc::new(huntlog_raft::Tcp),
-        ));
-        let metrics = Arc::new(Metrics::new("test", 1, "test"));
-        let health = Health::starting();
-        let partitions = Arc::new(Partitions::new(1));
-        let levels = huntlog_machine::LevelRange::SUPPORTED;
-        let identity = load_or_mint(&storage, "test", NodeId(1), levels, 1).expect("it is fresh");
-        let changer = Arc::new(MemberChanger::new(Arc::new(ClusterState::new(
-            Arc::new(identity),
-            peers.clone(),
-            partitions.clone(),
-        ))));
-        let context = Arc::new(NodeContext::new(
-            peers.clone(),
-            partitions.clone(),
-            metrics.clone(),
-            health.clone(),
-        ));
-        let parts = PartitionParts {
-            id: PartitionId(0),
-            count: 1,
-            node_id: NodeId(1),
-            cluster_name: "test".to_owned(),
-            timings: RaftTimings {
-                heartbeat_ms: 50,
-                election_min_ms: 150,
-                election_max_ms: 300,
-            },
-            snapshot_every: SnapshotEvery {
-                bytes: 1 << 30,
-                interval: Duration::from_secs(3_600),
-            },
-            retention: Default::default(),
-            rules: MachineRules {
-                limits: huntlog_machine::Limits::default(),
-                ignore_digests_through: 0,
-                levels: huntlog_machine::LevelRange::SUPPORTED,
-            },
-            storage,
-            peers,
-            append_budget: context.append_budget().clone(),
-            budgets: Default::default(),
-            clock: Arc::new(LogClock::new(NodeId(1))),
-            metrics: metrics.clone(),
-        };
-        partitions.start([parts]).await.expect("it starts");
-        let partition = partitions.get(PartitionId(0)).expect("it is started");
-        let own = MemberNode {
-            uuid: "1".repeat(32),
-            peer_address: "127.0.0.1:1".to_owned(),
-            client_address: "127.0.0.1:2".to_owned(),
-            ..MemberNode::default()
-        };
-        partition
-            .group()
-            .initialize(BTreeMap::from([(NodeId(1), own)]))
-            .await
-            .expect("the first membership");
-        let deadline = std::time::Instant::now() + limits::REQUEST_DEADLINE_DEFAULT;
-        while partition.linearizable(deadline).await.is_err() {
-            assert!(std::time::Instant::now() < deadline, "it leads itself");
-            tokio::task::yield_now().await;
-        }
-        context.serve();
-        health.resolve(Condition::Starting, None);
-        let channel = serve(&context, &changer, limits::CLIENT_CONNECTIONS_MAX)
-            .await
-            .connect_lazy();
+        let nodes = Nodes::start_upgraded().await;
+        let endpoint = nodes.client_endpoint(NodeId(1));
         Self {
-            context,
-            changer,
-            partition,
-            metrics,
-            channel,
-            _dir: dir,
+            context: nodes.context(NodeId(1)),
+            partition: nodes.partition(NodeId(1)),
+            channel: endpoint.connect_lazy(),
+            endpoint,
+            nodes,
         }
     }
 
@@ -198,15 +109,13 @@ impl Cluster {
     }
 }
 
-async fn serve(
-    context: &Arc<NodeContext>,
-    changer: &Arc<MemberChanger>,
-    connections_max: usize,
-) -> Endpoint {
+/// Serves `AdminService` on a port that takes only two connections.
+async fn serve_on_small_port(cluster: &Cluster) -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
-    let security = Security::of_sample();
-    let debug = DebugApi::new(context.clone());
+    let (context, security) = (&cluster.context, Security::of_sample());
+    let changer = Arc::new(MemberChanger::new(cluster.nodes.cluster_state(NodeId(1))));
+    let admin = AdminApi::new(context.clone(), changer);
     let server = Server::builder()
         .layer(RequestsLayer::new(
             RpcPort::Client,
@@ -217,24 +126,9 @@ async fn serve(
             security: security.clone(),
             context: context.clone(),
         })
-        .layer(RpcLayer::new(context.clone()))
-        .add_service(
-            EventServiceServer::new(EventApi::new(context.clone()))
-                .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX),
-        )
-        .add_service(v1::debug_service_server::DebugServiceServer::new(debug))
-        .add_service(GroupServiceServer::new(GroupApi::new(
-            context.clone(),
-            Arc::new(Hosts::new(0)),
-        )))
-        .add_service(HuntServiceServer::new(HuntApi::new(context.clone())))
-        .add_service(AdminServiceServer::new(AdminApi::new(
-            context.clone(),
-            changer.clone(),
-        )));
-    let acceptor =
-        Acceptor::new(Box::new(listener), connections_max).for_clients(context.metrics().clone());
-    let connections = connections(acceptor, crate::host::Port::Client, security);
+        .add_service(AdminServiceServer::new(admin));
+    let acceptor = Acceptor::new(Box::new(listener), 2).for_clients(context.metrics().clone());
+    let connections = connections(acceptor, crate::platform::Port::Client, security);
     tokio::spawn(server.serve_with_incoming(connections));
     Endpoint::from_shared(format!("http://{address}")).expect("an address")
 }
@@ -860,7 +754,7 @@ async fn a_draining_node_refuses_writes_and_ends_subscriptions() {
     assert_eq!(info(&status).reason, "DRAINING");
     assert_eq!(info(&status).metadata["disposition"], "NOT_APPLIED");
     assert!(status.get_details_retry_info().is_some());
-    cluster.partition.shutdown().await;
+    cluster.nodes.stop_all().await;
 }
 
 #[tokio::test]
@@ -871,7 +765,7 @@ async fn requests_are_counted_by_method_and_code() {
         .append(v1::Batch::default())
         .await
         .expect_err("invalid");
-    let text = cluster.metrics.encode();
+    let text = cluster.context.metrics().encode();
     let counted = |method: &str, code: &str| {
         text.lines().any(|line| {
             line.starts_with("huntlog_rpc_total") && line.contains(method) && line.contains(code)
@@ -955,14 +849,14 @@ async fn garbage_is_refused_by_every_method() {
         }
     }
     assert!(asked >= 19, "of {asked} methods");
-    cluster.partition.shutdown().await;
+    cluster.nodes.stop_all().await;
 }
 
 /// D29: a connection that only watches the cluster is idle, and makes room on a full port.
 #[tokio::test]
 async fn watchers_of_the_cluster_lock_nobody_out() {
     let cluster = Cluster::start().await;
-    let port = serve(&cluster.context, &cluster.changer, 2).await;
+    let port = serve_on_small_port(&cluster).await;
     let mut watchers = Vec::new();
     for _ in 0..3 {
         let mut admin = AdminServiceClient::new(port.connect_lazy());
@@ -975,7 +869,7 @@ async fn watchers_of_the_cluster_lock_nobody_out() {
 #[tokio::test]
 async fn watchers_of_the_cluster_are_limited() {
     let cluster = Cluster::start().await;
-    let watch = cluster_watch::ClusterWatch::default();
+    let watch = admin::ClusterWatch::default();
     let open = || watch.open_stream(cluster.context.clone(), None);
     let mut watchers =
         Vec::from_iter((0..limits::CLUSTER_WATCHERS_MAX).map(|_| open().expect("room")));

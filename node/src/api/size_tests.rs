@@ -157,12 +157,7 @@ async fn answers_that_are_not_taken_are_bounded() {
     cluster
         .create_unlimited((epoch, 1), "large", "", hashes)
         .await;
-    let narrow = serve(
-        &cluster.context,
-        &cluster.changer,
-        limits::CLIENT_CONNECTIONS_MAX,
-    )
-    .await;
+    let narrow = cluster.endpoint.clone();
     let narrow = narrow.initial_stream_window_size(65_535).connect_lazy();
     let request = v1::GetHuntRequest {
         hunt: "large".to_owned(),
@@ -176,11 +171,11 @@ async fn answers_that_are_not_taken_are_bounded() {
         let answer = grpc.server_streaming(request, to, Raw).await;
         answer.expect("it begins").into_inner()
     };
-    let mut untaken = Vec::new();
-    for _ in 0..=limits::UNTAKEN_BYTES_PER_CONNECTION_MAX / (34 * hashes) {
-        untaken.push(ask().await);
+    let mut unsent = Vec::new();
+    for _ in 0..=limits::UNSENT_BYTES_PER_CONNECTION_MAX / (34 * hashes) {
+        unsent.push(ask().await);
     }
-    let last = untaken.last_mut().expect("there are some");
+    let last = unsent.last_mut().expect("there are some");
     let refused = last.message().await.expect_err("there is no room");
     assert_eq!(refused.code(), Code::ResourceExhausted);
     assert_eq!(info(&refused).reason, "OVERLOADED");
@@ -191,7 +186,7 @@ async fn answers_that_are_not_taken_are_bounded() {
     tokio::time::pause();
     tokio::time::advance(limits::READER_STALL_MAX).await;
     tokio::time::resume();
-    cluster.context.untaken().close_stalled();
-    let lost = untaken[0].message().await.expect_err("it is closed");
+    cluster.context.budgets().unsent().close_stalled();
+    let lost = unsent[0].message().await.expect_err("it is closed");
     assert!(lost.get_details_error_info().is_none(), "{lost:?}");
 }

@@ -1,4 +1,4 @@
-//! `Work`: a worker's stream, served by the group's host or relayed to it in one hop.
+//! `Work`: a worker's stream, served by the group's coordinator or relayed to it in one hop.
 
 use std::sync::Arc;
 
@@ -14,14 +14,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
 use super::reading::read_view;
-use crate::answers::{ApiError, Operation};
-use crate::gate::{
-    Call, LEADER, NodeContext, RemoteNode, Route, add_header, is_from_huntlog, named_fault,
-};
-use crate::groups::{Host, Hosts, Link};
+use crate::consumer::{Coordinator, Coordinators, StreamHandle};
 use crate::limits;
 use crate::partition::Partition;
-use crate::wire::{InvalidRequest, Sight, attach_from_proto, worker_message};
+use crate::routing::{Call, LEADER, NodeContext, RemoteNode, Route, add_header, is_from_huntlog};
+use crate::status::{ApiError, Operation};
+use crate::transport::named_fault;
+use crate::wire::{InvalidRequest, Visibility, attach_from_proto, worker_message};
 
 pub(super) type WorkStream = ReceiverStream<Result<WorkPage, Status>>;
 type Pages = mpsc::Sender<Result<WorkPage, Status>>;
@@ -37,15 +36,15 @@ enum Upstream {
     ),
 }
 
-/// A stream's link to its host, which is undone however the stream ends.
+/// A stream's link to its coordinator, which is undone however the stream ends.
 struct Attached {
-    host: Arc<Host>,
-    link: Link,
+    coordinator: Arc<Coordinator>,
+    handle: StreamHandle,
 }
 
 impl Drop for Attached {
     fn drop(&mut self) {
-        self.host.detach(&self.link);
+        self.coordinator.detach(&self.handle);
     }
 }
 
@@ -56,7 +55,7 @@ fn failed(error: impl Into<ApiError>) -> Status {
 /// Attaches a worker, and serves its stream from then on.
 pub(super) async fn start_work(
     context: &Arc<NodeContext>,
-    hosts: &Hosts,
+    coordinators: &Coordinators,
     call: Call,
     mut requests: Requests,
 ) -> Result<Response<WorkStream>, Status> {
@@ -70,13 +69,13 @@ pub(super) async fn start_work(
         .check_worker(&attach.group, &attach.worker)
         .map_err(failed)?;
     let permits = (
-        context.reserve_subscriber().map_err(failed)?,
+        context.budgets().reserve_subscriber().map_err(failed)?,
         call.caller.count_subscription().map_err(failed)?,
     );
     let partition = context
         .to_write(PartitionId(attach.partition))
         .map_err(failed)?;
-    let upstream = find_host(context, hosts, &partition, &call, &first).await?;
+    let upstream = find_host(context, coordinators, &partition, &call, &first).await?;
 
     // One page waits here, so a worker that does not read holds little memory.
     let (pages, stream) = mpsc::channel(1);
@@ -86,17 +85,19 @@ pub(super) async fn start_work(
     }
     let context = context.clone();
     tokio::spawn(async move {
-        let sight = Sight::of(&call.caller.identity);
+        let visibility = Visibility::of(&call.caller.identity);
         let serve = async {
             match upstream {
-                Upstream::Here(attached) => serve_here(&attached, requests, &pages, sight).await,
+                Upstream::Here(attached) => {
+                    serve_here(&attached, requests, &pages, visibility).await
+                }
                 Upstream::Relayed(leader, upward, downward) => tokio::select! {
-                    ended = relay(&leader, requests, upward, *downward, &pages, sight) => ended,
+                    ended = relay(&leader, requests, upward, *downward, &pages, visibility) => ended,
                     () = partition.deposed(leader.id) => Err(failed(ApiError::WorkerDetached)),
                 },
             }
         };
-        // A drained node that still leads has to go on: no other node can be the host.
+        // A drained node that still leads has to go on: no other node can be the coordinator.
         let mut service = context.watch_service();
         let out_of_service =
             service.wait_for(|it| it.is_draining() && context_refuses(*it, &partition));
@@ -113,26 +114,26 @@ pub(super) async fn start_work(
     Ok(response)
 }
 
-fn context_refuses(service: crate::gate::Service, partition: &Partition) -> bool {
-    service == crate::gate::Service::Stopping || !partition.group().state().leads()
+fn context_refuses(service: crate::routing::Service, partition: &Partition) -> bool {
+    service == crate::routing::Service::Stopping || !partition.raft().state().leads()
 }
 
 /// Attaches to the partition's leader. Attaching is idempotent, so during an election this waits
 /// for the winner: the worker is then attached sooner than its own retries could manage.
 async fn find_host(
     context: &Arc<NodeContext>,
-    hosts: &Hosts,
+    coordinators: &Coordinators,
     partition: &Arc<Partition>,
     call: &Call,
     first: &v1::WorkRequest,
 ) -> Result<Upstream, Status> {
     let deadline = Instant::now() + limits::ATTACH_WAIT_MAX;
-    let mut group = partition.group().watch();
+    let mut group = partition.raft().watch();
     loop {
         let leader = group.state().leader;
         let attempt = async {
             match Route::of(partition, call.forwarded)? {
-                Route::Local => attach_here(context, hosts, partition, call, first)
+                Route::Local => attach_here(context, coordinators, partition, call, first)
                     .await
                     .map(Ok),
                 Route::Forward(leader) => {
@@ -159,22 +160,25 @@ async fn find_host(
 
 async fn attach_here(
     context: &Arc<NodeContext>,
-    hosts: &Hosts,
+    coordinators: &Coordinators,
     partition: &Partition,
     call: &Call,
     first: &v1::WorkRequest,
 ) -> Result<Upstream, ApiError> {
     let name = first.attach.as_ref().map_or("", |attach| &attach.group);
     check_group(context, partition, call, name).await?;
-    let host = tokio::time::timeout(
+    let coordinator = tokio::time::timeout(
         limits::ATTACH_WAIT_MAX,
-        hosts.wait_for(partition.id(), name),
+        coordinators.wait_for(partition.id(), name),
     )
     .await;
-    let host = host.map_err(|_| ApiError::WorkerDetached)?;
-    let link = host.attach(attach_from_proto(first)?, worker_message(first)?)?;
-    let attached = Attached { host, link };
-    attached.host.confirm_leadership().await?;
+    let coordinator = coordinator.map_err(|_| ApiError::WorkerDetached)?;
+    let handle = coordinator.attach(attach_from_proto(first)?, worker_message(first)?)?;
+    let attached = Attached {
+        coordinator,
+        handle,
+    };
+    attached.coordinator.confirm_leadership().await?;
     Ok(Upstream::Here(attached))
 }
 
@@ -250,11 +254,14 @@ async fn serve_here(
     attached: &Attached,
     mut requests: Requests,
     pages: &Pages,
-    sight: Sight<'_>,
+    visibility: Visibility<'_>,
 ) -> Result<(), Status> {
-    let Attached { host, link } = attached;
+    let Attached {
+        coordinator,
+        handle,
+    } = attached;
     let confirm =
-        |alive: u64| async move { host.confirm_leadership().await.map(|()| alive) }.fuse();
+        |alive: u64| async move { coordinator.confirm_leadership().await.map(|()| alive) }.fuse();
     let mut renewal = std::pin::pin!(Fuse::terminated());
     // The numbers of the last renewal that was asked for, and of one that is yet to be told.
     let (mut asked, mut granted) = (0, 0);
@@ -265,23 +272,23 @@ async fn serve_here(
         }
         tokio::select! {
             biased;
-            () = host.ended.cancelled() => {
-                return Err(failed(host.next_page(link).err().unwrap_or(ApiError::WorkerDetached)));
+            () = coordinator.ended.cancelled() => {
+                return Err(failed(coordinator.next_page(handle).err().unwrap_or(ApiError::WorkerDetached)));
             }
             renewed = &mut renewal, if !renewal.is_terminated() => {
                 (granted, may_send) = (renewed.map_err(failed)?, true);
             }
             place = pages.reserve(), if may_send => {
                 let Ok(place) = place else { return Ok(()) };
-                let page = match host.next_page(link) {
-                    Err(_) if is_leaving && host.has_left(link) => return Ok(()),
+                let page = match coordinator.next_page(handle) {
+                    Err(_) if is_leaving && coordinator.has_left(handle) => return Ok(()),
                     page => page.map_err(failed)?,
                 };
                 may_send = page.is_some();
                 if may_send || granted != 0 {
                     let mut page = page.unwrap_or_default();
                     page.head.alive = std::mem::take(&mut granted);
-                    place.send(Ok(sight.redact_deliveries(page)));
+                    place.send(Ok(visibility.redact_deliveries(page)));
                 }
             }
             request = requests.message(), if is_open => match request.map_err(named_fault)? {
@@ -290,14 +297,14 @@ async fn serve_here(
                     return Err(failed(fault));
                 }
                 Some(request) => {
-                    host.receive(link, worker_message(&request).map_err(failed)?).map_err(failed)?;
+                    coordinator.receive(handle, worker_message(&request).map_err(failed)?).map_err(failed)?;
                     (asked, may_send) = (asked.max(request.alive), true);
                     is_leaving |= request.leave;
                 }
                 None if is_leaving => is_open = false,
                 None => return Ok(()),
             },
-            () = link.wake.notified() => may_send = true,
+            () = handle.wake.notified() => may_send = true,
         }
     }
 }
@@ -308,7 +315,7 @@ async fn relay(
     upward: mpsc::Sender<v1::WorkRequest>,
     mut downward: Streaming<v1::WorkResponse>,
     pages: &Pages,
-    sight: Sight<'_>,
+    visibility: Visibility<'_>,
 ) -> Result<(), Status> {
     let up = async move {
         while let Some(request) = requests.message().await.map_err(named_fault)?
@@ -324,7 +331,7 @@ async fn relay(
             .await
             .map_err(|status| relayed_failure(leader, &status))?
             && pages
-                .send(Ok(sight.redact_deliveries(WorkPage::from(head))))
+                .send(Ok(visibility.redact_deliveries(WorkPage::from(head))))
                 .await
                 .is_ok()
         {}

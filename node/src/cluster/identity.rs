@@ -1,14 +1,15 @@
 //! The identity kept in a data directory.
 
+use std::collections::BTreeMap;
+
 use huntlog_machine::{FIRST_LEVEL, LevelRange, RELEASE_0_4, release_of};
 use huntlog_proto::peer;
+use huntlog_raft::{LocalIdentity, MemberNode, NodeId, member_from_proto, member_to_proto};
 use huntlog_storage::{Identity, IdentityError, Storage};
 use parking_lot::Mutex;
 use prost::Message as _;
-use std::collections::BTreeMap;
 
 use crate::config::may_be_exempt;
-use huntlog_raft::{LocalIdentity, MemberNode, NodeId, member_from_proto, member_to_proto};
 
 /// Error of a data directory that the configured node cannot use.
 #[derive(Debug, thiserror::Error)]
@@ -241,8 +242,8 @@ impl NodeIdentity {
         Ok(())
     }
 
-    /// Records on disk that the node has started with TLS, which ends its exemption for plain ports.
-    /// Blocks.
+    /// Records on disk that the node has started with TLS, which ends its exemption for plain
+    /// ports. Blocks.
     ///
     /// # Errors
     /// When the identity cannot be written.
@@ -275,5 +276,36 @@ impl NodeIdentity {
             .map(|(id, node)| member_to_proto(*id, node))
             .collect();
         self.join(&cluster_id, members, exists, FIRST_LEVEL)
+    }
+}
+
+/// A cluster that has a different data directory on record for this node's id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UuidMismatch {
+    /// The cluster.
+    pub cluster_id: String,
+    /// The uuid of the data directory that the cluster knows.
+    pub known_uuid: String,
+}
+
+/// Error of a node that was removed from its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "node {node_id} was removed from cluster {cluster_id}; its id and its data directory are not used again: to bring this machine back, give it an empty data directory and a node id never used before, and add it"
+)]
+pub struct RemovedFromCluster {
+    /// This node.
+    pub node_id: NodeId,
+    /// The cluster.
+    pub cluster_id: String,
+}
+
+impl RemovedFromCluster {
+    pub(in crate::cluster) fn of(identity: &NodeIdentity) -> Self {
+        let own = identity.local();
+        Self {
+            node_id: own.node_id,
+            cluster_id: own.cluster_id,
+        }
     }
 }

@@ -7,40 +7,36 @@
 //! minted with the directory, and peers check each other's uuids. A directory that was
 //! emptied, copied or restored from an old copy is refused.
 
-mod balance;
+mod bootstrap;
 mod client_port;
-mod digests;
-mod follow_members;
-mod fork;
-mod formation;
-mod hello;
+mod consistency;
 mod identity;
-mod init;
-mod levels;
+mod leadership;
 mod liveness;
-mod member_error;
-mod members;
-mod memory;
-mod quorum;
-mod reconcile;
-mod roster;
+mod membership;
+mod peer_memory;
+mod probe;
 mod state;
-mod transfer;
+mod upgrade;
 
-pub use balance::balance_leaders;
-pub use digests::{Disagreement, answer_comparison, compare_digests, compare_with_leader};
-pub use follow_members::{FollowMembersError, RemovedFromCluster, follow_members};
-pub use fork::{Forked, answer_log_comparison};
-pub use formation::{FormationError, KnownOtherwise, finish_forming, form, take_adoption};
-pub use hello::{StaleDirectory, refuse_stale_directory};
-pub use identity::{IdentityFault, NodeIdentity, load_or_mint};
-pub use init::{InitError, Initialized};
-pub use levels::{Raised, raise_to_founding_level};
-pub use liveness::{exchange_hellos, pace_beats};
-pub use member_error::MemberError;
-pub use members::{Added, Change, MemberChanger};
-pub use memory::{PeerMemory, remember_peers};
-pub use quorum::{QuorumLoss, keeps_quorum};
-pub use reconcile::reconcile_members;
+pub use bootstrap::adoption::take_adoption;
+pub use bootstrap::error::FormationError;
+pub use bootstrap::formation::{finish_forming, form};
+pub use bootstrap::init::{InitError, Initialized};
+pub use bootstrap::stale_directory::{StaleDirectory, refuse_stale_directory};
+pub use consistency::digests::{
+    Disagreement, compare_digests, compare_with_leader, respond_to_comparison,
+};
+pub use consistency::fork::{Forked, respond_to_log_comparison};
+pub use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch, load_or_mint};
+pub use leadership::balance::balance_leaders;
+pub use leadership::transfer::{drain_partitions, transfer_leader};
+pub use liveness::{pace_heartbeats, probe_members};
+pub use membership::changer::{Added, Change, MemberChanger};
+pub use membership::error::MemberError;
+pub use membership::follow::{FollowMembersError, follow_members};
+pub use membership::quorum::{QuorumLoss, keeps_quorum};
+pub use membership::reconcile::reconcile_members;
+pub use peer_memory::{PeerMemory, remember_peers};
 pub use state::ClusterState;
-pub use transfer::{drain_partitions, transfer_leader};
+pub use upgrade::{Raised, raise_to_founding_level};

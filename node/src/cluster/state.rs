@@ -9,12 +9,10 @@ use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, Peers};
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::formation::KnownOtherwise;
-use super::identity::NodeIdentity;
+use super::identity::{NodeIdentity, UuidMismatch};
 use super::liveness::Liveness;
-use super::memory::PeerMemory;
-use crate::partition::Partition;
-use crate::partitions::{Absent, Partitions};
+use super::peer_memory::PeerMemory;
+use crate::partition::{Absent, Partition, Partitions};
 
 /// A node's knowledge of itself and its cluster.
 pub struct ClusterState {
@@ -22,7 +20,7 @@ pub struct ClusterState {
     peers: Arc<Peers>,
     partitions: Arc<Partitions>,
     adopted: watch::Sender<u64>,
-    otherwise: watch::Sender<Option<KnownOtherwise>>,
+    otherwise: watch::Sender<Option<UuidMismatch>>,
     forming: tokio::sync::Mutex<()>,
     memory: Arc<PeerMemory>,
     liveness: Liveness,
@@ -70,7 +68,7 @@ impl ClusterState {
 
     /// Returns a watch that is set when a cluster has recorded a different data directory for
     /// this node's id. The watch is set only while this node belongs to no cluster.
-    pub fn known_otherwise(&self) -> watch::Receiver<Option<KnownOtherwise>> {
+    pub fn uuid_mismatch(&self) -> watch::Receiver<Option<UuidMismatch>> {
         self.otherwise.subscribe()
     }
 
@@ -89,7 +87,7 @@ impl ClusterState {
         &self.peers
     }
 
-    /// Sets [`Self::known_otherwise`] if this node has no cluster yet, and the hello names this
+    /// Sets [`Self::uuid_mismatch`] if this node has no cluster yet, and the hello names this
     /// node's id together with another data directory's uuid.
     pub(crate) fn note_greeting(&self, asker: &peer::HelloRequest) {
         let own = self.identity.local();
@@ -99,7 +97,7 @@ impl ClusterState {
             && asker.to_node_id == own.node_id.0
             && !asker.to_node_uuid.is_empty();
         if meant && asker.to_node_uuid != own.node_uuid {
-            self.otherwise.send_replace(Some(KnownOtherwise {
+            self.otherwise.send_replace(Some(UuidMismatch {
                 cluster_id: asker.cluster_id.clone(),
                 known_uuid: asker.to_node_uuid.clone(),
             }));
@@ -129,7 +127,7 @@ impl ClusterState {
     ) -> Result<PeerRaft, Status> {
         let partition = self.partition(partition)?;
         self.check(header, &partition)?;
-        Ok(partition.group().peer_raft().clone())
+        Ok(partition.raft().peer_raft().clone())
     }
 
     /// Returns the header, if the request is from a peer and meant for this node. The error is
@@ -170,13 +168,13 @@ impl ClusterState {
             ));
         }
         match partition
-            .group()
+            .raft()
             .state()
             .node(NodeId(header.from_node_id))
             .cloned()
         {
             None if partition
-                .group()
+                .raft()
                 .state()
                 .committed_members()
                 .has_removed(NodeId(header.from_node_id)) =>

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use super::activity::Activity;
-use super::keep::SnapshotTurns;
 use super::read::{Folds, Tails};
+use super::snapshot_turns::SnapshotTurns;
 use crate::limits;
 
 /// The budgets of one node. Clones share them.

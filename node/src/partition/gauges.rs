@@ -6,13 +6,17 @@ use std::time::{Duration, Instant};
 
 use super::replica::Replica;
 use crate::telemetry::PartitionMetrics;
-use huntlog_raft::{Group, GroupState, NodeId, Progress};
+use huntlog_raft::{NodeId, Progress, RaftGroup, RaftStatus};
 
 /// Interval at which the gauges are updated.
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the replica's gauges up to date.
-pub(super) async fn follow_group(group: Group, replica: Arc<Replica>, metrics: PartitionMetrics) {
+pub(super) async fn follow_group(
+    group: RaftGroup,
+    replica: Arc<Replica>,
+    metrics: PartitionMetrics,
+) {
     let mut watch = group.watch();
     let mut leader = None;
     let mut last_leader = None;
@@ -56,7 +60,7 @@ pub(super) async fn follow_group(group: Group, replica: Arc<Replica>, metrics: P
 }
 
 /// Records the state of the replica.
-fn record(state: &GroupState, progress: &Progress, replica: &Replica, metrics: &PartitionMetrics) {
+fn record(state: &RaftStatus, progress: &Progress, replica: &Replica, metrics: &PartitionMetrics) {
     let gauges = &metrics.replica;
     gauges.term.set(progress.term);
     gauges.leader_id.set(progress.leader.map_or(0, |id| id.0));

@@ -2,20 +2,25 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | `registry` | the partitions that run on this node |
 //! | `write` | proposing of commands, and the log's time |
 //! | `read` | reading of events, and read indexes |
-//! | `lead` | leadership |
-//! | `keep` | snapshots and retention |
+//! | `leadership` | leadership |
+//! | `compaction` | snapshots and retention |
 
 mod activity;
 mod budgets;
+mod compaction;
 mod error;
 mod gauges;
-mod keep;
-mod lead;
+mod leadership;
+mod level_check;
 mod quorum_contact;
 mod read;
+mod registry;
 mod replica;
+mod snapshot_turns;
+mod start;
 mod write;
 
 use std::sync::Arc;
@@ -23,114 +28,34 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use huntlog_machine::{
-    ApplyError, Digest, DigestCheck, EncodedCommand, FIRST_LEVEL, encode_partitions,
-    encode_raise_level,
-};
-use huntlog_raft::{
-    Group, GroupParts, GroupStartError, GroupState, MachineRules, NodeId, PartitionId, Peers,
-    RaftTimings,
-};
+use huntlog_machine::{Digest, DigestCheck, EncodedCommand, encode_partitions, encode_raise_level};
+use huntlog_raft::{NodeId, PartitionId, RaftGroup, RaftStatus};
 use huntlog_storage::Storage;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 pub(crate) use budgets::Budgets;
+pub(crate) use compaction::{Retention, SnapshotEvery, SnapshotTaken};
 pub(crate) use error::AdminError;
-pub(crate) use keep::{RederiveError, Retention, SnapshotEvery, SnapshotTaken};
-pub(crate) use lead::{Contradiction, Lead, QuorumContradicts, turn_of};
-pub(crate) use quorum_contact::QuorumContact;
+pub(crate) use leadership::{DigestMismatch, LeaderState, QuorumDisagrees, election_priority};
 pub(crate) use read::{
     AppliedMark, EventReader, Flow, Folds, HistoryElsewhere, LogArchive, ReadEventsError,
     ReadIndexError, Work,
 };
+pub(crate) use registry::{Absent, Partitions, Running};
 pub(crate) use replica::Replica;
+pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{
     AppendBudget, AppendRoom, Committed, LogClock, TimeJump, WriteError, WriteResult,
     time_in_words, wall_clock_ms,
 };
 
 use crate::limits;
-use crate::telemetry::{AppendTrace, Job, Metrics, PartitionMetrics};
-use keep::Keeper;
-use lead::Contradictions;
-use read::{Asker, Histories, ReadIndex};
-use write::{Proposer, ProposerParts};
-
-/// The parts that a partition is started with.
-pub struct PartitionParts {
-    /// The partition's number.
-    pub id: PartitionId,
-    /// The cluster's number of partitions.
-    pub count: u32,
-    /// This node's id.
-    pub node_id: NodeId,
-    /// The cluster's name.
-    pub cluster_name: String,
-    /// Raft's timers.
-    pub timings: RaftTimings,
-    /// The schedule of snapshots.
-    pub snapshot_every: SnapshotEvery,
-    /// The limits of the history that is kept on disk.
-    pub retention: Retention,
-    /// The rules that the machine is created with.
-    pub rules: MachineRules,
-    /// The node's storage.
-    pub storage: Storage,
-    /// The connections to the peers.
-    pub peers: Arc<Peers>,
-    /// The node's budget for appends.
-    pub append_budget: AppendBudget,
-    /// The node's other budgets.
-    pub budgets: Budgets,
-    /// The clock that stamps this partition's entries.
-    pub clock: Arc<LogClock>,
-    /// The node's metrics.
-    pub metrics: Arc<Metrics>,
-}
-
-/// Error that keeps a partition from starting.
-#[derive(Debug, thiserror::Error)]
-pub enum PartitionStartError {
-    /// Lost records could not be derived again.
-    #[error(transparent)]
-    Rederive(#[from] RederiveError),
-    /// The log cannot be applied.
-    #[error("partition {partition} does not start: {source}")]
-    Apply {
-        /// The partition.
-        partition: PartitionId,
-        /// The cause.
-        source: ApplyError,
-    },
-    /// Raft does not start on the stored data.
-    #[error("partition {partition} does not start: {source}")]
-    Raft {
-        /// The partition.
-        partition: PartitionId,
-        /// The cause.
-        source: GroupStartError,
-    },
-}
-
-impl PartitionStartError {
-    /// Returns whether the replica has diverged: applying its log does not lead to the state that
-    /// other nodes have (I7).
-    pub fn is_divergence(&self) -> bool {
-        matches!(self, Self::Apply { source, .. } if source.is_of_entry())
-    }
-
-    /// Returns whether another start would fail in the same way, because the stored data is
-    /// damaged or comes from a later release.
-    pub fn is_lasting(&self) -> bool {
-        match self {
-            Self::Apply { source, .. } => matches!(source, ApplyError::LevelUnknown { .. }),
-            Self::Rederive(error) => error.is_lasting(),
-            Self::Raft { .. } => false,
-        }
-    }
-}
+use crate::telemetry::{AppendTrace, PartitionMetrics};
+use leadership::DigestMismatches;
+use read::{PeerHistory, ReadIndex};
+use write::Proposer;
 
 /// A running partition.
 pub struct Partition {
@@ -139,151 +64,19 @@ pub struct Partition {
     /// Whether [`Self::is_founded`] has ever been true. Cached so that appends need not take the
     /// machine's lock.
     founded: AtomicBool,
-    group: Group,
+    group: RaftGroup,
     replica: Arc<Replica>,
-    lead: Lead,
+    lead: LeaderState,
     proposer: Proposer,
     read_index: ReadIndex,
     storage: Storage,
     metrics: PartitionMetrics,
-    contradictions: Contradictions,
-    histories: Mutex<Histories>,
+    mismatches: DigestMismatches,
+    peer_history: Mutex<PeerHistory>,
     tasks: Mutex<JoinSet<()>>,
 }
 
 impl Partition {
-    /// Starts the partition on the stored data: restores the newest snapshot, applies the
-    /// committed entries after it again, and joins its group.
-    ///
-    /// # Errors
-    /// When the stored state cannot be restored.
-    pub async fn start(parts: PartitionParts) -> Result<Arc<Self>, PartitionStartError> {
-        let metrics = parts.metrics.partition(parts.id);
-        let log = parts.storage.partition(parts.id);
-        let snapshots = parts.storage.snapshots();
-
-        // Before Raft starts, the newest snapshot must be undamaged, the log must follow it
-        // without a gap, and the entries that it covers need their records.
-        keep::set_damaged_snapshots_aside(parts.id, snapshots.clone()).await?;
-        keep::bring_snapshot_to_log(log.clone(), snapshots.clone(), &parts.rules).await?;
-        match keep::fill_missing_records(log.clone(), snapshots.clone(), &parts.rules).await {
-            Err(error) if !error.is_lasting() => {
-                tracing::warn!(partition = parts.id.0, %error, "outcomes could not be derived again; other nodes answer for them, and the next start tries again");
-            }
-            filled => filled?,
-        }
-
-        let machine = Arc::new(RwLock::new(parts.rules.empty(parts.id)));
-        let replica = Replica::new(
-            machine.clone(),
-            log,
-            parts.clock.clone(),
-            parts.budgets,
-            metrics.clone(),
-        );
-        let replica = Arc::new(replica);
-        let started = Group::start(GroupParts {
-            partition: parts.id,
-            node_id: parts.node_id,
-            cluster_name: parts.cluster_name,
-            timings: parts.timings,
-            storage: parts.storage.clone(),
-            peers: parts.peers.clone(),
-            machine,
-            rules: parts.rules,
-            observer: replica.clone(),
-        });
-        let started = started.await.inspect_err(|_| replica.release_budgets());
-        let group = started.map_err(|source| match replica.failure() {
-            // Raft applies committed entries again when it starts, so applying can fail
-            // here.
-            Some(failure) => PartitionStartError::Apply {
-                partition: parts.id,
-                source: failure.clone(),
-            },
-            None => PartitionStartError::Raft {
-                partition: parts.id,
-                source,
-            },
-        })?;
-        // The clock learns the log's time from applied entries. Restoring a snapshot applies no
-        // entries, so pass the time on here.
-        let time_ms = replica.machine().view().time_ms();
-        parts.clock.note_applied(parts.id, time_ms);
-
-        let proposer = Proposer::new(parts.append_budget, parts.count, metrics.clone());
-        let quorum = QuorumContact::new(group.clone(), parts.timings);
-        let partition = Arc::new(Self {
-            id: parts.id,
-            count: parts.count,
-            founded: AtomicBool::new(false),
-            lead: Lead::new(
-                parts.count > 1,
-                group.clone(),
-                replica.clone(),
-                proposer.clone(),
-                quorum,
-                parts.timings,
-                metrics.clone(),
-            ),
-            group,
-            replica,
-            proposer,
-            read_index: ReadIndex::default(),
-            storage: parts.storage,
-            metrics,
-            contradictions: Contradictions::default(),
-            histories: Mutex::default(),
-            tasks: Mutex::default(),
-        });
-        let keeper = Keeper {
-            group: partition.group.clone(),
-            replica: partition.replica.clone(),
-            snapshots,
-            retention: parts.retention,
-            shares_segments: parts.count > 1,
-            snapshot_every_bytes: parts.snapshot_every.bytes,
-        };
-        partition.spawn_tasks(parts.peers, parts.snapshot_every, keeper, &parts.metrics);
-        Ok(partition)
-    }
-
-    fn spawn_tasks(
-        &self,
-        peers: Arc<Peers>,
-        snapshot_every: SnapshotEvery,
-        keeper: Keeper,
-        metrics: &Metrics,
-    ) {
-        let group = || self.group.clone();
-        let replica = || self.replica.clone();
-        let mut tasks = self.tasks.lock();
-        tasks.spawn(self.proposer.clone().run(ProposerParts {
-            group: group(),
-            replica: replica(),
-            quorum: self.lead.quorum().clone(),
-        }));
-        let asker = Asker {
-            group: group(),
-            peers,
-            partition: self.id,
-        };
-        tasks.spawn(self.read_index.clone().run(move || asker.clone().ask()));
-        tasks.spawn(write::propose_ticks(group(), replica()));
-        tasks.spawn(keep::take_snapshots(
-            group(),
-            replica(),
-            snapshot_every,
-            metrics.attempts(Job::Snapshot),
-        ));
-        tasks.spawn(keeper.run(metrics.attempts(Job::Retention)));
-        tasks.spawn(gauges::follow_group(
-            group(),
-            replica(),
-            self.metrics.clone(),
-        ));
-    }
-
     /// Returns the partition's number.
     pub fn id(&self) -> PartitionId {
         self.id
@@ -306,8 +99,8 @@ impl Partition {
     }
 
     /// Founds this partition, in a cluster with several. Whenever this node leads, it raises the
-    /// feature level to `level`, then proposes the number of partitions. Returns once that is applied, or when
-    /// Raft stops.
+    /// feature level to `level`, then proposes the number of partitions. Returns once that is
+    /// applied, or when Raft stops.
     pub async fn found_partition(&self, level: u32) {
         let mut group = self.group.watch();
         while group
@@ -328,12 +121,12 @@ impl Partition {
     }
 
     /// Returns the partition's Raft group.
-    pub fn group(&self) -> &Group {
+    pub fn raft(&self) -> &RaftGroup {
         &self.group
     }
 
     /// Returns the group's leadership.
-    pub fn lead(&self) -> &Lead {
+    pub fn lead(&self) -> &LeaderState {
         &self.lead
     }
 
@@ -390,64 +183,6 @@ impl Partition {
         self.proposer.write_patiently(command, patience).await
     }
 
-    /// Returns the feature level in force, as far as this node has applied the log.
-    pub fn level(&self) -> u32 {
-        self.replica.level()
-    }
-
-    /// Checks that the log may hold commands of the feature level `need`.
-    ///
-    /// # Errors
-    /// [`WriteError::FeatureLevel`], when a lower level is in force. [`WriteError::NoLeader`],
-    /// while the level in force is uncertain or the partition is not founded.
-    pub fn check_level(&self, need: u32) -> Result<(), WriteError> {
-        if !self.is_founded() {
-            return Err(WriteError::NoLeader);
-        }
-        if need == FIRST_LEVEL || planted!(AppliedBelowLevel) {
-            return Ok(());
-        }
-        let have = self.level();
-        if need <= have {
-            return Ok(());
-        }
-        // A leader that has applied nothing of its own term may not know a level that an
-        // earlier leader has put in force.
-        let applied = self.replica.machine().view().last_applied();
-        let vote = self.group.state().vote;
-        let leadership = (vote.term, vote.node_id);
-        match applied.is_some_and(|applied| (applied.term, applied.node_id) >= leadership) {
-            true => Err(WriteError::FeatureLevel { have, need }),
-            false => Err(WriteError::NoLeader),
-        }
-    }
-
-    /// Checks that the leader `id` supports the feature level `need`. A leader of an older
-    /// release would drop the fields that it does not know, and accept the rest.
-    ///
-    /// # Errors
-    /// [`WriteError::FeatureLevel`], when the leader does not support the level.
-    /// [`WriteError::NoLeader`], when this node does not know the leader's levels yet.
-    pub fn check_leaders_level(&self, id: NodeId, need: u32) -> Result<(), WriteError> {
-        let have = self.level();
-        // Every leader supports the level in force.
-        if need <= have {
-            return Ok(());
-        }
-        let connection = self.group.peer_raft().leader_connection();
-        let connection = connection.borrow();
-        // Trust the leader's reported level only while its connection is open. Once the
-        // connection closes, the leader may have restarted with another release.
-        let heard = connection
-            .as_ref()
-            .filter(|leader| leader.vote.node_id == id && leader.end.has_changed().is_ok());
-        match heard {
-            Some(leader) if leader.feature_level_max >= need => Ok(()),
-            Some(_) => Err(WriteError::FeatureLevel { have, need }),
-            None => Err(WriteError::NoLeader),
-        }
-    }
-
     /// Waits until this node has applied everything that was acknowledged before the call.
     ///
     /// # Errors
@@ -481,14 +216,14 @@ impl Partition {
     /// `limit`.
     pub async fn take_snapshot(&self, limit: Duration) -> Result<SnapshotTaken, AdminError> {
         let snapshots = self.storage.snapshots();
-        keep::take_snapshot(&self.group, &self.replica, snapshots, limit).await
+        compaction::take_snapshot(&self.group, &self.replica, snapshots, limit).await
     }
 
     /// Compares the digest that `node` reports with this replica's digest at the same log
     /// index. Returns this replica's digest, if it is known.
     pub fn compare_digest(&self, node: NodeId, theirs: DigestCheck) -> Option<Digest> {
         let ours = self.replica.machine().view().digest_at(theirs.index);
-        self.contradictions.compare(node, theirs, ours);
+        self.mismatches.compare(node, theirs, ours);
         ours
     }
 
@@ -524,7 +259,7 @@ impl Partition {
 
     /// Records how far back the history of another member reaches.
     pub fn note_history(&self, id: NodeId, earliest_offset: u64) {
-        self.histories
+        self.peer_history
             .lock()
             .note(id, earliest_offset, Instant::now());
     }
@@ -534,7 +269,7 @@ impl Partition {
     pub fn history_elsewhere(&self, offset: u64) -> HistoryElsewhere {
         let mut others = self.group.state().members().nodes;
         others.remove(&self.group.node_id());
-        self.histories.lock().find_holder(offset, &others)
+        self.peer_history.lock().find_holder(offset, &others)
     }
 
     /// Waits until a node other than `leader` leads. Then waits another
@@ -542,7 +277,7 @@ impl Partition {
     pub fn deposed(&self, leader: NodeId) -> BoxFuture<'static, ()> {
         let mut group = self.group.watch();
         Box::pin(async move {
-            let next = |state: &GroupState| state.leader.filter(|next| *next != leader);
+            let next = |state: &RaftStatus| state.leader.filter(|next| *next != leader);
             while group.wait_for(next).await.is_ok() {
                 tokio::time::sleep(limits::DEPOSED_ANSWER_GRACE).await;
                 // The old leader may have been elected again.
@@ -555,8 +290,8 @@ impl Partition {
     }
 
     /// Waits until a quorum of voters reports digests that differ from this node's (I7).
-    pub async fn contradicted(&self) -> QuorumContradicts {
-        self.contradictions
+    pub async fn quorum_disagrees(&self) -> QuorumDisagrees {
+        self.mismatches
             .by_quorum(self.id, || self.group.state().voters())
             .await
     }

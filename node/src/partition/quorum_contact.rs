@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::limits;
-use huntlog_raft::{Group, RaftTimings};
+use huntlog_raft::{RaftGroup, RaftTimings};
 
 /// The time since a quorum last acknowledged this node as its leader.
 ///
@@ -12,12 +12,12 @@ use huntlog_raft::{Group, RaftTimings};
 /// acknowledgement reveals the loss.
 #[derive(Clone)]
 pub struct QuorumContact {
-    group: Group,
+    group: RaftGroup,
     silence_max: Duration,
 }
 
 impl QuorumContact {
-    pub(super) fn new(group: Group, timings: RaftTimings) -> Self {
+    pub(super) fn new(group: RaftGroup, timings: RaftTimings) -> Self {
         let lease = Duration::from_millis(timings.election_max_ms);
         Self {
             group,
@@ -30,7 +30,7 @@ impl QuorumContact {
         self.silence_max
     }
 
-    /// Returns the time since the last acknowledgement, see [`Group::quorum_contact_age`].
+    /// Returns the time since the last acknowledgement, see [`RaftGroup::quorum_contact_age`].
     pub fn age(&self) -> Option<Duration> {
         self.group.quorum_contact_age()
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use huntlog_machine::history::Filter;
+use huntlog_machine::committed::Filter;
 use huntlog_machine::{ApplyError, DigestCheck, Machine};
 use huntlog_storage::PartitionLog;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};

@@ -33,7 +33,7 @@ metric_set! {
     }
 }
 
-/// The metrics of all groups that a node hosts.
+/// The metrics of all groups that a node coordinates.
 #[derive(Debug)]
 pub(super) struct GroupFamilies(Families);
 

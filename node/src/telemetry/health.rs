@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 /// A reason not to be ready, for one partition or for the whole node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Trouble {
+pub struct UnreadyReason {
     /// The kind of trouble.
     pub kind: Condition,
     /// The partition concerned; `None` means the whole node.
@@ -26,7 +26,7 @@ pub struct HealthState {
     /// The cause of a permanent failure. The node must be stopped.
     pub failure: Option<String>,
     /// The reasons why the node, or one of its partitions, does not serve for now.
-    pub troubles: BTreeMap<Trouble, String>,
+    pub unready: BTreeMap<UnreadyReason, String>,
     /// The warnings, which do not keep the node from serving.
     pub warnings: BTreeMap<Condition, String>,
     /// The number of partitions that run on the node.
@@ -46,18 +46,18 @@ impl HealthState {
             .failure
             .iter()
             .map(|text| (Condition::Failed, None, text));
-        let troubles = self
-            .troubles
+        let unready = self
+            .unready
             .iter()
             .map(|(it, text)| (it.kind, it.partition, text));
         let warnings = self.warnings.iter().map(|(it, text)| (*it, None, text));
-        failure.chain(troubles).chain(warnings)
+        failure.chain(unready).chain(warnings)
     }
 
     /// Returns the partitions that have no working leader, as this node sees it.
     pub fn leaderless(&self) -> BTreeSet<PartitionId> {
-        let troubles = self.troubles.keys();
-        troubles
+        let unready = self.unready.keys();
+        unready
             .filter(|it| matches!(it.kind, Condition::NoLeader | Condition::LeaderSilent))
             .filter_map(|it| it.partition)
             .collect()
@@ -74,7 +74,7 @@ impl HealthState {
 
     /// Whether the node serves.
     pub fn is_ready(&self) -> bool {
-        let mut troubled = self.troubles.keys().map(|it| it.partition);
+        let mut troubled = self.unready.keys().map(|it| it.partition);
         self.is_live() && !troubled.any(self.concerns_node())
     }
 }
@@ -106,9 +106,9 @@ impl Health {
     /// unchanged until [`Self::set_partitions`] is called.
     pub fn forget_partition(&self, id: PartitionId) {
         self.change(|state| {
-            let before = state.troubles.len();
-            state.troubles.retain(|it, _| it.partition != Some(id));
-            state.troubles.len() < before
+            let before = state.unready.len();
+            state.unready.retain(|it, _| it.partition != Some(id));
+            state.unready.len() < before
         });
     }
 
@@ -120,15 +120,15 @@ impl Health {
         message: impl Into<String>,
     ) {
         debug_assert_eq!(kind.row().readiness, Some(Readiness::Reason));
-        let trouble = Trouble { kind, partition };
+        let trouble = UnreadyReason { kind, partition };
         let message = message.into();
-        self.change(|state| state.troubles.insert(trouble, message.clone()) != Some(message));
+        self.change(|state| state.unready.insert(trouble, message.clone()) != Some(message));
     }
 
     /// Withdraws trouble that is over.
     pub fn resolve(&self, kind: Condition, partition: Option<PartitionId>) {
-        let trouble = Trouble { kind, partition };
-        self.change(|state| state.troubles.remove(&trouble).is_some());
+        let trouble = UnreadyReason { kind, partition };
+        self.change(|state| state.unready.remove(&trouble).is_some());
     }
 
     /// Reports a warning, or changes its message.

@@ -246,7 +246,7 @@ impl Metrics {
         self.groups.handles(partition, group)
     }
 
-    /// Removes the metrics of a group that this node no longer hosts.
+    /// Removes the metrics of a group that this node no longer coordinates.
     pub fn forget_group(&self, partition: PartitionId, group: &str) {
         self.groups.remove(partition, group);
     }

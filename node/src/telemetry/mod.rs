@@ -5,7 +5,7 @@ pub use huntlog_conditions::Condition;
 pub use self::{
     attempts::Attempts,
     group_metrics::GroupMetrics,
-    health::{Health, HealthState, Trouble},
+    health::{Health, HealthState, UnreadyReason},
     labels::{ForwardResult, Job, ProposalResult, RpcPort, SnapshotKind},
     line_rate::LineRate,
     log_queue::LogQueue,
@@ -17,6 +17,8 @@ pub use self::{
     rpc::{Method, RpcMetrics},
     slow::{AppendTrace, SlowLog, Stage},
 };
+
+pub(crate) use warned::Warned;
 
 mod attempts;
 mod group_metrics;
@@ -35,3 +37,4 @@ mod rpc;
 mod slow;
 #[cfg(test)]
 mod tests;
+mod warned;

@@ -4,7 +4,7 @@
 //! free several strings for each event. Field numbers are those of
 //! `huntlog/v1/event.proto`; the tests read the result with the generated messages.
 
-use huntlog_machine::history::{CommittedEvent, Origin};
+use huntlog_machine::committed::{CommittedEvent, Origin};
 use huntlog_machine::{DecodeError, EventRef, KindRef};
 use huntlog_proto::encoded::{Events, put_message};
 use huntlog_proto::v1::{self, event::Kind};

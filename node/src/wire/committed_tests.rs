@@ -1,7 +1,7 @@
 //! Round-trip tests: from a request, through the state machine, to the events that readers see.
 
 use bytes::Bytes;
-use huntlog_machine::history::events;
+use huntlog_machine::committed::events;
 use huntlog_machine::{
     BatchResult, CommandResult, EntryBuilder, LATEST_LEVEL, Limits, LogId, Machine,
     encode_open_session, encode_raise_level,

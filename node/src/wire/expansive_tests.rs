@@ -2,7 +2,7 @@
 //! the resulting records, answers (also to retries) and reads stay within their size limits.
 
 use bytes::Bytes;
-use huntlog_machine::history::events;
+use huntlog_machine::committed::events;
 use huntlog_machine::limits::{CLUES_MAX, RECORD_BYTES_MAX};
 use huntlog_machine::{
     BatchOutcome, BatchResult, CommandResult, EntryBuilder, FIRST_LEVEL, LATEST_LEVEL, Limits,

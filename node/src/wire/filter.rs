@@ -1,6 +1,6 @@
 //! The consistency and the filter of a read.
 
-use huntlog_machine::history::Filter;
+use huntlog_machine::committed::Filter;
 use huntlog_machine::{EffectType, EventType};
 use huntlog_proto::v1;
 

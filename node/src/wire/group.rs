@@ -1,10 +1,10 @@
 //! The messages that manage groups: policies, controls, and the answers about them.
 
+use huntlog_machine::committed::Filter;
 use huntlog_machine::groups::{
     Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, OnRejected, Parked,
     Policy, Selection,
 };
-use huntlog_machine::history::Filter;
 use huntlog_machine::{RELEASE_0_5, RELEASE_0_7, Timestamp, composed};
 use huntlog_proto::v1;
 
@@ -430,12 +430,12 @@ pub(crate) fn policy_to_proto(policy: &Policy) -> v1::GroupPolicy {
 }
 
 pub(crate) fn workers_to_proto(group: &ConsumerGroup) -> Vec<v1::GroupWorker> {
-    let workers = group.shares.workers.iter();
+    let workers = group.shards.workers.iter();
     workers
         .map(|(name, worker)| v1::GroupWorker {
             worker: name.to_string(),
             epoch: worker.epoch,
-            shares: u32::try_from(group.shares.owned_by(name)).expect("there are 256"),
+            shares: u32::try_from(group.shards.owned_by(name)).expect("there are 256"),
         })
         .collect()
 }

@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use huntlog_machine::history::Filter;
+use huntlog_machine::committed::Filter;
 use huntlog_machine::limits::HINTS_PER_CLUE_MAX;
 use huntlog_machine::{
     AnswerRule, Batch, EventKind, Hunt, PlayerRef, RulingKind, View, composed, decomposed,
@@ -113,8 +113,8 @@ pub fn settled_batch_command(
 }
 
 /// Names case folding in each definition that would get it, and has an answer in which only that
-/// rule finds a letter. The batch as the client sent it is converted too, by the first rule unless it
-/// names another, and would be refused for that answer.
+/// rule finds a letter. The batch as the client sent it is converted too, by the first rule unless
+/// it names another, and would be refused for that answer.
 fn name_rule_for_new_letters(batch: &mut v1::Batch) {
     for event in batch.events.iter_mut().take(limits::BATCH_EVENTS_MAX) {
         if let Some(

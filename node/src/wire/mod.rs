@@ -1,8 +1,8 @@
 //! The conversion between the public contract (the protobuf messages) and the state machine's
-//! types. No other module of the node knows both.
+//! types.
 //!
 //! Requests are checked completely, and every fault is named with the path of its field.
-//! Answers are converted by exhaustive matches, so that a new kind of event, effect or reason
+//! Responses are converted by exhaustive matches, so that a new kind of event, effect or reason
 //! does not compile until it is added to the contract.
 
 mod batch;
@@ -46,7 +46,7 @@ pub(crate) use past::{
     At, Frames, HistoryRequest, as_of_point, at_from_proto, changed_definition, history_from_proto,
     what_if_to_proto,
 };
-pub(crate) use rights::{Sight, check_scopes, describe_organiser_events};
+pub(crate) use rights::{Visibility, check_scopes, describe_organiser_events};
 pub use session::{open_session_command, open_session_response, session_id};
 pub(crate) use time::duration_to_proto;
 pub use time::{time_to_accept, timestamp_of_ms};

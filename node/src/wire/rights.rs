@@ -3,7 +3,7 @@
 use std::fmt;
 
 use huntlog_access::{Forbidden, Identity, Role, Rule, Subject};
-use huntlog_machine::history::CommittedEvent;
+use huntlog_machine::committed::CommittedEvent;
 use huntlog_machine::{DecodeError, Frozen, Hunt, KindRef, View};
 use huntlog_proto::encoded::{Events, WorkPage};
 use huntlog_proto::v1::{self, effect::Effect, event::Kind};
@@ -182,7 +182,7 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
 /// The part of the hunts that an identity sees. Every event and definition on its way to a
 /// caller passes through here.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Sight<'a> {
+pub(crate) struct Visibility<'a> {
     identity: &'a Identity,
     /// Whether the identity sees only the public view.
     public: bool,
@@ -190,7 +190,7 @@ pub(crate) struct Sight<'a> {
     view: Option<&'a View>,
 }
 
-impl<'a> Sight<'a> {
+impl<'a> Visibility<'a> {
     pub(crate) fn of(identity: &'a Identity) -> Self {
         let public = !identity.roles.contains(&Role::Reader);
         Self {
@@ -288,8 +288,8 @@ impl<'a> Sight<'a> {
         is_seen.into()
     }
 
-    /// Removes from a worker's deliveries what the identity may not see. A worker attaches only to a
-    /// group whose hunts are all in its scope, so no event is left out.
+    /// Removes from a worker's deliveries what the identity may not see. A worker attaches only to
+    /// a group whose hunts are all in its scope, so no event is left out.
     pub(crate) fn redact_deliveries(self, page: WorkPage) -> WorkPage {
         if self.identity.answers {
             return page;

@@ -1,7 +1,7 @@
 //! I11: tests of the largest legal requests and the largest answers against their bounds.
 
 use bytes::Bytes;
-use huntlog_machine::history::events;
+use huntlog_machine::committed::events;
 use huntlog_machine::{
     Applied, EntryBuilder, LATEST_LEVEL, Limits, LogId, Machine, TreasureStats,
     encode_open_session, encode_raise_level,

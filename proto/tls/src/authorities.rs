@@ -10,7 +10,7 @@ use rustls::pki_types::UnixTime;
 use rustls::server::{ClientCertVerifierBuilder, ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, RootCertStore};
 
-use crate::certificate::{Certificate, Chain, in_utc};
+use crate::certificate::{Certificate, Chain, SELF_SIGNED, explain_content, in_utc};
 use crate::files::{FileError, provider};
 
 /// The end of a connection at which a certificate is presented.
@@ -208,37 +208,5 @@ impl Authorities {
             }
             other => explain_content(other),
         }
-    }
-}
-
-const SELF_SIGNED: &str =
-    "is self-signed, or is a CA's own; have a CA issue one, as `huntctl cert init` does";
-
-/// Explains a fault of a certificate itself, phrased to follow the words "the certificate".
-pub(crate) fn explain_content(error: &CertificateError) -> String {
-    let issue = "issue a new one with `huntctl cert issue`";
-    let cause = match error {
-        CertificateError::Other(other) => other.0.downcast_ref(),
-        _ => None,
-    };
-    match (error, cause) {
-        (CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }, _) => {
-            "is signed with an algorithm that is not supported, such as SHA-1, ECDSA with SHA-512, P-521 or an RSA-PSS key; \
-             use a CA whose key is ECDSA P-256 or P-384, Ed25519, or RSA, and sign with SHA-256 or SHA-384"
-                .to_owned()
-        }
-        (CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. }, _) => {
-            format!("cannot be used here: its extended key usage lacks serverAuth or clientAuth; {issue}")
-        }
-        (_, Some(webpki::Error::UnsupportedCertVersion)) => {
-            format!("is of X.509 version 1, which has no extensions; sign it with some (openssl -extfile), or {issue}")
-        }
-        (_, Some(webpki::Error::CaUsedAsEndEntity)) => SELF_SIGNED.to_owned(),
-        (_, Some(webpki::Error::EndEntityUsedAsCa)) => {
-            "was issued by a certificate that is not marked as a CA (basicConstraints); issue that one again".to_owned()
-        }
-        (_, Some(cause)) => format!("breaks a rule of X.509 ({cause}); {issue}"),
-        (other, None) => format!("cannot be used here ({other}); {issue}"),
     }
 }

@@ -11,8 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use crate::authorities::explain_content;
-use crate::certificate::Chain;
+use crate::certificate::{Chain, explain_content};
 
 /// Maximum size of a file. A system's bundle of all public CAs takes a quarter of it.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -28,10 +28,10 @@
 //!   hour, and no batch is in progress for longer than [`limits::TIMEOUT`].
 //! - A batch with a sequence fixed by its caller is never renumbered: it fails instead.
 
-mod answers;
 mod hole;
 #[cfg(test)]
 mod model_tests;
+mod responses;
 #[cfg(test)]
 mod tests;
 

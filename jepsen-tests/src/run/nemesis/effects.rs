@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_tls::tokio_rustls::TlsConnector;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -101,13 +101,8 @@ async fn metrics(address: &str, secrets: Option<&Secrets>) -> io::Result<String>
 }
 
 async fn request_metrics(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     address: &str,
 ) -> io::Result<String> {
-    let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
+    crate::http_exchange(stream, &format!("GET /metrics HTTP/1.1\r\nHost: {address}")).await
 }

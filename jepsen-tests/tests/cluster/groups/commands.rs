@@ -181,10 +181,10 @@ async fn an_event_that_kills_its_worker_is_parked_alone_and_leaves_no_command_be
 async fn a_stopping_worker_gives_up_all_other_keys_and_a_second_signal_costs_no_attempt() {
     let stage = Stage::start(1, 1, "--lease 5m --max-deliveries 1").await;
     // This hunt has the share of the running key.
-    let share = |hunt: &str| Key::new(hunt, "").share();
+    let shard = |hunt: &str| Key::new(hunt, "").shard();
     let twin = (0..)
         .map(|it| format!("t{it}"))
-        .find(|it| share(it) == share("h0"));
+        .find(|it| shard(it) == shard("h0"));
     let twin = twin.expect("one in 256");
     stage.create_hunts(&[&twin]).await;
     stage.append(&["h0"], "slow").await;

@@ -18,19 +18,13 @@ use crate::support::get;
 
 /// Sends a request of this method and `target`, with these `headers`. Returns the whole answer.
 async fn exchange(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     target: &str,
     headers: &str,
 ) -> String {
-    let request = format!("{target} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    stream.flush().await.expect("sent");
-    let mut answer = String::new();
-    stream
-        .read_to_string(&mut answer)
-        .await
-        .expect("closed in order");
-    answer
+    let request = format!("{target} HTTP/1.1\r\n{headers}");
+    let response = huntlog_jepsen::http_exchange(stream, &request).await;
+    response.expect("closed in order")
 }
 
 #[track_caller]

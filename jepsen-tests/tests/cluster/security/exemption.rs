@@ -6,7 +6,6 @@ use huntlog_jepsen::Cluster;
 use huntlog_proto::peer::AdoptRequest;
 use huntlog_storage::{Identity, Options, Storage};
 use prost::Message as _;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::startup::{check_says, edit_file};
@@ -35,12 +34,9 @@ async fn run_until_ready(cluster: &mut Cluster) {
 
 async fn accepts_dns_name(cluster: &mut Cluster) -> bool {
     let stream = TcpStream::connect(cluster.node(1).spec().admin_address()).await;
-    let mut stream = stream.expect("it listens");
-    let request = "GET /metrics HTTP/1.0\r\nHost: node1.example.org:7652\r\n\r\n";
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("text");
-    response.starts_with("HTTP/1.0 200")
+    let request = "GET /metrics HTTP/1.0\r\nHost: node1.example.org:7652";
+    let response = huntlog_jepsen::http_exchange(stream.expect("it listens"), request).await;
+    response.expect("text").starts_with("HTTP/1.0 200")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

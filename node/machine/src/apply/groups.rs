@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Application, Position, VALIDATED, rules_of_new_hunt};
+use super::batch::rules_of_new_hunt;
+use super::{ApplyContext, Position, VALIDATED};
 use crate::codec::batch::Body;
 use crate::codec::event::KindRef;
 use crate::groups::{Ack, Decision, GroupChange, GroupCommand, Groups, Stale};
@@ -11,7 +12,7 @@ use crate::level::RELEASE_0_7;
 use crate::workflow::{self, Step};
 use crate::{CommandResult, EventType, RejectReason};
 
-impl<'e> Application<'_, 'e> {
+impl<'e> ApplyContext<'_, 'e> {
     fn decision(&mut self) -> (&mut Groups, Decision<'_>) {
         let decision = Decision {
             log_id: self.log_id,

@@ -1,35 +1,27 @@
 //! The application of one entry.
 
+mod batch;
+mod control;
 mod groups;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use huntlog_ids::partition_of;
 
-use crate::codec::batch::{BatchRef, Body, CommandRef};
-use crate::codec::definition::EncodedDefinition;
+use crate::codec::batch::CommandRef;
 use crate::codec::entry::{EncodedCommandRef, EntryRef};
-use crate::codec::event::{EventRef, KindRef};
+use crate::codec::event::EventRef;
 use crate::codec::runs::RunWriter;
 use crate::effect::Effects;
 use crate::groups::GroupCommand;
-use crate::history::changes::Judged;
-use crate::history::record::RecordWriter;
-use crate::hunt::{Hunt, Position, Rules, UnlockedNames};
-use crate::level::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_8};
+use crate::hunt::{Hunt, Position, UnlockedNames};
 use crate::names::Names;
-use crate::outcome::StoredOutcome;
-use crate::reject::Rejection;
-use crate::sessions::{
-    Admission, Opened, Opening, RESULT_BYTES, SessionIndex, SessionTable, StoredResult,
-};
+use crate::record::RecordWriter;
+use crate::record::changes::Judged;
+use crate::sessions::{Opening, SessionIndex, SessionTable};
 use crate::topics::TopicSet;
 use crate::workflow::{self, Step};
-use crate::{
-    BatchOutcome, BatchResult, CommandResult, EventType, ExpectedRevision, Limits, LogId, Refusal,
-    RejectReason, View,
-};
+use crate::{CommandResult, EventType, Limits, LogId, RejectReason, View};
 
 const VALIDATED: &str = "the entry is validated before it is applied";
 
@@ -70,7 +62,7 @@ impl Scratch {
 }
 
 /// One entry being applied.
-pub(crate) struct Application<'m, 'e> {
+pub(crate) struct ApplyContext<'m, 'e> {
     pub(crate) view: &'m mut View,
     pub(crate) hunt_names: &'m mut Names,
     pub(crate) session_index: &'m mut SessionIndex,
@@ -117,7 +109,7 @@ impl TouchedHunt {
     }
 }
 
-impl<'e> Application<'_, 'e> {
+impl<'e> ApplyContext<'_, 'e> {
     pub(crate) fn run(mut self) -> Vec<CommandResult> {
         if self.is_counted() {
             self.scratch.record.repeat_changes(self.bytes.len());
@@ -250,376 +242,5 @@ impl<'e> Application<'_, 'e> {
                 self.open_session(&Opening { name, nonce, epoch })
             }
         }
-    }
-
-    fn open_session(&mut self, opening: &Opening<'_>) -> CommandResult {
-        let log_index = self.log_id.index;
-        let opened = self.sessions().open(opening, log_index);
-        self.scratch.record.opening(&opened);
-        match opened {
-            Err(refusal) => CommandResult::SessionRefused(refusal),
-            Ok(Opened {
-                epoch,
-                last_sequence,
-                fresh,
-            }) => CommandResult::SessionOpened {
-                epoch,
-                last_sequence,
-                fresh,
-            },
-        }
-    }
-
-    /// Raises the feature level. The rest of this entry is applied at the new level.
-    fn raise_level(&mut self, level: u32) -> CommandResult {
-        self.view.level = self.view.level.max(level);
-        if self.view.level >= RELEASE_0_5 {
-            self.view
-                .topics
-                .first_index
-                .get_or_insert(self.log_id.index + 1);
-        }
-        if self.view.level >= RELEASE_0_6 {
-            self.view.counted_from.get_or_insert(self.log_id.index + 1);
-        }
-        if self.view.level >= RELEASE_0_8 {
-            self.view.level_8_from.get_or_insert(self.log_id.index + 1);
-        }
-        self.scratch.record.level(self.view.level);
-        CommandResult::Level(self.view.level)
-    }
-
-    /// Sets the number of partitions, only once: changing it would move hunts between partitions.
-    fn set_partition_count(&mut self, count: u32) -> CommandResult {
-        if self.view.partition_count == 1 {
-            self.view.partition_count = count;
-        }
-        self.scratch.record.partitions(self.view.partition_count);
-        CommandResult::Partitions(self.view.partition_count)
-    }
-
-    fn batch(&mut self, batch: &BatchRef<'e>, command: &EncodedCommandRef<'e>) -> BatchResult {
-        let payload_hash = batch.payload_hash();
-        match self.sessions().admit(batch, payload_hash) {
-            Admission::Apply { slot } => self.apply_batch(batch, command, slot, payload_hash),
-            Admission::Refused(refusal) => self.refuse(refusal),
-            Admission::Duplicate(result) => self.tell_again(batch, result),
-            Admission::DuplicateDropped(log_index) => {
-                // A batch for another partition cannot have been applied here, so its retry must
-                // not be reported as a duplicate once its refusal is no longer stored.
-                if let Some(position) = self.foreign_hunt(command) {
-                    return self.refuse(self.not_here(batch, position));
-                }
-                self.scratch.record.duplicate(false);
-                BatchResult::DuplicateDropped { log_index }
-            }
-        }
-    }
-
-    fn refuse(&mut self, refusal: Refusal) -> BatchResult {
-        self.scratch.record.refused(&refusal);
-        BatchResult::Refused(refusal)
-    }
-
-    /// Answers a retried batch with its original result.
-    fn tell_again(&mut self, batch: &BatchRef<'e>, mut result: StoredResult) -> BatchResult {
-        let body = Body::decode(batch.body).expect(VALIDATED);
-        if !result.kept.fits(&body) {
-            let sequence = batch.sequence;
-            return self.refuse(Refusal::PayloadMismatch { sequence });
-        }
-        match &mut result.kept {
-            StoredOutcome::RevisionMismatch {
-                expectation,
-                actual,
-            } => return self.refuse(mismatch(batch, *expectation, *actual)),
-            StoredOutcome::NotHere { position } => {
-                return self.refuse(self.not_here(batch, *position));
-            }
-            &mut StoredOutcome::AckStale { position, why } => {
-                return self.refuse(Refusal::AckStale { position, why });
-            }
-            StoredOutcome::Plain { base_revision, .. } => {
-                planted!(outcomes_not_recorded(base_revision, || self.hunts[0].revision));
-            }
-            StoredOutcome::Outcomes(_) | StoredOutcome::Dropped => {}
-        }
-        self.scratch.record.duplicate(true);
-        BatchResult::Duplicate(BatchOutcome {
-            log_index: result.log_index,
-            time_ms: result.time_ms,
-            kept: result.kept,
-            body: self.bytes.slice_ref(batch.body),
-        })
-    }
-
-    fn apply_batch(
-        &mut self,
-        batch: &BatchRef<'e>,
-        command: &EncodedCommandRef<'e>,
-        slot: u32,
-        payload_hash: u64,
-    ) -> BatchResult {
-        // Maps the batch's hunts to indexes into the entry's hunts.
-        let body = Body::decode(batch.body).expect(VALIDATED);
-        let mut indexes = command.hunts;
-        let mut hunts = std::mem::take(&mut self.scratch.hunts);
-        hunts.clear();
-        while let Some(index) = indexes.next().expect(VALIDATED) {
-            hunts.push(index);
-        }
-
-        // Accepts or rejects each event, provided that all hunts belong here, all expected
-        // revisions match, and all acknowledgements hold.
-        let acks = batch.acks().expect(VALIDATED);
-        let kept = if let Some(position) = self.foreign_hunt(command) {
-            self.scratch.record.not_here(position);
-            if planted!(NotHereNotRecorded) {
-                return BatchResult::Refused(self.not_here(batch, position));
-            }
-            StoredOutcome::NotHere { position }
-        } else if let Some((expectation, actual)) = self.unexpected_revision(&body, &hunts) {
-            self.scratch.record.revision_mismatch(expectation, actual);
-            planted!(acks_despite_refusal(
-                || self.acknowledge(&acks, &body, &hunts)
-            ));
-            StoredOutcome::RevisionMismatch {
-                expectation,
-                actual,
-            }
-        } else if let Err((position, why)) = self.acknowledge(&acks, &body, &hunts) {
-            self.scratch.record.ack_stale(position, why);
-            StoredOutcome::AckStale { position, why }
-        } else {
-            let rejected_before = self.scratch.rejected.len();
-            let outcome = self.events(body, &hunts, payload_hash);
-            self.count_rejected_effects(&acks, self.scratch.rejected.len() - rejected_before);
-            outcome
-        };
-        self.scratch.hunts = hunts;
-
-        // Stores the result in the session, for retries.
-        let (kept, stored) = self.with_names(kept);
-        let is_too_large = stored.is_none();
-        let (log_index, time_ms) = (self.log_id.index, self.view.time_ms);
-        let result = StoredResult {
-            payload_hash,
-            log_index,
-            time_ms,
-            kept: stored.unwrap_or(StoredOutcome::Dropped),
-        };
-        self.sessions().applied(slot, result);
-        if is_too_large {
-            self.sessions().drop_results_beyond(0);
-        }
-
-        match kept {
-            StoredOutcome::RevisionMismatch {
-                expectation,
-                actual,
-            } => BatchResult::Refused(mismatch(batch, expectation, actual)),
-            StoredOutcome::NotHere { position } => {
-                BatchResult::Refused(self.not_here(batch, position))
-            }
-            StoredOutcome::AckStale { position, why } => {
-                BatchResult::Refused(Refusal::AckStale { position, why })
-            }
-            kept => BatchResult::Applied(BatchOutcome {
-                log_index,
-                time_ms,
-                kept,
-                body: self.bytes.slice_ref(batch.body),
-            }),
-        }
-    }
-
-    /// Returns the position of the command's first hunt that belongs to another partition.
-    /// A hunt that exists here was checked when it was created, and is not hashed again.
-    fn foreign_hunt(&self, command: &EncodedCommandRef<'_>) -> Option<u32> {
-        let mut count = self.view.partition_count;
-        planted!(slot_not_checked(&mut count));
-        if count == 1 {
-            return None;
-        }
-        let mut indexes = command.hunts;
-        let hunts = std::iter::from_fn(|| indexes.next().expect(VALIDATED));
-        (0..).zip(hunts).find_map(|(position, index)| {
-            let is_foreign = self.hunts[index].slot.is_none()
-                && partition_of(self.entry.hunts()[index], count) != self.view.partition;
-            is_foreign.then_some(position)
-        })
-    }
-
-    fn not_here(&self, batch: &BatchRef<'_>, position: u32) -> Refusal {
-        let body = Body::decode(batch.body).expect(VALIDATED);
-        let hunt = body.hunts.name(position as usize);
-        let partitions = self.view.partition_count;
-        Refusal::NotHere {
-            hunt: hunt.to_owned(),
-            partition: partition_of(hunt, partitions),
-            partitions,
-        }
-    }
-
-    /// Returns the position of the first expected revision that does not hold, and the
-    /// hunt's actual revision.
-    fn unexpected_revision(&self, body: &Body<'_>, hunts: &[usize]) -> Option<(u32, u64)> {
-        (0..)
-            .zip(&body.expected)
-            .find_map(|(position, &(hunt, expected))| {
-                let touched = &self.hunts[hunts[hunt]];
-                let actual = match (expected, touched.slot) {
-                    (ExpectedRevision::StateExactly(_), Some(slot)) => {
-                        self.view.hunts.at(slot).state_revision
-                    }
-                    _ => touched.revision,
-                };
-                (actual != expected.revision()).then_some((position, actual))
-            })
-    }
-
-    /// Returns two forms of the outcome: one for the response, and one for the session to
-    /// store. The second is `None` if it is larger than the whole result budget, which all
-    /// sessions share.
-    ///
-    /// At feature levels 1 and 2, a session stores the name of every unlocked clue. The names
-    /// count towards the budget, and so affect which results are dropped.
-    fn with_names(&mut self, kept: StoredOutcome) -> (StoredOutcome, Option<StoredOutcome>) {
-        let names = &mut self.scratch.names;
-        let (StoredOutcome::Outcomes(encoded), true) = (&kept, names.are_left_out()) else {
-            return (kept.clone(), Some(kept));
-        };
-        let budget_bytes = self.view.limits.result_budget_bytes;
-        let bytes_max = budget_bytes.saturating_sub(RESULT_BYTES);
-        let Some(whole) = names.put_back_outcomes(encoded, bytes_max) else {
-            return (kept, None);
-        };
-        let is_told = names.are_told(whole.len());
-        let whole = StoredOutcome::Outcomes(whole.into());
-        (if is_told { whole.clone() } else { kept }, Some(whole))
-    }
-
-    /// Accepts or rejects each event of an admitted batch.
-    fn events(&mut self, body: Body<'e>, hunts: &[usize], payload_hash: u64) -> StoredOutcome {
-        // The positions before the batch: the offset, and the revision of each of its
-        // hunts.
-        let first_offset = self.view.end_offset;
-        let mut positions = Vec::new();
-        let single = if let [hunt] = hunts {
-            Some(self.hunts[*hunt].revision)
-        } else {
-            positions = hunts
-                .iter()
-                .map(|&hunt| self.hunts[hunt].revision)
-                .collect();
-            None
-        };
-
-        // Each event is accepted or rejected individually.
-        self.scratch.names.level = self.view.level;
-        self.scratch.runs.clear();
-        let mut events = body.events;
-        while let Some(event) = events.next_with_bytes() {
-            let (event, bytes) = event.expect(VALIDATED);
-            let index = hunts[event.hunt_index];
-            let decided = if matches!(event.kind, KindRef::Custom { .. }) {
-                self.scratch.effects.clear();
-                self.hunts[index].custom.map_err(Rejection::from)
-            } else {
-                self.hunts[index].judged = true;
-                let at = self.position(self.hunts[index].revision);
-                let decided = self.by_rules(index, &event, at);
-                let judged = Judged::Client(bytes, decided.err().map(|it| it.reason));
-                self.scratch
-                    .record
-                    .change(event.hunt, at.offset, at.revision, judged);
-                decided.inspect(|()| self.scratch.note_topics(event.kind.event_type()))
-            };
-            let scratch = &mut *self.scratch;
-            match decided {
-                Ok(()) => {
-                    self.view.end_offset += 1;
-                    let touched = &mut self.hunts[index];
-                    touched.revision += 1;
-                    touched.changed = true;
-                    scratch.runs.accepted(&scratch.effects);
-                }
-                Err(rejection) => {
-                    scratch.runs.rejected(rejection);
-                    scratch.rejected.push(rejection.reason);
-                }
-            }
-        }
-
-        // The outcomes, for the record and for the session.
-        let scratch = &mut *self.scratch;
-        let plain = scratch.runs.all_plain();
-        scratch.record.applied(&mut scratch.runs, payload_hash);
-        if let (Some(events), Some(base_revision)) = (plain, single) {
-            return StoredOutcome::Plain {
-                first_offset,
-                base_revision,
-                events: u32::try_from(events).expect("decoded from a u32"),
-            };
-        }
-        let bases = single
-            .as_ref()
-            .map_or(positions.as_slice(), std::slice::from_ref);
-        StoredOutcome::Outcomes(scratch.runs.positioned(first_offset, bases).into())
-    }
-
-    /// Accepts or rejects an event of any kind but `Custom`, and leaves its effects in the
-    /// scratch buffers.
-    fn by_rules(
-        &mut self,
-        index: usize,
-        event: &EventRef<'e>,
-        at: Position,
-    ) -> Result<(), Rejection> {
-        let view = &mut *self.view;
-        let touched = &mut self.hunts[index];
-        let Scratch { effects, names, .. } = &mut *self.scratch;
-        effects.clear();
-
-        let slot = match (touched.slot, event.kind) {
-            (Some(slot), _) => slot,
-            (None, KindRef::HuntCreated(definition)) => {
-                let rules = rules_of_new_hunt(definition, view.hunt_count(), &view.limits)?;
-                let slot = view.hunts.add(Hunt::created(event.hunt.into(), rules, at));
-                self.hunt_names.insert(slot, |slot| view.hunts.id(slot));
-                touched.follow(slot, view.hunts.at(slot));
-                return Ok(());
-            }
-            (None, _) => return Err(RejectReason::HuntUnknown.into()),
-        };
-        view.hunts.change(slot, |hunt| {
-            let decided = hunt.apply(event, at, &view.limits, names, effects);
-            touched.follow(slot, hunt);
-            decided
-        })
-    }
-}
-
-/// Returns the rules of a hunt that is to be created beside `hunt_count` others.
-fn rules_of_new_hunt(
-    definition: EncodedDefinition<'_>,
-    hunt_count: u64,
-    limits: &Limits,
-) -> Result<Rules, RejectReason> {
-    let definition = definition.decode().expect(VALIDATED);
-    let rules = Rules::new(definition).map_err(|_| RejectReason::DefinitionInvalid)?;
-    match hunt_count < limits.hunts_max.into() {
-        true => Ok(rules),
-        false => Err(RejectReason::HuntsFull),
-    }
-}
-
-fn mismatch(batch: &BatchRef<'_>, expectation: u32, actual: u64) -> Refusal {
-    let expectations = batch.expected().expect(VALIDATED);
-    let (hunt, expected) = expectations[expectation as usize];
-    Refusal::RevisionMismatch {
-        hunt: hunt.to_owned(),
-        expected,
-        actual,
     }
 }

@@ -11,7 +11,7 @@ pub enum Stale {
     /// The partition has no such group.
     #[error("there is no such group")]
     GroupUnknown,
-    /// The key's share has been granted again since the delivery.
+    /// The key's shard has been granted again since the delivery.
     #[error("its share has been granted again, or the group was reset")]
     Fenced,
     /// The event has been settled already.
@@ -63,7 +63,7 @@ impl Groups {
     ) -> Result<(), Stale> {
         let group = self.by_name.get(ack.group.as_str());
         let group = group.ok_or(Stale::GroupUnknown)?;
-        let (owner, granted) = group.shares.grant_of(&ack.key);
+        let (owner, granted) = group.shards.grant_of(&ack.key);
         let mut fence = ack.fence;
         planted!(fence_not_checked(&mut fence, granted));
         if fence < granted {

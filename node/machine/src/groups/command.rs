@@ -142,7 +142,7 @@ pub struct Settle {
     pub replayed: Vec<Replayed>,
     /// The earliest offset that any node keeps, if the group needs an earlier one.
     pub earliest: Option<u64>,
-    /// The draining shares of which the owner has nothing in hand.
+    /// The draining shards of which the owner has nothing in flight.
     pub drained: Vec<u8>,
     /// The workers that have left, or whose lease has ended.
     pub left: Vec<String>,
@@ -371,7 +371,7 @@ impl Selection {
 impl Settle {
     /// Whether the report can change who owns a key.
     #[must_use]
-    pub fn moves_shares(&self) -> bool {
+    pub fn moves_shards(&self) -> bool {
         !(self.drained.is_empty() && self.left.is_empty() && self.joined.is_empty())
             || self.stopping.is_some()
     }

@@ -104,7 +104,7 @@ impl Groups {
             gap: None,
             earlier_gap_offsets: 0,
             rejected_effects: 0,
-            shares: Arc::default(),
+            shards: Arc::default(),
             keys: OrdMap::new(),
             parked: OrdMap::new(),
             last_request: 0,
@@ -182,8 +182,8 @@ impl ConsumerGroup {
             Control::Reset(offset) => {
                 *self = self.rewound(decision.offset_or_end(offset)?);
                 self.incarnation = decision.log_id.index;
-                Arc::make_mut(&mut self.shares).raise_fences(decision.log_id.index);
-                self.shares.put(&mut decision.changed);
+                Arc::make_mut(&mut self.shards).raise_fences(decision.log_id.index);
+                self.shards.put(&mut decision.changed);
                 1
             }
             Control::Hold(key, reason) => self.change_key(key, decision, |state| {
@@ -275,8 +275,8 @@ impl ConsumerGroup {
         }
         let floor = decision.offset_or_end(Some(settle.floor))?.max(self.floor);
 
-        // Progress comes first, so that a share's next owner goes on where the last one stopped.
-        let (changed, moves_shares) = (settle.keys.len() as u64, settle.moves_shares());
+        // Progress comes first, so that a shard's next owner goes on where the last one stopped.
+        let (changed, moves_shards) = (settle.keys.len() as u64, settle.moves_shards());
         for progress in settle.keys {
             self.settle_key(progress, floor, decision);
         }
@@ -289,19 +289,19 @@ impl ConsumerGroup {
         }
 
         // Ownership.
-        if moves_shares {
+        if moves_shards {
             let (epoch, lease_ms) = (decision.log_id.index, self.policy.lease_ms);
-            let shares = Arc::make_mut(&mut self.shares);
+            let shards = Arc::make_mut(&mut self.shards);
             settle
                 .drained
                 .iter()
-                .for_each(|share| shares.free_share(*share));
+                .for_each(|shard| shards.free_shard(*shard));
             settle
                 .left
                 .iter()
-                .for_each(|name| shares.remove_worker(name));
+                .for_each(|name| shards.remove_worker(name));
             for (name, nonce) in settle.joined {
-                shares.add_worker(
+                shards.add_worker(
                     &name,
                     Worker {
                         nonce,
@@ -311,11 +311,11 @@ impl ConsumerGroup {
                 );
             }
             if let Some(stopping) = settle.stopping {
-                shares.stop_worker(stopping);
+                shards.stop_worker(stopping);
             }
-            shares.rebalance(epoch);
-            shares.put(&mut decision.changed);
-            shares.put_stopping(&mut decision.changed);
+            shards.rebalance(epoch);
+            shards.put(&mut decision.changed);
+            shards.put_stopping(&mut decision.changed);
         }
         Ok(changed)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::{ConsumerGroup, Gap, Key, KeyState, Parked, Policy, Shares};
+use super::{ConsumerGroup, Gap, Key, KeyState, Parked, Policy, Shards};
 use crate::codec::{DecodeError, Put, Reader};
 
 impl ConsumerGroup {
@@ -12,11 +12,11 @@ impl ConsumerGroup {
     pub(crate) fn put_head(&self, out: &mut Vec<u8>) {
         out.put_str(&self.name);
         self.policy.put(out);
-        self.shares.put(out);
+        self.shards.put(out);
         self.put_marks(out);
-        if self.has_counts() || !self.shares.stopping.is_empty() {
+        if self.has_counts() || !self.shards.stopping.is_empty() {
             self.put_counts(out);
-            self.shares.put_stopping(out);
+            self.shards.put_stopping(out);
         }
     }
 
@@ -59,7 +59,7 @@ impl ConsumerGroup {
         let mut group = Self {
             name: reader.str(what)?.into(),
             policy: Arc::new(Policy::read(reader)?),
-            shares: Arc::new(Shares::read(reader)?),
+            shards: Arc::new(Shards::read(reader)?),
             incarnation: reader.varint(what)?,
             version: reader.varint(what)?,
             paused: reader.option(what, |reader| reader.str(what).map(Arc::from))?,
@@ -82,7 +82,7 @@ impl ConsumerGroup {
             group.rejected_effects = reader.varint(what)?;
         }
         if !reader.is_empty() {
-            Arc::make_mut(&mut group.shares).read_stopping(reader)?;
+            Arc::make_mut(&mut group.shards).read_stopping(reader)?;
         }
         Ok(group)
     }

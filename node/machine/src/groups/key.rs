@@ -7,7 +7,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::{DecodeError, Put, Reader};
-use crate::limits::SHARES;
+use crate::limits::SHARDS;
 
 /// A hunt, or a player of a hunt. Keys are ordered by their hashes, so that a search in a table
 /// compares numbers instead of texts.
@@ -56,11 +56,11 @@ impl Key {
         self.ids.split_once('\0').unwrap_or((&self.ids, ""))
     }
 
-    /// Returns the number of the key's share. It comes from the upper bits of the hash: the lower
-    /// ones choose the partition, and would leave most shares empty.
+    /// Returns the number of the key's shard. It comes from the upper bits of the hash: the lower
+    /// ones choose the partition, and would leave most shards empty.
     #[must_use]
-    pub fn share(&self) -> usize {
-        (self.hash >> 32) as usize % SHARES
+    pub fn shard(&self) -> usize {
+        (self.hash >> 32) as usize % SHARDS
     }
 
     pub(super) fn put(&self, out: &mut Vec<u8>) {

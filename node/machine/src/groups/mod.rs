@@ -14,7 +14,7 @@
 //! | `command` | the commands, and their encoding |
 //! | `decide` | applying the commands |
 //! | `acks` | applying the acknowledgements in batches |
-//! | `shares` | workers, and the ownership of keys |
+//! | `shards` | workers, and the ownership of keys |
 //! | `frames` | groups in snapshots and digests |
 
 mod acks;
@@ -23,7 +23,7 @@ mod decide;
 mod frames;
 mod key;
 mod policy;
-mod shares;
+mod shards;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub(crate) use decide::Decision;
 pub use decide::GroupRefusal;
 pub use key::Key;
 pub use policy::{Backoff, KeyOrder, OnExhausted, OnRejected, Policy};
-pub use shares::{Retained, Share, Shares, Worker};
+pub use shards::{Retained, Shard, Shards, Worker};
 
 /// The groups of a partition.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +48,7 @@ pub(crate) struct Groups {
     pub(crate) by_name: OrdMap<Arc<str>, Arc<ConsumerGroup>>,
 }
 
-/// One group's state in one partition. Clones share their data, copy-on-write.
+/// One group's state in one partition. Clones shard their data, copy-on-write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerGroup {
     /// The group's name.
@@ -71,7 +71,7 @@ pub struct ConsumerGroup {
     /// feature level 7.
     pub rejected_effects: u64,
     /// The workers, and what they own.
-    pub shares: Arc<Shares>,
+    pub shards: Arc<Shards>,
     keys: OrdMap<Key, KeyState>,
     parked: OrdMap<u64, Parked>,
     /// The id of the last control, so that its retry changes nothing.

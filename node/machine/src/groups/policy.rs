@@ -4,7 +4,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Key;
 use crate::codec::{DecodeError, Put, Reader};
-use crate::history::Filter;
+use crate::committed::Filter;
 use crate::{EffectType, EventType};
 
 /// The settings of a group. The filter and the order are fixed when the group is created.
@@ -14,7 +14,7 @@ pub struct Policy {
     pub filter: Filter,
     /// The events that stay in order.
     pub order: KeyOrder,
-    /// The time for which a silent worker keeps its shares.
+    /// The time for which a silent worker keeps its shards.
     pub lease_ms: u32,
     /// The most attempts at one event; 0 means no limit.
     pub max_deliveries: u32,
@@ -24,7 +24,7 @@ pub struct Policy {
     pub on_exhausted: OnExhausted,
     /// The fate of a delivery if a hunt's rules reject one of its effects.
     pub on_rejected: OnRejected,
-    /// The most deliveries that a worker has in hand.
+    /// The most deliveries that a worker has in flight.
     pub max_in_flight: u32,
     /// The most events in one delivery.
     pub key_batch: u32,

@@ -23,10 +23,10 @@ mod world;
 pub use amendment::{Amendment, Caveat};
 pub use fold::{Checkpoint, Fold, Origin};
 pub use moment::{Moment, Point};
-pub use settings::Setting;
-pub use what_if::{ChangedOutcome, Place, Question, RankChange, Verdict, WhatIf};
+pub use settings::{Question, Setting};
+pub use what_if::{ChangedOutcome, Place, RankChange, Verdict, WhatIf};
 
-pub use crate::history::changes::Change;
+pub use crate::record::changes::Change;
 
 use std::ops::ControlFlow;
 
@@ -34,8 +34,8 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::codec::Reader;
-use crate::history::changes::{self, Changes};
 use crate::limits::{FOLD_CHANGES_MAX, FOLD_CHANGES_PER_POLL, FOLD_STATE_BYTES_MAX};
+use crate::record::changes::{self, Changes};
 use crate::{DecodeError, DefinitionFault, Hunt, Limits, RecordHeader, View};
 
 /// The stored log of a partition, and the checkpoints of one of its hunts.

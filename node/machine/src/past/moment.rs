@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{Archive, Past, PastError, damaged};
-use crate::history::{self, Filter};
+use crate::committed::{self, Filter};
 use crate::{Hunt, RecordHeader, View};
 
 /// A moment of a hunt, as a caller names it.
@@ -271,7 +271,7 @@ impl<A: Archive> Past<A> {
             hunts: vec![self.hunt.id().to_owned()],
             ..Filter::default()
         };
-        for event in history::events_from(&entry, &record, 0, &filter).map_err(damaged(index))? {
+        for event in committed::events_from(&entry, &record, 0, &filter).map_err(damaged(index))? {
             let event = event.map_err(damaged(index))?;
             if is_wanted(event.offset, event.revision) {
                 return Ok(Some((event.offset, event.revision)));

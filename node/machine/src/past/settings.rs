@@ -286,3 +286,17 @@ impl<A: Archive> Visitor<A> for Survey {
         self.state_bytes
     }
 }
+
+/// The question that a what-if answers.
+#[derive(Debug, Clone)]
+pub struct Question {
+    /// The changed definition.
+    pub definition: HuntDefinition,
+    /// Settings of clues that count as changed although they equal the hunt's, so that a change by
+    /// hand can be extended to the past.
+    pub named: BTreeSet<(String, Setting)>,
+    /// The numbers of the changed outcomes to keep.
+    pub listed: std::ops::Range<u64>,
+    /// The highest feature level of the amendment's events.
+    pub level: u32,
+}

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::amendment::{self, Amendment, Caveat};
 use super::fold::Folded;
-use super::settings::{Setting, Settings};
+use super::settings::{Question, Setting, Settings};
 use super::world::World;
 use super::{Archive, Change, Past, PastError, Point, Visitor};
 use crate::hunt::{Player, Position};
@@ -24,20 +24,6 @@ use crate::{
     DecodeError, EventType, Hunt, HuntDefinition, KindRef, Limits, RELEASE_0_8, RejectReason,
     Ruling,
 };
-
-/// The question that a what-if answers.
-#[derive(Debug, Clone)]
-pub struct Question {
-    /// The changed definition.
-    pub definition: HuntDefinition,
-    /// Settings of clues that count as changed although they equal the hunt's, so that a change by
-    /// hand can be extended to the past.
-    pub named: BTreeSet<(String, Setting)>,
-    /// The numbers of the changed outcomes to keep.
-    pub listed: std::ops::Range<u64>,
-    /// The highest feature level of the amendment's events.
-    pub level: u32,
-}
 
 /// The outcome of an event, as far as a what-if compares it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use super::restore::index;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::hunt::{
     Allowance, Freeze, Frozen, Gains, Hunt, LastSolve, LogOrder, Player, Ranks, Solve,
@@ -190,4 +189,16 @@ pub(super) fn read_solve_time(reader: &mut Reader<'_>) -> Result<LastSolve, Deco
         time_ms: reader.varint("time")?,
         occurred_at: reader.option("flag", Reader::timestamp)?,
     })
+}
+
+/// Reads an index into a list of `len` items.
+pub(super) fn index(
+    reader: &mut Reader<'_>,
+    what: &'static str,
+    len: usize,
+) -> Result<usize, DecodeError> {
+    usize::try_from(reader.varint(what)?)
+        .ok()
+        .filter(|&index| index < len)
+        .ok_or(DecodeError::OutOfRange { what })
 }

@@ -9,6 +9,7 @@ use imbl::Vector;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::extension;
+use super::extension::index;
 use super::{
     DEFAULTS, Frame, MAGIC, RestoreError, VERSION_1, VERSION_1_LIMITS, VERSION_2, check_limit_list,
     check_limits, read_result,
@@ -335,18 +336,6 @@ fn first_result(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
         first @ 1..0x8000_0000_0000_0000 => Ok(first),
         _ => Err(DecodeError::OutOfRange { what }),
     }
-}
-
-/// Reads an index into a list of `len` items.
-pub(super) fn index(
-    reader: &mut Reader<'_>,
-    what: &'static str,
-    len: usize,
-) -> Result<usize, DecodeError> {
-    usize::try_from(reader.varint(what)?)
-        .ok()
-        .filter(|&index| index < len)
-        .ok_or(DecodeError::OutOfRange { what })
 }
 
 fn read_hunt(reader: &mut Reader<'_>, has_changes: bool) -> Result<Hunt, DecodeError> {

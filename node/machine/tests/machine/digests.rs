@@ -5,7 +5,7 @@ use huntlog_ids::{NodeId, PartitionId};
 use crate::support::{Replica, batch, create, custom, small_definition};
 use huntlog_machine::{
     ApplyError, Digest, DigestCheck, EntryBuilder, Limits, LogId, Machine, encode_batch,
-    encode_open_session, history,
+    encode_open_session, record,
 };
 
 fn entry_with_check(check: DigestCheck) -> bytes::Bytes {
@@ -116,7 +116,7 @@ fn digests_tell_logs_apart() {
         )));
         let applied = machine.apply(log_id, &entry.finish()).expect("sound");
         let check = machine.view().digest().expect("applied");
-        assert_eq!(history::digest_after(&applied.record), Ok(check.digest));
+        assert_eq!(record::digest_after(&applied.record), Ok(check.digest));
         check.digest
     };
     let log_id = LogId {

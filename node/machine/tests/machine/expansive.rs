@@ -7,7 +7,7 @@ use huntlog_machine::limits::{
 };
 use huntlog_machine::{
     BatchOutcome, BatchResult, Clue, CommandResult, Effect, Event, EventKind, EventOutcome,
-    HuntDefinition, Limits, Machine, RELEASE_0_3, encode_batch, encode_raise_level, history,
+    HuntDefinition, Limits, Machine, RELEASE_0_3, committed, encode_batch, encode_raise_level,
 };
 
 fn longest_id(number: usize) -> String {
@@ -116,7 +116,7 @@ fn thousands_of_players_who_unlock_thousands_of_clues_leave_a_small_record() {
     let logged = replica.log.last().expect("just applied");
     assert!(logged.record.len() < 32 * PLAYERS);
     let entry = logged.entry.as_ref().expect("not a blank");
-    let read = history::events(entry, &logged.record).expect("sound");
+    let read = committed::events(entry, &logged.record).expect("sound");
     assert_eq!(read.filter(Result::is_ok).count(), PLAYERS);
     // The clues that are not named are found in the player's open clues.
     let last = replica

@@ -35,8 +35,8 @@ use huntlog_machine::groups::GroupCommand;
 use huntlog_machine::{
     AnswerRule, Batch, Clue, EncodedCommand, Event, EventKind, EventOutcome, ExpectedRevision,
     Hint, HuntDefinition, Limits, Lockout, Machine, RequiredCount, Ruling, RulingKind,
-    ScoreboardRow, Timestamp, Treasure, answer_hash, derived_salt, encode_batch,
-    encode_group_command, encode_open_session, encode_raise_level, history,
+    ScoreboardRow, Timestamp, Treasure, answer_hash, committed, derived_salt, encode_batch,
+    encode_group_command, encode_open_session, encode_raise_level,
 };
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -194,12 +194,12 @@ impl Runner {
         );
         let logged = self.replica.log.last().expect("just applied");
         let entry = logged.entry.as_ref().expect("just applied");
-        let committed: Vec<_> = history::events(entry, &logged.record)
+        let committed: Vec<_> = committed::events(entry, &logged.record)
             .expect("sound")
             .map(|event| event.expect("sound"))
             .collect();
         for event in &committed {
-            if event.origin == history::Origin::Clock {
+            if event.origin == committed::Origin::Clock {
                 writeln!(out, "  {}", text::committed(event)).expect("a String takes all");
             }
         }
@@ -216,7 +216,7 @@ impl Runner {
     fn check_history(
         &self,
         applied: &huntlog_machine::Applied,
-        committed: &[history::CommittedEvent<'_>],
+        committed: &[committed::CommittedEvent<'_>],
     ) {
         use huntlog_machine::{BatchResult, CommandResult};
         assert_eq!(committed.len() as u64, applied.accepted);
@@ -233,7 +233,7 @@ impl Runner {
             .collect();
         let read: Vec<String> = committed
             .iter()
-            .filter(|event| event.origin != history::Origin::Clock)
+            .filter(|event| event.origin != committed::Origin::Clock)
             .map(|event| {
                 text::outcome(&EventOutcome::Accepted {
                     offset: event.offset,
@@ -587,15 +587,15 @@ impl Runner {
                 }
             }
             "history" => {
-                let filter = history::Filter {
+                let filter = committed::Filter {
                     hunts: list(args.take_key("hunt")),
                     players: list(args.take_key("player")),
-                    ..history::Filter::default()
+                    ..committed::Filter::default()
                 };
                 let from = number(args.take_key("from"), 0)?;
                 for logged in &self.replica.log {
                     let Some(entry) = &logged.entry else { continue };
-                    for event in history::events_from(entry, &logged.record, from, &filter)? {
+                    for event in committed::events_from(entry, &logged.record, from, &filter)? {
                         writeln!(out, "{}", text::committed(&event?))?;
                     }
                 }

@@ -138,20 +138,20 @@ pub(crate) fn describe(group: &ConsumerGroup) -> Outcome<String> {
         incarnation,
         paused,
         gap,
-        shares,
+        shards,
         ..
     } = group;
     let mut out =
         format!("floor={floor} incarnation={incarnation} paused={paused:?} gap={gap:?}\n");
-    for name in shares.workers.keys() {
+    for name in shards.workers.keys() {
         let own = || {
-            shares
+            shards
                 .list
                 .iter()
-                .filter(|share| share.owner.as_ref() == Some(name))
+                .filter(|shard| shard.owner.as_ref() == Some(name))
         };
-        let draining = own().filter(|share| share.draining).count();
-        let fences: std::collections::BTreeSet<_> = own().map(|share| share.fence).collect();
+        let draining = own().filter(|shard| shard.draining).count();
+        let fences: std::collections::BTreeSet<_> = own().map(|shard| shard.fence).collect();
         writeln!(
             out,
             "  worker {name} shares={} draining={draining} fences={fences:?}",
@@ -162,7 +162,7 @@ pub(crate) fn describe(group: &ConsumerGroup) -> Outcome<String> {
         let (lost, rejected) = (group.lost_offsets(), group.rejected_effects);
         writeln!(out, "  lost_offsets={lost} rejected_effects={rejected}")?;
     }
-    for (key, retained) in &shares.retained {
+    for (key, retained) in &shards.retained {
         writeln!(out, "  retained {key:?} {retained:?}")?;
     }
     for (key, state) in group.keys(None) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use huntlog_ids::PartitionId;
 use huntlog_machine::groups::{
     Ack, ConsumerGroup, Control, Failure, GroupChange, GroupCommand, Key, KeyProgress, OnExhausted,
-    OnRejected, Policy, Replayed, Selection, Settle, Shares, Stopping,
+    OnRejected, Policy, Replayed, Selection, Settle, Shards, Stopping,
 };
 use huntlog_machine::{
     BatchResult, CommandResult, EncodedCommand, Event, LATEST_LEVEL, Limits, Machine, encode_batch,
@@ -170,7 +170,7 @@ impl Run<'_> {
 
     /// Acknowledges the event at `offset` for the key's owner, under a fence that is `age` too old.
     fn ack(&self, hunt: usize, offset: u64, age: u64) -> Ack {
-        let (owner, fence) = self.group().shares.grant_of(&key(hunt));
+        let (owner, fence) = self.group().shards.grant_of(&key(hunt));
         Ack {
             group: "g".into(),
             worker: owner.unwrap_or_default().into(),
@@ -379,7 +379,7 @@ impl Run<'_> {
                 self.report(|it| it.stopping = Some(Stopping { worker, running }));
                 assert!(!is_own || self.ack(*hunt, 0, 0) == before, "I18");
             }
-            Act::Drain(shares) => self.report(|it| it.drained.clone_from(shares)),
+            Act::Drain(shards) => self.report(|it| it.drained.clone_from(shards)),
         }
     }
 
@@ -412,8 +412,8 @@ impl Run<'_> {
     }
 }
 
-/// Checks that a share moves only once it is drained or its owner has gone, under a higher fence.
-fn compare_shares(before: &Shares, after: &Shares, act: &Act) {
+/// Checks that a shard moves only once it is drained or its owner has gone, under a higher fence.
+fn compare_shards(before: &Shards, after: &Shards, act: &Act) {
     for (number, (old, new)) in (0..=u8::MAX).zip(before.list.iter().zip(&after.list)) {
         assert_eq!(
             new.owner.is_some(),
@@ -441,7 +441,7 @@ fn compare_shares(before: &Shares, after: &Shares, act: &Act) {
             "I18"
         );
     }
-    if !after.list.iter().any(|share| share.draining) {
+    if !after.list.iter().any(|shard| shard.draining) {
         let working = after
             .workers
             .keys()
@@ -484,10 +484,10 @@ pub(crate) fn run(replica: &mut Replica, parks: bool, acts: &[Act]) {
         start: None,
     });
     for act in acts {
-        let before = run.group().shares.clone();
+        let before = run.group().shards.clone();
         run.act(act);
         run.compare();
-        compare_shares(&before, &run.group().shares, act);
+        compare_shards(&before, &run.group().shards, act);
     }
 }
 

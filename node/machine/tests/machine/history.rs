@@ -3,7 +3,8 @@
 use crate::model;
 use crate::support::{Logged, Replica, batch, create, custom, event, small_definition};
 use crate::text;
-use huntlog_machine::history::{self, CommittedEvent, Filter, RecordHeader};
+use huntlog_machine::committed::{self, CommittedEvent, Filter};
+use huntlog_machine::record::RecordHeader;
 use huntlog_machine::{EffectType, EventKind, EventType, encode_batch, encode_open_session};
 use proptest::prelude::*;
 use proptest::sample::subsequence;
@@ -23,7 +24,7 @@ fn read<'a>(log: &'a [Logged], from: u64, filter: &'a Filter) -> Vec<CommittedEv
     log.iter()
         .filter_map(|logged| Some((logged.entry.as_ref()?, &logged.record)))
         .flat_map(|(entry, record)| {
-            history::events_from(entry, record, from, filter).expect("sound")
+            committed::events_from(entry, record, from, filter).expect("sound")
         })
         .map(|event| event.expect("sound"))
         .collect()
@@ -109,7 +110,7 @@ proptest! {
                 .map(|index| &replica.log[usize::try_from(index).expect("small")])
                 .flat_map(|logged| {
                     let entry = logged.entry.as_ref().expect("not a blank");
-                    history::events_from(entry, &logged.record, 0, &filter).expect("sound")
+                    committed::events_from(entry, &logged.record, 0, &filter).expect("sound")
                 })
                 .map(|event| text::committed(&event.expect("sound")))
                 .collect();
@@ -140,7 +141,7 @@ proptest! {
                 } else {
                     target[at] ^= byte;
                 }
-                if let Ok(events) = history::events(&entry, &record) {
+                if let Ok(events) = committed::events(&entry, &record) {
                     events.take(10_000).for_each(drop);
                 }
                 let _ = RecordHeader::decode(&record);
@@ -230,9 +231,9 @@ fn a_foreign_record_is_noticed() {
     );
     replica.append(0, &batch("s", epoch, 2, vec![custom("h", b"one")]));
     let entry = replica.log[2].entry.as_ref().expect("not a blank");
-    let events = history::events(entry, &replica.log[0].record);
+    let events = committed::events(entry, &replica.log[0].record);
     assert!(events.is_err(), "another number of hunts");
-    let mut events = history::events(entry, &replica.log[1].record).expect("the heads agree");
+    let mut events = committed::events(entry, &replica.log[1].record).expect("the heads agree");
     assert!(
         events.any(|event| event.is_err()),
         "other outcomes than events"

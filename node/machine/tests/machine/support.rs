@@ -5,7 +5,7 @@ use huntlog_ids::{NodeId, PartitionId};
 use huntlog_machine::{
     Applied, ApplyError, Batch, BatchOutcome, BatchResult, Clue, CommandResult, EncodedCommand,
     EntryBuilder, Event, EventKind, HuntDefinition, Limits, LogId, Machine, Treasure, answer_hash,
-    encode_batch, encode_open_session, history,
+    encode_batch, encode_open_session, record,
 };
 
 /// A log entry as a node stores it: its bytes (`None` for one of Raft's own entries), and
@@ -114,7 +114,7 @@ impl Replica {
         let position = usize::try_from(log_index).expect("a short log");
         let logged = &self.log[position];
         let entry = logged.entry.as_ref().expect("not one of Raft's own");
-        history::batch_outcome(log_index, entry, &logged.record, command).expect("sound")
+        record::batch_outcome(log_index, entry, &logged.record, command).expect("sound")
     }
 
     /// Applies the same log to another machine, from that machine's position on.

@@ -1,6 +1,6 @@
 //! Results as text, for golden scripts and for comparing with the model.
 
-use huntlog_machine::history::{CommittedEvent, Origin};
+use huntlog_machine::committed::{CommittedEvent, Origin};
 use huntlog_machine::{
     BatchOutcome, BatchResult, CommandResult, Effect, EventKind, EventOutcome, EventRef,
 };

@@ -17,10 +17,11 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use crate::answers::{ApiError, Resource};
-use crate::gate::{Caller, DEPOSED, NodeContext, RemoteNode, forward_result, is_from_huntlog};
+use crate::auth::Caller;
 use crate::limits;
 use crate::partition::AppendRoom;
+use crate::routing::{DEPOSED, NodeContext, RemoteNode, forward_result, is_from_huntlog};
+use crate::status::{ApiError, Resource};
 use crate::telemetry::{ForwardResult, PartitionMetrics};
 
 type Opening = Pin<

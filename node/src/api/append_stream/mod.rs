@@ -29,13 +29,14 @@ use tonic::{Status, Streaming};
 use super::append::{
     batch_answer, batch_to_propose, begin_trace, count_overload, missing_batch, received_result,
 };
-use crate::answers::{ApiError, Operation, Resource};
-use crate::gate::{
-    Caller, ConnectionInfo, CountedAppend, NodeContext, Route, Service, named_fault,
-};
+use crate::admission::CountedAppend;
+use crate::auth::Caller;
 use crate::limits;
 use crate::partition::WriteResult;
+use crate::routing::{NodeContext, Route, Service};
+use crate::status::{ApiError, Operation, Resource};
 use crate::telemetry::{AppendTrace, Method};
+use crate::transport::{ConnectionInfo, named_fault};
 use crate::wire::{level_needed, session_id};
 use link::LeaderStreams;
 
@@ -259,7 +260,7 @@ where
         if self.is_shared()
             && queued + self.in_flight >= limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX
         {
-            let resource = Resource::PartitionShare;
+            let resource = Resource::PartitionAppends;
             return Err(ApiError::TooMuch { resource });
         }
         match Route::of(&served, self.forwarded)? {

@@ -10,11 +10,10 @@ use tonic::Code;
 
 use super::link::LeaderStreams;
 use super::*;
-use crate::gate::RemoteNode;
-use crate::gate::scripted_leader::{ScriptedLeader, leader_at};
-use crate::partitions::Partitions;
-use crate::telemetry::Health;
-use crate::telemetry::Metrics;
+use crate::partition::Partitions;
+use crate::routing::RemoteNode;
+use crate::routing::scripted_leader::{ScriptedLeader, leader_at};
+use crate::telemetry::{Health, Metrics};
 
 fn context() -> Arc<NodeContext> {
     context_with(1)
@@ -203,7 +202,14 @@ impl Sending {
         sequence: u64,
     ) -> Result<u64, ApiError> {
         let metrics = self.context.metrics().partition(PartitionId(0));
-        let room = (self.context.append_budget().reserve(1).expect("room"), None);
+        let room = (
+            self.context
+                .budgets()
+                .append_budget()
+                .reserve(1)
+                .expect("room"),
+            None,
+        );
         self.links.send(
             &self.context,
             &metrics,
@@ -227,7 +233,7 @@ impl Sending {
     }
 
     fn room_in_use(&self) -> usize {
-        let bytes = self.context.append_budget().used_bytes();
+        let bytes = self.context.budgets().append_budget().used_bytes();
         bytes / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN
     }
 }

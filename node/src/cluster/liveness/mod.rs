@@ -1,9 +1,9 @@
 //! Heartbeats and hellos between two nodes, shared by all their partitions.
 
-mod beats;
-mod hellos;
+mod heartbeats;
+mod probes;
 mod view;
 
-pub use beats::pace_beats;
-pub use hellos::exchange_hellos;
+pub use heartbeats::pace_heartbeats;
+pub use probes::probe_members;
 pub(crate) use view::Liveness;

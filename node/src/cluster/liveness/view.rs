@@ -10,15 +10,16 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::cluster::roster::Roster;
+use crate::cluster::membership::committed::CommittedMembership;
 
-/// The nodes that have answered the last hello, and the newest roster that any node knows.
+/// The nodes that have answered the last hello, and the newest committed membership that any node
+/// knows.
 #[derive(Default)]
 pub(crate) struct Liveness {
     answering: Mutex<BTreeMap<NodeId, Report>>,
-    /// The newest known roster. A node that is being removed no longer receives the log of
-    /// partition 0, so it learns of its removal only through hellos.
-    roster: watch::Sender<Option<Roster>>,
+    /// The newest known committed membership. A node that is being removed no longer receives the
+    /// log of partition 0, so it learns of its removal only through hellos.
+    committed: watch::Sender<Option<CommittedMembership>>,
 }
 
 #[derive(Default)]
@@ -30,7 +31,7 @@ struct Report {
 
 impl Liveness {
     pub(super) fn note_hello(&self, answer: &peer::HelloResponse) {
-        self.note_roster(answer.roster.clone().map(Roster::from_proto));
+        self.note_roster(answer.roster.clone().map(CommittedMembership::from_proto));
         let mut answering = self.answering.lock();
         let report = answering.entry(NodeId(answer.node_id)).or_default();
         let uptime = Duration::from_millis(answer.uptime_ms);
@@ -69,29 +70,34 @@ impl Liveness {
         })
     }
 
-    /// Keeps `roster`, if it is newer than the known one.
-    pub(in crate::cluster) fn note_roster(&self, roster: Option<Roster>) {
-        let index = |roster: &Option<Roster>| roster.as_ref().map(|roster| roster.log_index);
-        self.roster.send_if_modified(|known| {
-            let is_newer = index(&roster) > index(known);
+    /// Keeps `committed`, if it is newer than the known one.
+    pub(in crate::cluster) fn note_roster(&self, committed: Option<CommittedMembership>) {
+        let index = |committed: &Option<CommittedMembership>| {
+            committed.as_ref().map(|committed| committed.log_index)
+        };
+        self.committed.send_if_modified(|known| {
+            let is_newer = index(&committed) > index(known);
             if is_newer {
-                *known = roster;
+                *known = committed;
             }
             is_newer
         });
     }
 
-    pub(in crate::cluster) fn roster(&self) -> Option<Roster> {
-        self.roster.borrow().clone()
+    pub(in crate::cluster) fn committed(&self) -> Option<CommittedMembership> {
+        self.committed.borrow().clone()
     }
 
-    pub(in crate::cluster) fn watch_roster(&self) -> watch::Receiver<Option<Roster>> {
-        self.roster.subscribe()
+    pub(in crate::cluster) fn watch_roster(&self) -> watch::Receiver<Option<CommittedMembership>> {
+        self.committed.subscribe()
     }
 
-    /// Returns the roster for the answer to a hello.
-    pub(crate) fn roster_to_tell(&self) -> Option<peer::Roster> {
-        self.roster.borrow().as_ref().map(Roster::to_proto)
+    /// Returns the committed membership for the answer to a hello.
+    pub(crate) fn membership_to_report(&self) -> Option<peer::Roster> {
+        self.committed
+            .borrow()
+            .as_ref()
+            .map(CommittedMembership::to_proto)
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Folds {
     waiting: Semaphore,
     running: Arc<Semaphore>,
     what_ifs: Arc<Semaphore>,
-    histories: Arc<Semaphore>,
+    peer_history: Arc<Semaphore>,
     pub(super) checkpoints: Mutex<Checkpoints>,
 }
 
@@ -33,7 +33,7 @@ impl Default for Folds {
             waiting: Semaphore::new(limits::FOLDS_WAITING_MAX),
             running: Arc::new(Semaphore::new(limits::FOLDS_MAX)),
             what_ifs: Arc::new(Semaphore::new(1)),
-            histories: Arc::new(Semaphore::new(limits::HISTORIES_MAX)),
+            peer_history: Arc::new(Semaphore::new(limits::HISTORIES_MAX)),
             checkpoints: Mutex::default(),
         }
     }
@@ -52,7 +52,7 @@ impl Folds {
 
     /// Reserves a place for a history, which holds a folded hunt between its turns.
     pub(crate) fn reserve_history(&self) -> Option<OwnedSemaphorePermit> {
-        self.histories.clone().try_acquire_owned().ok()
+        self.peer_history.clone().try_acquire_owned().ok()
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod archive;
 mod folds;
-mod histories;
+mod peer_history;
 mod read_index;
 mod reader;
 mod recorded;
@@ -10,8 +10,8 @@ mod tail;
 
 pub(crate) use archive::LogArchive;
 pub(crate) use folds::{Folds, Work};
-pub(super) use histories::Histories;
-pub(crate) use histories::HistoryElsewhere;
+pub(crate) use peer_history::HistoryElsewhere;
+pub(super) use peer_history::PeerHistory;
 pub(crate) use read_index::ReadIndexError;
 pub(super) use read_index::{Asker, ReadIndex};
 pub(super) use reader::earliest_offset;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use huntlog_proto::peer;
-use huntlog_raft::{Group, Leadership, NodeId, PartitionId, Peers, Purpose};
+use huntlog_raft::{Leadership, NodeId, PartitionId, Peers, Purpose, RaftGroup};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -34,7 +34,7 @@ pub enum ReadIndexError {
     Stopping,
 }
 
-type Answer = Result<u64, ReadIndexError>;
+type ReadIndexResult = Result<u64, ReadIndexError>;
 
 /// Callers that wait for a read index.
 #[derive(Clone, Default)]
@@ -50,7 +50,7 @@ struct Shared {
 
 #[derive(Default)]
 struct Waiting {
-    callers: Vec<oneshot::Sender<Answer>>,
+    callers: Vec<oneshot::Sender<ReadIndexResult>>,
     closed: bool,
 }
 
@@ -60,7 +60,7 @@ impl ReadIndex {
     ///
     /// # Errors
     /// When no leader confirms one.
-    pub(crate) async fn get(&self) -> Answer {
+    pub(crate) async fn get(&self) -> ReadIndexResult {
         let (answer, receiver) = oneshot::channel();
         {
             let mut waiting = self.shared.waiting.lock();
@@ -90,7 +90,7 @@ impl ReadIndex {
     /// the next answer.
     pub(in crate::partition) async fn run<F>(self, ask: impl Fn() -> F)
     where
-        F: Future<Output = Answer>,
+        F: Future<Output = ReadIndexResult>,
     {
         loop {
             let wake = self.shared.wake.notified();
@@ -125,13 +125,13 @@ impl ReadIndex {
 /// Asks the leader for a read index, whether the leader is this node or another.
 #[derive(Clone)]
 pub(in crate::partition) struct Asker {
-    pub group: Group,
+    pub group: RaftGroup,
     pub peers: Arc<Peers>,
     pub partition: PartitionId,
 }
 
 impl Asker {
-    pub(in crate::partition) async fn ask(self) -> Answer {
+    pub(in crate::partition) async fn ask(self) -> ReadIndexResult {
         if planted!(NoReadIndex) {
             return Ok(0);
         }

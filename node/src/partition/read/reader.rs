@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use huntlog_machine::history::{self, CommittedEvent, Filter};
-use huntlog_machine::{DecodeError, RecordHeader, View};
+use huntlog_machine::committed::{self, CommittedEvent, Filter};
+use huntlog_machine::{DecodeError, RecordHeader, View, record};
 use huntlog_storage::ReadError;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -237,7 +237,7 @@ impl EventReader {
         }
         let header = RecordHeader::decode(&entry.record).map_err(decode)?;
         let events =
-            history::events_from(&entry.data, &entry.record, self.next_offset, &self.filter)
+            committed::events_from(&entry.data, &entry.record, self.next_offset, &self.filter)
                 .map_err(decode)?;
         for event in events {
             let event = event.map_err(decode)?;
@@ -301,7 +301,7 @@ pub(super) fn cut_record(
     index: u64,
     record: Bytes,
 ) -> Result<Bytes, ReadEventsError> {
-    let cut = history::cut_record(&record);
+    let cut = record::cut_record(&record);
     let Some(cut) = cut.map_err(|source| ReadEventsError::Decode { index, source })? else {
         return Ok(record);
     };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::{BatchOutcome, BatchResult, DecodeError, EncodedCommand, history};
+use huntlog_machine::{BatchOutcome, BatchResult, DecodeError, EncodedCommand, record};
 
 use super::reader::{ReadEventsError, read_disk};
 use super::tail::TailLookup;
@@ -54,12 +54,12 @@ async fn recorded_outcome(
 ) -> Result<BatchOutcome, RecordedOutcomeError> {
     let outcome = match replica.tail().get(log_index) {
         TailLookup::Entry(entry) => {
-            history::batch_outcome(log_index, &entry.data, &entry.record, &command)
+            record::batch_outcome(log_index, &entry.data, &entry.record, &command)
         }
         TailLookup::Older | TailLookup::NotYet => {
             let (entries, _place) = read_disk(replica, log_index..log_index + 1).await?;
             let entry = entries.first().ok_or(RecordedOutcomeError::Elsewhere)?;
-            history::batch_outcome(log_index, &entry.data, &entry.record, &command)
+            record::batch_outcome(log_index, &entry.data, &entry.record, &command)
         }
     };
     outcome?.ok_or(RecordedOutcomeError::Elsewhere)

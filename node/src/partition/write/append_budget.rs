@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::proposer::WriteError;
+use super::error::WriteError;
 use crate::limits;
 
 /// A node's budget for appends in flight: [`limits::IN_FLIGHT_BYTES_MAX`]. It covers all
@@ -42,7 +42,7 @@ const SHARE_UNITS_MAX: usize =
 
 /// One partition's share of an [`AppendBudget`]. Even a busy or stuck partition may hold only as
 /// much of the budget as remains free. A single append is exempt from that rule.
-pub(super) struct AppendShare {
+pub(super) struct PartitionAppends {
     node: AppendBudget,
     /// `None` for a node's only partition.
     units: Option<Arc<Semaphore>>,
@@ -51,7 +51,7 @@ pub(super) struct AppendShare {
 /// The room reserved for one append in the node's budget and in its partition's share.
 pub(crate) type AppendRoom = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
-impl AppendShare {
+impl PartitionAppends {
     /// Creates the share of one out of `partitions` partitions.
     pub(super) fn new(node: AppendBudget, partitions: u32) -> Self {
         let units = (partitions > 1).then(|| Arc::new(Semaphore::new(SHARE_UNITS_MAX)));
@@ -102,7 +102,7 @@ mod tests {
             AppendBudget::default(),
             limits::IN_FLIGHT_BYTES_MAX / 16 - 1,
         );
-        let shares = [(); 3].map(|()| AppendShare::new(node.clone(), 3));
+        let shares = [(); 3].map(|()| PartitionAppends::new(node.clone(), 3));
         let held = shares.map(|it| Vec::from_iter(std::iter::from_fn(|| it.reserve(bytes).ok())));
         assert_eq!(held.map(|appends| appends.len()), [8, 4, 2]);
     }
@@ -111,8 +111,8 @@ mod tests {
     fn one_of_several_partitions_takes_half_at_most() {
         let node = AppendBudget::default();
         let all = limits::IN_FLIGHT_BYTES_MAX - 1;
-        assert!(AppendShare::new(node.clone(), 1).reserve(all).is_ok());
-        let [first, second, third] = [(); 3].map(|()| AppendShare::new(node.clone(), 3));
+        assert!(PartitionAppends::new(node.clone(), 1).reserve(all).is_ok());
+        let [first, second, third] = [(); 3].map(|()| PartitionAppends::new(node.clone(), 3));
         let _first = first.reserve(all / 2).expect("its half");
         assert!(matches!(
             first.reserve(0),

@@ -75,11 +75,11 @@ struct State {
     clocks_ms: BTreeMap<NodeId, (i64, Instant)>,
     /// The last stamp of each partition's log. The stamps are kept apart because an operator
     /// approves a time jump for one partition at a time.
-    last: BTreeMap<PartitionId, Given>,
+    last: BTreeMap<PartitionId, LastStamp>,
 }
 
 /// A stamp in milliseconds, and the instant at which it was recorded.
-type Given = (u64, Instant);
+type LastStamp = (u64, Instant);
 
 /// A reading of the clocks, for metrics and readiness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -241,14 +241,14 @@ fn whole_ms(time: Duration) -> i64 {
 
 /// Returns the log's time at `now`: the last stamp plus the time elapsed since. `None` if there
 /// is no stamp yet.
-fn extrapolated(last: Option<Given>, now: Instant) -> Option<u64> {
+fn extrapolated(last: Option<LastStamp>, now: Instant) -> Option<u64> {
     let (stamp, at) = last?;
     let elapsed = u64::try_from(now.duration_since(at).as_millis()).unwrap_or(u64::MAX);
     Some(stamp.saturating_add(elapsed))
 }
 
 impl Stamp {
-    fn new(last: Option<Given>, now: Instant, time_ms: u64) -> Self {
+    fn new(last: Option<LastStamp>, now: Instant, time_ms: u64) -> Self {
         let told = |log_ms: &u64| exceeds(limits::TIME_STEP_TOLD, *log_ms, time_ms);
         Self {
             time_ms,
@@ -259,7 +259,12 @@ impl Stamp {
 
 impl State {
     /// Returns the time of the clocks, unless that is too far ahead of the log.
-    fn checked(&self, last: Option<Given>, now: Instant, wall_ms: i64) -> Result<u64, TimeJump> {
+    fn checked(
+        &self,
+        last: Option<LastStamp>,
+        now: Instant,
+        wall_ms: i64,
+    ) -> Result<u64, TimeJump> {
         let clock_ms = self.reading(last, now, wall_ms);
         let before = extrapolated(last, now);
         let too_far = before.is_some_and(|log_ms| exceeds(limits::TIME_STEP_MAX, log_ms, clock_ms));
@@ -271,7 +276,7 @@ impl State {
         }
     }
 
-    fn reading(&self, last: Option<Given>, now: Instant, wall_ms: i64) -> u64 {
+    fn reading(&self, last: Option<LastStamp>, now: Instant, wall_ms: i64) -> u64 {
         let bounded = self.median_ms(now, wall_ms).map(|median| {
             wall_ms.clamp(
                 median.saturating_sub(CLOCK_SKEW_MAX_MS),

@@ -2,13 +2,14 @@
 
 mod append_budget;
 mod clock;
+mod error;
 mod proposer;
 mod ticks;
 
 pub(crate) use append_budget::{AppendBudget, AppendRoom};
 pub(super) use clock::Stamp;
 pub(crate) use clock::{LogClock, TimeJump, time_in_words, wall_clock_ms};
-pub(crate) use proposer::HeldAppends;
-pub(crate) use proposer::{Committed, WriteError, WriteResult};
+pub(crate) use error::WriteError;
+pub(crate) use proposer::{Committed, HeldAppends, WriteResult};
 pub(super) use proposer::{Proposer, ProposerParts};
 pub(super) use ticks::{accept_time, propose_ticks};

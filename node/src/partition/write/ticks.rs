@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
-use huntlog_raft::{Group, Stopped, Unanswered};
+use huntlog_raft::{ProposalError, RaftGroup, Stopped};
 
 /// Longest sleep while waiting for a hunt's start or end. The clock is then read again, because
 /// it may have been corrected.
@@ -16,7 +16,7 @@ const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end.
 /// No tick is needed if another entry has already advanced the log's time that far.
-pub(in crate::partition) async fn propose_ticks(group: Group, replica: Arc<Replica>) {
+pub(in crate::partition) async fn propose_ticks(group: RaftGroup, replica: Arc<Replica>) {
     let mut state = group.watch();
     let mut marks = replica.tail().watch();
     loop {
@@ -58,14 +58,18 @@ pub(in crate::partition) async fn propose_ticks(group: Group, replica: Arc<Repli
 }
 
 /// Proposes an entry that only moves time, and waits until it is applied.
-async fn propose_tick(group: &Group, replica: &Replica, stamp_ms: u64) -> Result<(), AdminError> {
+async fn propose_tick(
+    group: &RaftGroup,
+    replica: &Replica,
+    stamp_ms: u64,
+) -> Result<(), AdminError> {
     let entry = EntryBuilder::new(stamp_ms, replica.digest_check()).finish();
     let (proposal, answered) = oneshot::channel();
     group.propose(entry, proposal).await;
     match answered.await.map_err(|_| Stopped::ended())? {
         Ok(_) => Ok(()),
-        Err(Unanswered::Stopped(stopped)) => Err(stopped.into()),
-        Err(Unanswered::NotLeader(_) | Unanswered::LeadershipLost) => {
+        Err(ProposalError::Stopped(stopped)) => Err(stopped.into()),
+        Err(ProposalError::NotLeader(_) | ProposalError::LeadershipLost) => {
             Err(AdminError::NotLeader(replica.log().id()))
         }
     }
@@ -74,7 +78,7 @@ async fn propose_tick(group: &Group, replica: &Replica, stamp_ms: u64) -> Result
 /// Advances the log's time to the nodes' wall-clock time, however large the jump. Fails if the
 /// clocks are past `until_ms`. Returns the log's time, and whether this call has moved it.
 pub(in crate::partition) async fn accept_time(
-    group: &Group,
+    group: &RaftGroup,
     replica: &Replica,
     until_ms: u64,
 ) -> Result<(u64, bool), AdminError> {

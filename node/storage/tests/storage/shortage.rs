@@ -28,6 +28,11 @@ fn segments(files: &SimFiles) -> usize {
         .count()
 }
 
+fn append_range(storage: &Storage, indexes: std::ops::Range<u64>) {
+    let log = storage.partition(PartitionId(0));
+    append(storage, &log, entries(1, indexes));
+}
+
 fn snapshot(storage: &Storage, index: u64, bytes: usize) -> io::Result<SnapshotInfo> {
     let snapshots = storage.snapshots();
     let writer = snapshots.create(PartitionId(0), id(1, index), Bytes::new());
@@ -40,11 +45,7 @@ fn snapshot(storage: &Storage, index: u64, bytes: usize) -> io::Result<SnapshotI
 fn a_snapshot_that_cannot_be_written_leaves_the_last_one_and_the_log() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&files, &index);
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..100),
-    );
+    append_range(&storage, 0..100);
     let mut failures = 0;
     let mut last = snapshot(&storage, 10, 3000).unwrap();
     for operation in 0.. {
@@ -68,22 +69,14 @@ fn a_snapshot_that_cannot_be_written_leaves_the_last_one_and_the_log() {
         }
     }
     assert!(failures >= 5, "{failures}");
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 100..110),
-    );
+    append_range(&storage, 100..110);
 }
 
 #[test]
 fn a_snapshot_leaves_the_log_room_to_go_on() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&files, &index);
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..10),
-    );
+    append_range(&storage, 0..10);
     let used = storage.disk_space().unwrap();
     let used = used.total_bytes - used.free_bytes;
     files.set_capacity(Some(used + (24 << 20)));
@@ -95,11 +88,7 @@ fn a_snapshot_leaves_the_log_room_to_go_on() {
     let left = storage.disk_space().unwrap().free_bytes;
     assert_eq!(left, 24 << 20, "what there was of it is gone");
     snapshot(&storage, 9, 4 << 20).unwrap();
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 10..20),
-    );
+    append_range(&storage, 10..20);
 }
 
 /// A snapshot that does not fit is refused before the transfer. If too little space is left
@@ -109,11 +98,7 @@ fn a_snapshot_leaves_the_log_room_to_go_on() {
 fn a_snapshot_of_a_peer_that_has_no_room_is_refused_and_ends_nothing() {
     let (here, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&here, &index);
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..10),
-    );
+    append_range(&storage, 0..10);
     let info = snapshot(&storage, 9, 3000).unwrap();
     let sent = storage.snapshots().open_raw(&info).unwrap();
     let mut bytes = vec![0; usize::try_from(info.size_bytes).unwrap()];
@@ -256,11 +241,7 @@ fn starts_on_a_full_disk_leave_nothing_behind_and_say_what_it_lacks() {
     };
     let start = || Storage::open_simulated(&files, &index, options());
     let (storage, _) = start().unwrap();
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..100),
-    );
+    append_range(&storage, 0..100);
     let used = storage.disk_space().unwrap();
     let used = used.total_bytes - used.free_bytes;
     drop(storage);
@@ -289,11 +270,7 @@ fn starts_on_a_full_disk_leave_nothing_behind_and_say_what_it_lacks() {
 fn a_damaged_index_that_could_not_be_marked_is_rebuilt_all_the_same() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&files, &index);
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..100),
-    );
+    append_range(&storage, 0..100);
     drop(storage);
     let mut key = vec![1, 0, 0, 0, 0];
     key.extend(10_u64.to_be_bytes());

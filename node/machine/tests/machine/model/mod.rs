@@ -18,8 +18,8 @@ use crate::text;
 use acts::{Act, make_batch};
 use huntlog_machine::{
     Batch, BatchResult, CommandResult, EncodedCommand, FIRST_LEVEL, LATEST_LEVEL, Limits, Machine,
-    RejectReason, encode_batch, encode_partitions, encode_raise_level, encode_reopen_session,
-    history,
+    RejectReason, committed, encode_batch, encode_partitions, encode_raise_level,
+    encode_reopen_session,
 };
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -100,11 +100,11 @@ pub(crate) fn run(entries: Vec<(u64, Vec<Act>)>) -> Replica {
         }
         replica.decided.extend(decided.into_iter().flatten());
         let logged = replica.log.last().expect("just applied");
-        let read = history::events(logged.entry.as_ref().unwrap(), &logged.record).unwrap();
+        let read = committed::events(logged.entry.as_ref().unwrap(), &logged.record).unwrap();
         let read: Vec<_> = read.map(|event| event.unwrap()).collect();
         let fired = read
             .iter()
-            .take_while(|e| e.origin == history::Origin::Clock);
+            .take_while(|e| e.origin == committed::Origin::Clock);
         let fired: Vec<_> = fired
             .map(|event| {
                 let effects: Vec<_> = event.effects.map(|e| text::effect(&e)).collect();

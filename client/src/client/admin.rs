@@ -1,0 +1,301 @@
+//! The calls that operate a cluster.
+
+use huntlog_proto::v1;
+
+use super::Client;
+use crate::cluster::{MEMBERS_PARTITION, Repeat};
+use crate::error::CallError;
+
+impl Client {
+    /// Returns the answering node's view of itself and its cluster. To ask one particular
+    /// node, use a client with that endpoint alone and with
+    /// [`ClientOptions::follow_leader`] off.
+    ///
+    /// # Errors
+    /// No answer in time.
+    pub async fn status(&self) -> Result<v1::GetStatusResponse, CallError> {
+        self.ask(
+            Repeat::Idempotent,
+            v1::GetStatusRequest {},
+            |attempt, request| async move { attempt.admin().get_status(request).await },
+        )
+        .await
+    }
+
+    /// Returns the health, the metrics and the configuration of the node that answers.
+    ///
+    /// # Errors
+    /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
+    pub async fn diagnostics(&self) -> Result<v1::GetDiagnosticsResponse, CallError> {
+        self.ask(
+            Repeat::Idempotent,
+            v1::GetDiagnosticsRequest {},
+            |attempt, request| async move { attempt.debug().get_diagnostics(request).await },
+        )
+        .await
+    }
+
+    /// Returns one page of the answering node's recent log lines.
+    ///
+    /// # Errors
+    /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
+    pub async fn log_lines(
+        &self,
+        request: v1::ListLogLinesRequest,
+    ) -> Result<v1::ListLogLinesResponse, CallError> {
+        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
+            attempt.debug().list_log_lines(request).await
+        })
+        .await
+    }
+
+    /// Returns the last `count` lines of the answering node's audit log, oldest first.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn audit_lines(&self, count: u32) -> Result<v1::ListAuditLinesResponse, CallError> {
+        let message = v1::ListAuditLinesRequest { page_size: count };
+        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
+            attempt.debug().list_audit_lines(request).await
+        })
+        .await
+    }
+
+    /// Makes the answering node read its certificates and its access file again. The answer
+    /// lists the faults of these files.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn reload_node(&self) -> Result<v1::ReloadNodeResponse, CallError> {
+        self.ask(
+            Repeat::Idempotent,
+            v1::ReloadNodeRequest {},
+            |attempt, request| async move { attempt.admin().reload_node(request).await },
+        )
+        .await
+    }
+
+    /// Returns a description of the answering node's host.
+    pub async fn describe_host(&self) -> Result<v1::DescribeHostResponse, CallError> {
+        self.ask(
+            Repeat::Idempotent,
+            v1::DescribeHostRequest {},
+            |attempt, request| async move { attempt.debug().describe_host(request).await },
+        )
+        .await
+    }
+
+    /// Returns one page of the sessions of [the client's partition](Self::partition).
+    ///
+    /// # Errors
+    /// No answer in time, or a page size out of range.
+    pub async fn sessions(
+        &self,
+        mut request: v1::ListSessionsRequest,
+    ) -> Result<v1::ListSessionsResponse, CallError> {
+        self.fill_consistency(&mut request.consistency);
+        request.partition = self.partition();
+        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
+            attempt.admin().list_sessions(request).await
+        })
+        .await
+    }
+
+    /// Transfers leadership to `to_node_id`, or to the most up-to-date follower if
+    /// `to_node_id` is 0.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time. If `to_node_id` is 0, an attempt that may have had an
+    /// effect is not repeated.
+    pub async fn transfer_leader(
+        &self,
+        to_node_id: u64,
+    ) -> Result<v1::TransferLeaderResponse, CallError> {
+        let message = v1::TransferLeaderRequest {
+            partition: self.partition(),
+            to_node_id,
+        };
+        // A transfer to a specific node is idempotent. Without a target, each retry could move
+        // leadership to yet another follower.
+        let repeat = match to_node_id {
+            0 => Repeat::OnlyIfNotApplied,
+            _ => Repeat::Idempotent,
+        };
+        self.ask(repeat, message, |attempt, request| async move {
+            attempt.admin().transfer_leader(request).await
+        })
+        .await
+    }
+
+    /// Forms a cluster of nodes that do not belong to one yet. Idempotent. Only the node
+    /// with the lowest id can form it. Any other node refuses and names the right one,
+    /// which the client then asks.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn init_cluster(
+        &self,
+        members: Vec<v1::NodeAddress>,
+    ) -> Result<v1::InitClusterResponse, CallError> {
+        let message = v1::InitClusterRequest { members };
+        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
+            attempt.admin().init_cluster(request).await
+        })
+        .await
+    }
+
+    /// Returns the members, as the leader knows them.
+    ///
+    /// # Errors
+    /// No answer in time.
+    pub async fn members(&self) -> Result<v1::ListMembersResponse, CallError> {
+        let message = v1::ListMembersRequest {
+            partition: MEMBERS_PARTITION,
+        };
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().list_members(request).await
+            })
+            .await
+    }
+
+    /// Adds a node that belongs to no cluster yet, as a learner. Idempotent. Without
+    /// `force`, the leader refuses if it finds no node at the client address.
+    ///
+    /// # Errors
+    /// Refused; no answer in time; or the change is in the log but may not be complete
+    /// ([`ErrorReason::ChangeUnfinished`](crate::proto::ErrorReason::ChangeUnfinished)).
+    pub async fn add_member(
+        &self,
+        node: v1::NodeAddress,
+        force: bool,
+    ) -> Result<v1::AddMemberResponse, CallError> {
+        let message = v1::AddMemberRequest {
+            partition: MEMBERS_PARTITION,
+            node: Some(node),
+            force,
+        };
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().add_member(request).await
+            })
+            .await
+    }
+
+    /// Makes a learner a voter once it has caught up. Waits for that within the client's
+    /// time-out. Idempotent.
+    ///
+    /// # Errors
+    /// As [`Self::add_member`].
+    pub async fn promote_member(
+        &self,
+        node_id: u64,
+        force: bool,
+    ) -> Result<v1::PromoteMemberResponse, CallError> {
+        let message = v1::PromoteMemberRequest {
+            partition: MEMBERS_PARTITION,
+            node_id,
+            force,
+        };
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().promote_member(request).await
+            })
+            .await
+    }
+
+    /// Removes a member for ever. Idempotent.
+    ///
+    /// # Errors
+    /// As [`Self::add_member`].
+    pub async fn remove_member(
+        &self,
+        node_id: u64,
+        force: bool,
+    ) -> Result<v1::RemoveMemberResponse, CallError> {
+        let message = v1::RemoveMemberRequest {
+            partition: MEMBERS_PARTITION,
+            node_id,
+            force,
+        };
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().remove_member(request).await
+            })
+            .await
+    }
+
+    /// Takes the answering node out of service, or puts it back if `undo` is true.
+    /// Idempotent. To choose the node, use a client with that endpoint alone and with
+    /// [`ClientOptions::follow_leader`] off.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn drain_node(&self, undo: bool) -> Result<v1::DrainNodeResponse, CallError> {
+        let message = v1::DrainNodeRequest { undo };
+        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
+            attempt.admin().drain_node(request).await
+        })
+        .await
+    }
+
+    /// Ends an upgrade: activates the highest feature level that any member supports. Refused
+    /// until all members support it. Cannot be undone. Idempotent.
+    ///
+    /// # Errors
+    /// Refused, naming the members that do not answer or do not support the level; or no answer
+    /// in time.
+    pub async fn finalize_upgrade(&self) -> Result<v1::FinalizeUpgradeResponse, CallError> {
+        let message = v1::FinalizeUpgradeRequest {
+            partition: MEMBERS_PARTITION,
+        };
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, |attempt, request| async move {
+                attempt.admin().finalize_upgrade(request).await
+            })
+            .await
+    }
+
+    /// Advances the log's time to the nodes' clocks, unless the clocks are past `until`.
+    /// Needed when appends are refused because the log's time is too far behind the clocks.
+    /// Idempotent.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn accept_time(
+        &self,
+        until: prost_types::Timestamp,
+    ) -> Result<v1::AcceptTimeResponse, CallError> {
+        let message = v1::AcceptTimeRequest {
+            partition: self.partition(),
+            until: Some(until),
+        };
+        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
+            attempt.admin().accept_time(request).await
+        })
+        .await
+    }
+
+    /// Takes a snapshot on the answering node.
+    ///
+    /// # Errors
+    /// Refused, or no answer; an attempt that may have had an effect is not
+    /// repeated.
+    pub async fn take_snapshot(&self) -> Result<v1::TakeSnapshotResponse, CallError> {
+        let timeout = self.cluster.options.timeout;
+        let message = v1::TakeSnapshotRequest {
+            partition: self.partition(),
+        };
+        self.cluster
+            .call(
+                self.partition(),
+                timeout,
+                Repeat::OnlyIfNotApplied,
+                |attempt| {
+                    let request = attempt.request(message);
+                    async move { attempt.admin().take_snapshot(request).await }
+                },
+            )
+            .await
+    }
+}

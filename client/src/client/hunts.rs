@@ -1,0 +1,104 @@
+//! The state of hunts and their players.
+
+use huntlog_proto::v1;
+
+use super::Client;
+use crate::cluster::Repeat;
+use crate::error::CallError;
+use crate::past::check_moment_honoured;
+
+impl Client {
+    /// Returns a hunt's state and definition. Here and in [`Self::player`] and
+    /// [`Self::scoreboard`], the client replaces the partition in the request with the hunt's.
+    ///
+    /// # Errors
+    /// NOT_FOUND, or no answer in time.
+    pub async fn hunt(
+        &self,
+        mut request: v1::GetHuntRequest,
+    ) -> Result<v1::GetHuntResponse, CallError> {
+        request.partition = self.locate(&request.hunt).await?;
+        self.fill_consistency(&mut request.consistency);
+        let at = request.at;
+        let answer = self
+            .at(request.partition)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                attempt.hunts().get_hunt(request).await
+            })
+            .await?;
+        check_moment_honoured(at, answer.as_of).map(|()| answer)
+    }
+
+    /// Returns one page of the hunts: of all partitions, unless the client is from [`Self::at`].
+    ///
+    /// # Errors
+    /// No answer in time, or a page size out of range.
+    pub async fn hunts(
+        &self,
+        mut request: v1::ListHuntsRequest,
+    ) -> Result<v1::ListHuntsResponse, CallError> {
+        self.fill_consistency(&mut request.consistency);
+        request.every_partition = self.pin.is_none() && self.partitions().await? > 1;
+        request.partition = self.partition();
+        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
+            attempt.hunts().list_hunts(request).await
+        })
+        .await
+    }
+
+    /// Returns one player of a hunt.
+    ///
+    /// # Errors
+    /// NOT_FOUND, or no answer in time.
+    pub async fn player(
+        &self,
+        mut request: v1::GetPlayerRequest,
+    ) -> Result<v1::GetPlayerResponse, CallError> {
+        request.partition = self.locate(&request.hunt).await?;
+        self.fill_consistency(&mut request.consistency);
+        let at = request.at;
+        let answer = self
+            .at(request.partition)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                attempt.hunts().get_player(request).await
+            })
+            .await?;
+        check_moment_honoured(at, answer.as_of).map(|()| answer)
+    }
+
+    /// Returns one page of a hunt's players, ordered by id.
+    ///
+    /// # Errors
+    /// NOT_FOUND, or no answer in time.
+    pub async fn players(
+        &self,
+        mut request: v1::ListPlayersRequest,
+    ) -> Result<v1::ListPlayersResponse, CallError> {
+        self.fill_consistency(&mut request.consistency);
+        self.at(self.locate(&request.hunt).await?)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                attempt.hunts().list_players(request).await
+            })
+            .await
+    }
+
+    /// Returns one page of a hunt's scoreboard.
+    ///
+    /// # Errors
+    /// NOT_FOUND, a page size out of range, or no answer in time.
+    pub async fn scoreboard(
+        &self,
+        mut request: v1::GetScoreboardRequest,
+    ) -> Result<v1::GetScoreboardResponse, CallError> {
+        request.partition = self.locate(&request.hunt).await?;
+        self.fill_consistency(&mut request.consistency);
+        let at = request.at;
+        let answer = self
+            .at(request.partition)
+            .ask(Repeat::Idempotent, request, |attempt, request| async move {
+                attempt.hunts().get_scoreboard(request).await
+            })
+            .await?;
+        check_moment_honoured(at, answer.as_of).map(|()| answer)
+    }
+}

@@ -1,0 +1,246 @@
+//! The client: the entry point to sessions, reads, and the state of hunts.
+
+mod admin;
+mod hunts;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use huntlog_proto::v1;
+use tonic::{Request, Response, Status};
+
+use crate::append::{self, Buffer, Commands, Producer};
+use crate::cluster::{Attempt, Cluster, Repeat};
+use crate::error::{CallError, ConfigError};
+use crate::options::{ClientOptions, SessionOptions};
+use crate::read::{Pages, Reader, Start, StartAll, Subscription, SubscriptionAll};
+use crate::routing::partition_of;
+
+/// A client of one cluster. Cloning it is cheap and shares its connections.
+#[derive(Debug, Clone)]
+pub struct Client {
+    cluster: Arc<Cluster>,
+    connections: Arc<[Commands]>,
+    buffer: Arc<Buffer>,
+    /// The partition given to [`Self::at`].
+    pin: Option<u32>,
+    /// The consistency of the reads whose requests name none.
+    consistency: Option<v1::Consistency>,
+}
+
+impl Client {
+    /// Creates a client of the cluster that has nodes at `endpoints`, each given as
+    /// `host:port`. The client connects on first use, to any node that answers, and learns
+    /// the leader and the other members from that node. Must be called within a tokio
+    /// runtime.
+    ///
+    /// # Errors
+    /// When an endpoint is not an address, or an option cannot work.
+    pub fn connect(
+        endpoints: impl IntoIterator<Item = impl AsRef<str>>,
+        options: ClientOptions,
+    ) -> Result<Self, ConfigError> {
+        let cluster = Arc::new(Cluster::new(endpoints, options)?);
+        let connections = append::connect(&cluster);
+        if cluster.options.follow_leader {
+            tokio::spawn(Cluster::follow_members(Arc::downgrade(&cluster)));
+        }
+        let buffer = Arc::new(Buffer::new(cluster.options.max_buffered_bytes));
+        Ok(Self {
+            cluster,
+            connections,
+            buffer,
+            pin: None,
+            consistency: None,
+        })
+    }
+
+    /// Returns a client of one partition, over the same connections. Its sessions, reads,
+    /// subscriptions and lists are that partition's. Nodes refuse them as UNKNOWN_PARTITION if
+    /// there is no such partition.
+    #[must_use]
+    pub fn at(&self, partition: u32) -> Self {
+        Self {
+            pin: Some(partition),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client whose reads are stale, unless their requests say otherwise: a node answers
+    /// from its own copy, which can be out of date, and needs no quorum. Both clients share their
+    /// connections.
+    #[must_use]
+    pub fn stale(&self) -> Self {
+        let level = Some(v1::consistency::Level::Stale(v1::Stale::default()));
+        Self {
+            consistency: Some(v1::Consistency { level }),
+            ..self.clone()
+        }
+    }
+
+    /// Whether this client is from [`Self::stale`].
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
+        self.consistency.is_some()
+    }
+
+    /// Gives a request the client's consistency, unless it has its own.
+    pub(crate) fn fill_consistency(&self, of_request: &mut Option<v1::Consistency>) {
+        *of_request = of_request.or(self.consistency);
+    }
+
+    /// Returns the cluster's number of partitions. It is cached once a member has reported it.
+    ///
+    /// # Errors
+    ///
+    /// Refused, or no answer in time.
+    pub async fn partitions(&self) -> Result<u32, CallError> {
+        self.cluster.partitions(self.timeout()).await
+    }
+
+    /// Returns the partition of a hunt, whether the hunt exists or not.
+    ///
+    /// # Errors
+    /// As [`Self::partitions`].
+    pub async fn locate(&self, hunt: &str) -> Result<u32, CallError> {
+        Ok(partition_of(hunt, self.partitions().await?))
+    }
+
+    /// Asks a node for the partition of a hunt. Unlike [`Self::locate`], this checks the id.
+    ///
+    /// # Errors
+    /// INVALID, or no answer in time.
+    pub async fn locate_hunt(&self, hunt: String) -> Result<v1::LocateHuntResponse, CallError> {
+        let request = v1::LocateHuntRequest { hunt };
+        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
+            attempt.hunts().locate_hunt(request).await
+        })
+        .await
+    }
+
+    /// Returns the producer of a named session. Opening the session in a partition fences every
+    /// earlier producer of it there, in any process. With one partition, or a client from
+    /// [`Self::at`], this call opens it. Otherwise this call fences nobody: the session is opened
+    /// in each partition when it is first needed there, unless
+    /// [`SessionOptions::open_all_partitions`] is set. See [`Producer`].
+    ///
+    /// # Errors
+    /// When no node opens the session in time, its name is refused, or this client has it open
+    /// already.
+    pub async fn session(&self, name: &str) -> Result<Producer, CallError> {
+        self.session_with(name, SessionOptions::default()).await
+    }
+
+    /// Opens a named session, as [`Self::session`] does, with the given options.
+    ///
+    /// # Errors
+    /// As [`Self::session`].
+    pub async fn session_with(
+        &self,
+        name: &str,
+        options: SessionOptions,
+    ) -> Result<Producer, CallError> {
+        let timeout = options
+            .timeout
+            .unwrap_or(self.timeout())
+            .min(crate::limits::TIMEOUT);
+        let partitions = self.cluster.partitions(timeout).await?;
+        self.cluster.watch_leaders();
+        let pin = self.pin.or((partitions == 1).then(|| self.partition()));
+        let commands = self.connection_of(name).clone();
+        let (id, buffer) = (self.cluster.next_producer(), Arc::clone(&self.buffer));
+        Producer::start(id, name.into(), options, pin, partitions, commands, buffer).await
+    }
+
+    fn connection_of(&self, session: &str) -> &Commands {
+        let mut hasher = DefaultHasher::new();
+        session.hash(&mut hasher);
+        let index = hasher.finish() % self.connections.len() as u64;
+        &self.connections[usize::try_from(index).expect("below their number")]
+    }
+
+    /// Reads history from `request.from_offset` on. If a node fails, the read continues at
+    /// another. Unless the client is from [`Self::at`], a filter's hunts choose the partition;
+    /// hunts of several partitions are refused as SPANS_PARTITIONS.
+    #[must_use]
+    pub fn read(&self, mut request: v1::ReadRequest) -> Reader {
+        self.fill_consistency(&mut request.consistency);
+        Reader::new(self.pages(), request)
+    }
+
+    /// Follows the log. If a node fails, the subscription continues at another, without a
+    /// gap or a duplicate. The partition is chosen as for [`Self::read`].
+    #[must_use]
+    pub fn subscribe(&self, start: Start, filter: Option<v1::Filter>) -> Subscription {
+        Subscription::new(self.pages(), start, filter)
+    }
+
+    /// Follows the logs of all partitions. Each counts as a subscription in a quota.
+    ///
+    /// # Errors
+    /// INVALID if the cursor does not have one part for each partition; no answer in time, which
+    /// [`StartAll::End`] needs from every partition.
+    pub async fn subscribe_all(
+        &self,
+        from: StartAll,
+        filter: Option<v1::Filter>,
+    ) -> Result<SubscriptionAll, CallError> {
+        SubscriptionAll::start(&self.cluster, from, filter).await
+    }
+
+    pub(crate) fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
+    pub(crate) fn pin(&self) -> Option<u32> {
+        self.pin
+    }
+
+    fn pages<M>(&self) -> Pages<M> {
+        Pages::new(
+            Arc::clone(&self.cluster),
+            self.partition(),
+            self.pin.is_some(),
+        )
+    }
+
+    /// Returns the configured nodes and those discovered so far, as `host:port`.
+    #[must_use]
+    pub fn known_nodes(&self) -> Vec<String> {
+        let addresses = self.cluster.addresses();
+        addresses.iter().map(ToString::to_string).collect()
+    }
+
+    /// Returns the partition of the calls that name no hunt.
+    #[must_use]
+    pub fn partition(&self) -> u32 {
+        self.pin.unwrap_or(self.cluster.options.partition)
+    }
+
+    /// Returns the time limit of a call or a batch, all attempts included.
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
+        self.cluster.options.timeout
+    }
+
+    /// Sends `message` until a node answers it, within the client's time-out.
+    pub(crate) async fn ask<Q, A, F>(
+        &self,
+        repeat: Repeat,
+        message: Q,
+        send: impl Fn(Attempt, Request<Q>) -> F,
+    ) -> Result<A, CallError>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let timeout = self.cluster.options.timeout;
+        self.cluster
+            .call(self.partition(), timeout, repeat, |attempt| {
+                let request = attempt.request(message.clone());
+                send(attempt, request)
+            })
+            .await
+    }
+}

@@ -1,0 +1,112 @@
+//! One stream of a worker, and the lease that its messages renew.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use huntlog_proto::v1;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+
+use crate::cluster::Cluster;
+use crate::error::Refusal;
+use crate::limits;
+
+/// A stream to one node, from the moment that it is asked for.
+pub(super) struct WorkerStream {
+    pub(super) address: Arc<str>,
+    /// The credit bounds the settlements in this queue, and the time limit bounds the renewals.
+    requests: mpsc::UnboundedSender<v1::WorkRequest>,
+    pub(super) responses: BoxStream<'static, Result<v1::WorkResponse, Refusal>>,
+    pub(super) opened: Instant,
+    pub(super) is_attached: bool,
+    /// Whether this stream has said that the worker stops.
+    pub(super) is_stopping: bool,
+    /// The number of this stream's settlements that are confirmed.
+    pub(super) confirmed: u64,
+    /// The numbers of the renewals that are not granted yet, with the time of each request.
+    renewals: VecDeque<(u64, Instant)>,
+    last_renewal: Instant,
+    last_heard: Instant,
+}
+
+impl WorkerStream {
+    /// Opens a stream to the node that is most likely to lead `partition`.
+    pub(super) fn open(cluster: &Arc<Cluster>, partition: u32, first: v1::WorkRequest) -> Self {
+        let (address, now) = (cluster.target(partition), Instant::now());
+        let (requests, queued) = mpsc::unbounded_channel();
+        let (cluster, node) = (cluster.clone(), address.clone());
+        let opening = async move {
+            let attempt = cluster.attempt(&node, cluster.options.answer_timeout);
+            let request = attempt.request_without_deadline(UnboundedReceiverStream::new(queued));
+            let response = attempt.groups().work(request).await;
+            let response = response.map_err(|status| cluster.refusal_of(&node, &status))?;
+            cluster
+                .check_headers(&node, response.metadata())
+                .map_err(|foreign| *foreign)?;
+            cluster.succeeded(&node);
+            cluster.note_headers(partition, response.metadata());
+            Ok::<_, Refusal>(
+                response
+                    .into_inner()
+                    .map_err(move |status| cluster.refusal_of(&node, &status)),
+            )
+        };
+        let mut stream = Self {
+            address,
+            requests,
+            responses: stream::once(opening).try_flatten().boxed(),
+            opened: now,
+            is_attached: false,
+            is_stopping: false,
+            confirmed: 0,
+            renewals: VecDeque::new(),
+            last_renewal: now,
+            last_heard: now,
+        };
+        stream.send(first);
+        stream
+    }
+
+    pub(super) fn send(&mut self, request: v1::WorkRequest) {
+        self.is_stopping |= request.stopping;
+        if request.alive != 0 {
+            self.last_renewal = Instant::now();
+            self.renewals.push_back((request.alive, self.last_renewal));
+        }
+        // If the stream has ended, its responses say why.
+        let _ = self.requests.send(request);
+    }
+
+    /// Notes a response. If it renews the lease, returns the renewal's number, and the moment from
+    /// which the lease counts.
+    pub(super) fn note_response(&mut self, response: &v1::WorkResponse) -> Option<(u64, Instant)> {
+        self.last_heard = Instant::now();
+        let mut granted = self.renewals.pop_front_if(|_| response.attached.is_some());
+        while let Some(renewal) = self
+            .renewals
+            .pop_front_if(|(number, _)| *number <= response.alive)
+        {
+            granted = Some(renewal);
+        }
+        granted
+    }
+
+    /// Returns the time of the next renewal.
+    pub(super) fn renewal_due(&self, lease: Duration) -> Instant {
+        self.last_renewal + (lease / 5).min(limits::RENEWAL_INTERVAL_MAX)
+    }
+
+    /// Returns the time at which the node is given up, while it owes an answer. A node that hangs
+    /// keeps its connections, and another has to be found well before the lease ends.
+    pub(super) fn given_up_at(&self, lease: Duration) -> Option<Instant> {
+        let (_, asked) = self.renewals.front()?;
+        Some(match self.is_attached {
+            true => self.last_heard.max(*asked) + (lease / 4).min(limits::RENEWAL_INTERVAL_MAX),
+            false => *asked + (lease / 2).min(limits::STREAM_SILENCE_MIN),
+        })
+    }
+}

@@ -1,0 +1,126 @@
+//! Changes of a Raft group's membership.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use huntlog_ids::NodeId;
+use huntlog_machine::LogId;
+use openraft::ChangeMembers;
+use openraft::errors::{ClientWriteError, InitializeError, RaftError};
+use openraft::raft::Precondition;
+
+use super::RaftGroup;
+use crate::members::{MembersChange, ProposeError};
+use crate::proposal::{Stopped, stopped};
+use crate::types::{MemberNode, TypeConfig, raft_log_id};
+
+impl RaftGroup {
+    /// Returns whether the log has a membership.
+    ///
+    /// # Errors
+    /// When Raft has stopped.
+    pub async fn is_initialized(&self) -> Result<bool, Stopped> {
+        self.raft.is_initialized().await.map_err(stopped)
+    }
+
+    /// Writes the first membership into the log, unless there is one.
+    ///
+    /// # Errors
+    /// When Raft refuses the members, or has stopped.
+    pub async fn initialize(&self, members: BTreeMap<NodeId, MemberNode>) -> Result<(), Stopped> {
+        match self.raft.initialize(members).await {
+            // A concurrent call may have initialized the group first.
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(error) => Err(Stopped(error.to_string())),
+        }
+    }
+
+    /// Changes the membership, provided that the log id of the newest membership is still
+    /// `based_on`. Returns once the last step is committed.
+    ///
+    /// # Errors
+    /// When the change was not written, or is not known to be committed.
+    pub async fn change_members(
+        &self,
+        change: MembersChange,
+        based_on: Option<LogId>,
+    ) -> Result<(), ProposeError> {
+        let votes = |id| self.state().voters().contains(&id);
+        let change = match change {
+            MembersChange::Add(id, node) => ChangeMembers::AddNodes([(id, node)].into()),
+            MembersChange::Promote(id) => ChangeMembers::AddVoterIds([id].into()),
+            MembersChange::Remove { id, keeper } => {
+                let removal = match votes(id) {
+                    true => ChangeMembers::RemoveVoters([id].into()),
+                    false => ChangeMembers::RemoveNodes([id].into()),
+                };
+                match keeper {
+                    Some(keeper) => ChangeMembers::Batch(vec![
+                        ChangeMembers::SetNodes([keeper].into()),
+                        removal,
+                    ]),
+                    None => removal,
+                }
+            }
+        };
+        self.change(change, based_on).await
+    }
+
+    /// Takes the second step of a membership change. `based_on` is the log id of the first
+    /// step.
+    ///
+    /// # Errors
+    /// As [`Self::change_members`].
+    pub async fn finish_members_change(&self, based_on: Option<LogId>) -> Result<(), ProposeError> {
+        let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
+        self.change(nobody, based_on).await
+    }
+
+    async fn change(
+        &self,
+        change: ChangeMembers<NodeId, MemberNode>,
+        based_on: Option<LogId>,
+    ) -> Result<(), ProposeError> {
+        let unchanged = Precondition::LastMembershipLogId {
+            last_membership_log_id: based_on.map(raft_log_id),
+        };
+        let failed = match self
+            .raft
+            .change_membership_if(change, false, [unchanged])
+            .await
+        {
+            Ok(_) => return Ok(()),
+            Err(failed) => failed,
+        };
+        // The change has two steps. The first (joint consensus) may be in the log although the
+        // second failed.
+        let members = self.state().members();
+        if members.log_id != based_on {
+            return Err(match &failed {
+                RaftError::APIError(ClientWriteError::PreconditionFailed(_)) if !members.joint => {
+                    ProposeError::Superseded
+                }
+                _ => ProposeError::Unfinished(in_words(&failed)),
+            });
+        }
+        Err(match failed {
+            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => ProposeError::NotLeader,
+            RaftError::APIError(
+                ClientWriteError::ChangeMembershipError(_)
+                | ClientWriteError::PreconditionFailed(_),
+            ) => ProposeError::Superseded,
+            other => ProposeError::Unfinished(in_words(&other)),
+        })
+    }
+}
+
+/// Describes why a change is not finished, without Raft's internals.
+fn in_words(failed: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> String {
+    let words = match failed {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
+            "this node lost its leadership meanwhile"
+        }
+        RaftError::APIError(_) => "another change came between its steps",
+        RaftError::Fatal(_) => "this node's Raft has stopped",
+    };
+    words.to_owned()
+}

@@ -1,0 +1,388 @@
+//! A partition's Raft group as the rest of the node sees it: its state in plain types, and
+//! its operations.
+
+mod membership;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use huntlog_ids::{NodeId, PartitionId};
+use huntlog_machine::Machine;
+use huntlog_storage::Storage;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::Fatal;
+use openraft::{Instant as _, ServerState};
+use parking_lot::RwLock;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::contacts::Contacts;
+use super::core_queries::CoreQueries;
+use super::log_store::LogStore;
+use super::network::PeerNetwork;
+use super::options::{RaftTimings, raft_options};
+use super::peer_service::PeerRaft;
+use super::peers::Peers;
+use super::proposal::{Proposal, Stopped, stopped};
+use super::snapshot_source::SnapshotSource;
+use super::state_machine::{ApplyObserver, MachineRules, Raft, StateMachine};
+use super::ticks::Ticks;
+use super::types::{EntryData, Responder, TypeConfig, ballot, plain_log_id};
+use crate::limits;
+pub use status::{Leadership, MemberProgress, Progress, RaftStatus, RaftWatch, Role};
+
+/// A running group's handle. Clones share the group.
+#[derive(Clone)]
+pub struct RaftGroup {
+    raft: Raft,
+    node_id: NodeId,
+    peer_raft: PeerRaft,
+    contacts: Arc<Contacts>,
+    snapshots: Arc<SnapshotSource>,
+    core: CoreQueries,
+    ticks: Ticks,
+    /// Tasks that end with the last handle.
+    _tasks: Arc<JoinSet<()>>,
+    /// A channel that closes when the state machine is dropped, after which no more entries are
+    /// applied.
+    applying: watch::Receiver<()>,
+}
+
+/// The parts from which a group is started.
+pub struct RaftGroupParts {
+    /// The partition's number.
+    pub partition: PartitionId,
+    /// This node's id.
+    pub node_id: NodeId,
+    /// The cluster's name.
+    pub cluster_name: String,
+    /// Raft's timers.
+    pub timings: RaftTimings,
+    /// The node's storage.
+    pub storage: Storage,
+    /// The connections to the peers.
+    pub peers: Arc<Peers>,
+    /// The machine that the log is applied to. Nothing has been applied to it yet.
+    pub machine: Arc<RwLock<Machine>>,
+    /// The rules that `machine` was made with.
+    pub rules: MachineRules,
+    /// The observer of the state machine.
+    pub observer: Arc<dyn ApplyObserver>,
+}
+
+/// The reason why a group does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum RaftStartError {
+    /// The timers contradict each other.
+    #[error("the raft timers do not fit together: {0}; correct the [raft] section")]
+    Timings(String),
+    /// Raft failed to start from the stored state.
+    #[error("{0}")]
+    Raft(String),
+}
+
+impl RaftGroup {
+    /// Joins the group from the stored state: restores the newest snapshot, and reapplies
+    /// the entries committed after it.
+    ///
+    /// # Errors
+    /// When the timers contradict each other, or the stored state cannot be restored.
+    pub async fn start(parts: RaftGroupParts) -> Result<Self, RaftStartError> {
+        let options = raft_options(&parts.cluster_name, parts.timings)
+            .map_err(|error| RaftStartError::Timings(error.to_string()))?;
+        let log = parts.storage.partition(parts.partition);
+        let snapshots = parts.storage.snapshots();
+        let state_machine = StateMachine::new(
+            parts.machine,
+            parts.partition,
+            parts.storage,
+            parts.observer,
+            parts.rules,
+        );
+        let applying = state_machine.watch();
+        let source = state_machine.snapshot_source();
+        let contacts = Arc::<Contacts>::default();
+        let network = PeerNetwork {
+            peers: parts.peers.clone(),
+            partition: parts.partition,
+            lease: Duration::from_millis(parts.timings.election_max_ms),
+            contacts: contacts.clone(),
+            snapshots: source.clone(),
+        };
+        let term = log.vote().map_or(0, |vote| vote.term);
+        let is_paced = parts.peers.coalesces_beats();
+        let raft = Raft::new(
+            parts.node_id,
+            options,
+            network,
+            LogStore::new(log),
+            state_machine,
+        )
+        .await
+        .map_err(|fatal| RaftStartError::Raft(fatal.to_string()))?;
+        source.note_started();
+        let ticks = Ticks::new(raft.clone());
+        if is_paced {
+            raft.runtime_config().heartbeat(false);
+            ticks.set_wanted(false);
+        }
+        let core = CoreQueries::new(raft.clone());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(ticks.clone().suspend_while_stalled(core.clone()));
+        // Wait for the stored term to appear in the metrics. Until its core has run once, Raft
+        // reports term 0, as if the node had forgotten its vote.
+        raft.wait(None)
+            .metrics(|metrics| metrics.current_term >= term, "the term is known")
+            .await
+            .map_err(|error| RaftStartError::Raft(error.to_string()))?;
+        Ok(Self {
+            peer_raft: PeerRaft::new(
+                raft.clone(),
+                snapshots,
+                parts.partition,
+                &parts.peers,
+                contacts.clone(),
+            ),
+            raft,
+            node_id: parts.node_id,
+            contacts,
+            snapshots: source,
+            core,
+            ticks,
+            _tasks: Arc::new(tasks),
+            applying,
+        })
+    }
+
+    /// Returns this node's id.
+    pub fn node_id(&self) -> NodeId {
+        self.node_id
+    }
+
+    /// Returns the current leader.
+    pub fn leadership(&self) -> Leadership {
+        let state = self.state();
+        match state.leader {
+            Some(leader) if leader == self.node_id => Leadership::Local,
+            Some(leader) => match state.node(leader) {
+                Some(node) => Leadership::Remote {
+                    id: leader,
+                    node: node.clone(),
+                },
+                None => Leadership::Unknown,
+            },
+            None => Leadership::Unknown,
+        }
+    }
+
+    /// Returns the handler of the peers' requests to this group.
+    pub fn peer_raft(&self) -> &PeerRaft {
+        &self.peer_raft
+    }
+
+    /// Returns the current leader and members.
+    pub fn state(&self) -> RaftStatus {
+        self.watch().state()
+    }
+
+    /// Watches the leader and the members.
+    pub fn watch(&self) -> RaftWatch {
+        RaftWatch(self.raft.server_metrics())
+    }
+
+    /// Returns the progress of the log.
+    pub fn progress(&self) -> Progress {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let since_contact = |id: &NodeId| {
+            let sent = self.contacts.of_node(metrics.vote.leader_id, *id);
+            sent.map(|sent| sent.age())
+        };
+        // openraft keeps a leader's replication metrics after its core task has ended, so
+        // they are valid only while the state is `Leader`.
+        let leads = metrics.state == ServerState::Leader;
+        let replication = metrics.replication.as_ref().filter(|_| leads);
+        let members = replication.map(|replication| {
+            let progress = replication.iter().map(|(id, matched)| {
+                let progress = MemberProgress {
+                    matched: matched.as_ref().map(plain_log_id),
+                    since_contact: since_contact(id),
+                };
+                (*id, progress)
+            });
+            progress.collect()
+        });
+        Progress {
+            vote: ballot(&metrics.vote),
+            term: metrics.current_term,
+            leader: metrics.current_leader,
+            last_log_index: metrics.last_log_index,
+            committed: metrics.local_committed.as_ref().map(plain_log_id),
+            snapshot_log_index: metrics.snapshot.map(|id| id.index),
+            members,
+        }
+    }
+
+    /// Returns the time since a quorum last acknowledged this node as its leader; zero if
+    /// this node is the only voter. `None` while it does not lead, or has not been
+    /// acknowledged yet.
+    pub fn quorum_contact_age(&self) -> Option<Duration> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.state != ServerState::Leader {
+            return None;
+        }
+        if metrics.membership_config.voter_ids().eq([metrics.id]) {
+            return Some(Duration::ZERO);
+        }
+        let membership = metrics.membership_config.membership();
+        let sent = self.contacts.of_quorum(metrics.vote.leader_id, membership);
+        sent.map(|sent| sent.age())
+    }
+
+    /// Returns the time since this node last heard from a leader; `None` if it has heard
+    /// from none since it started, or if an election has begun since then.
+    pub async fn leader_contact_age(&self) -> Option<Duration> {
+        let age = self.core.ask(|state| {
+            // An uncommitted vote means that an election is in progress.
+            let led = state.vote_ref().committed;
+            let heard = state.vote_last_modified().filter(|_| led);
+            heard.map(|at| at.elapsed())
+        });
+        age.await?
+    }
+
+    /// Proposes an entry in the state machine's encoding. `proposal` always learns the
+    /// outcome.
+    pub async fn propose(&self, entry: Bytes, proposal: impl Proposal) {
+        let responder = Responder::new(proposal);
+        let written = self.raft.client_write_ff(EntryData(entry), Some(responder));
+        if let Err(stopped) = written.await {
+            tracing::debug!(%stopped, "a proposal met a stopped Raft");
+        }
+    }
+
+    /// Hands leadership to `target`, and does not wait for `target` to take it. Does nothing and
+    /// returns `false` if `target` is not a voter, or is being removed. openraft never abandons a
+    /// transfer, so if no other voter remained, this node would never serve again.
+    ///
+    /// # Errors
+    /// When Raft has stopped.
+    pub async fn transfer_leader(&self, target: NodeId) -> Result<bool, Stopped> {
+        if !self.state().members().voters_to_be.contains(&target) {
+            return Ok(false);
+        }
+        let begun = self.raft.trigger().transfer_leader(target).await;
+        begun.map(|()| true).map_err(stopped)
+    }
+
+    /// Drives this group's timers on a node with several groups. Call it every heartbeat interval.
+    ///
+    /// On a leader, this call sends the heartbeats. That leaves only the election timer to
+    /// openraft's ticks (five per heartbeat interval), so they are enabled only on a non-leader
+    /// that has received no heartbeat for half the `lease`.
+    pub fn pace_timers(&self, lease: Duration) {
+        let leads = self.state().leads();
+        if leads {
+            // If the Raft core's queue is full, skip this round rather than delay other groups.
+            let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
+        }
+        self.ticks
+            .set_wanted(!leads && !self.peer_raft.took_beat_within(lease / 2));
+    }
+
+    /// Starts an election now.
+    ///
+    /// # Errors
+    /// When Raft has stopped.
+    pub async fn ask_for_votes(&self) -> Result<(), Stopped> {
+        self.raft.trigger().elect(true).await.map_err(stopped)
+    }
+
+    /// Sets whether this node starts an election when it hears of no leader.
+    pub fn set_elects(&self, elects: bool) {
+        self.raft.runtime_config().elect(elects);
+    }
+
+    /// Starts a snapshot, unless one is being written.
+    ///
+    /// # Errors
+    /// When Raft has stopped.
+    pub async fn take_snapshot(&self) -> Result<(), Stopped> {
+        self.raft.trigger().snapshot().await.map_err(stopped)
+    }
+
+    /// Waits for a snapshot of the state at log index `index`, or a later one.
+    ///
+    /// # Errors
+    /// Once Raft has stopped.
+    pub async fn wait_snapshot(&self, index: u64) -> Result<(), Stopped> {
+        let newest = |metrics: &openraft::RaftMetrics<TypeConfig>| metrics.snapshot;
+        self.wait(|metrics| newest(metrics).is_some_and(|id| id.index >= index))
+            .await
+    }
+
+    /// Returns whether a follower is being sent a snapshot. It needs the entries after that
+    /// snapshot next.
+    pub fn sends_snapshot(&self) -> bool {
+        self.snapshots.has_transfers()
+    }
+
+    /// Purges the log through `index`, which a snapshot covers.
+    ///
+    /// # Errors
+    /// When Raft has stopped.
+    pub async fn purge(&self, index: u64) -> Result<(), Stopped> {
+        self.snapshots.note_purge(index);
+        self.raft
+            .trigger()
+            .purge_log(index)
+            .await
+            .map_err(stopped)?;
+        self.wait(|metrics| metrics.purged.is_some_and(|id| id.index >= index))
+            .await
+    }
+
+    async fn wait(
+        &self,
+        reached: impl Fn(&openraft::RaftMetrics<TypeConfig>) -> bool,
+    ) -> Result<(), Stopped> {
+        let mut metrics = self.raft.metrics();
+        while !reached(&metrics.borrow_watched()) {
+            let changed = metrics.changed().await;
+            changed.map_err(|_| Stopped::ended())?;
+        }
+        Ok(())
+    }
+
+    /// Returns why Raft has ended on this node; `None` if it was shut down on request.
+    pub fn why_ended(&self) -> Option<String> {
+        let metrics = self.raft.metrics();
+        match &metrics.borrow_watched().running_state {
+            Err(Fatal::Stopped) => None,
+            Err(fatal) => Some(fatal.to_string()),
+            // A Raft core that panics records no error.
+            Ok(()) => Some(
+                "its core ended without a word, probably by a panic; the log above has it"
+                    .to_owned(),
+            ),
+        }
+    }
+
+    /// Stops Raft on this node.
+    ///
+    /// # Errors
+    /// When Raft had failed before.
+    pub async fn shutdown(&self) -> Result<(), Stopped> {
+        self.core.close().await;
+        let ended = self.raft.shutdown().await;
+        // Wait for the state machine: after Raft's core has ended it still applies the
+        // entries that it was given, and needs the storage for that.
+        let mut applying = self.applying.clone();
+        let _closed = tokio::time::timeout(limits::APPLY_REST_TIMEOUT, applying.changed()).await;
+        ended.map_err(|error| Stopped(format!("{error:?}")))
+    }
+}

@@ -1,0 +1,174 @@
+//! The state of a Raft group, in types that do not depend on openraft.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use huntlog_ids::NodeId;
+use huntlog_machine::LogId;
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::alias::WatchReceiverOf;
+
+use crate::members::Members;
+use crate::proposal::Stopped;
+use crate::types::{Ballot, MemberNode, StoredMembership, TypeConfig, ballot, plain_log_id};
+
+/// The role of a node in its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// The leader, which proposes entries.
+    Leader,
+    /// A voter that takes the leader's entries.
+    Follower,
+    /// A voter that asks for votes.
+    Candidate,
+    /// A member that takes entries and does not vote.
+    Learner,
+    /// A node whose Raft has stopped.
+    Stopped,
+}
+
+/// The leader of a group, as far as this node knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Leadership {
+    /// This node.
+    Local,
+    /// Another node.
+    Remote {
+        /// The leader's id.
+        id: NodeId,
+        /// The leader's identity and addresses.
+        node: MemberNode,
+    },
+    /// No leader is known.
+    Unknown,
+}
+
+/// The leader and the members of a group, as far as this node knows.
+#[derive(Debug, Clone)]
+pub struct RaftStatus {
+    /// This node's role.
+    pub role: Role,
+    /// This node's last vote.
+    pub vote: Ballot,
+    /// The current leader.
+    pub leader: Option<NodeId>,
+    pub(super) members: Arc<StoredMembership>,
+    committed_members: Arc<StoredMembership>,
+}
+
+impl RaftStatus {
+    fn new(server: &RaftServerMetrics<TypeConfig>) -> Self {
+        Self {
+            role: match server.state {
+                ServerState::Leader => Role::Leader,
+                ServerState::Follower => Role::Follower,
+                ServerState::Candidate => Role::Candidate,
+                ServerState::Learner => Role::Learner,
+                ServerState::Shutdown => Role::Stopped,
+            },
+            vote: ballot(&server.vote),
+            leader: server.current_leader,
+            members: server.membership_config.clone(),
+            committed_members: server.committed_membership_config.clone(),
+        }
+    }
+
+    /// Returns whether this node is the leader.
+    pub fn leads(&self) -> bool {
+        self.role == Role::Leader
+    }
+
+    /// Returns the member `id`, voter or learner.
+    pub fn node(&self, id: NodeId) -> Option<&MemberNode> {
+        self.members.get_node(&id)
+    }
+
+    /// Returns the voters.
+    pub fn voters(&self) -> BTreeSet<NodeId> {
+        self.members.voter_ids().collect()
+    }
+
+    /// Returns the newest membership in this node's log, committed or not.
+    pub fn members(&self) -> Members {
+        Members::new(&self.members)
+    }
+
+    /// Returns the newest membership that this node knows to be committed.
+    pub fn committed_members(&self) -> Members {
+        Members::new(&self.committed_members)
+    }
+
+    /// Returns the log ids of the newest membership and of the newest committed one.
+    pub fn membership_log_ids(&self) -> [Option<LogId>; 2] {
+        [&self.members, &self.committed_members]
+            .map(|members| members.log_id().as_ref().map(plain_log_id))
+    }
+}
+
+/// A watch on a [`RaftStatus`].
+#[derive(Clone)]
+pub struct RaftWatch(pub(super) WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>);
+
+impl RaftWatch {
+    /// Returns the current state.
+    pub fn state(&self) -> RaftStatus {
+        RaftStatus::new(&self.0.borrow_watched())
+    }
+
+    /// Waits until the state has changed since the last call.
+    ///
+    /// # Errors
+    /// Once Raft has stopped.
+    pub async fn changed(&mut self) -> Result<(), Stopped> {
+        let changed = self.0.changed().await;
+        changed.map_err(|_| Stopped::ended())
+    }
+
+    /// Waits until `reached` returns `Some` for the current state, and returns that value.
+    ///
+    /// # Errors
+    /// Once Raft has stopped.
+    pub async fn wait_for<T>(
+        &mut self,
+        reached: impl Fn(&RaftStatus) -> Option<T>,
+    ) -> Result<T, Stopped> {
+        loop {
+            if let Some(answer) = reached(&self.state()) {
+                return Ok(answer);
+            }
+            self.changed().await?;
+        }
+    }
+}
+
+/// The progress of a group's log, as far as this node knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Progress {
+    /// The last vote on this node's disk. On a leader, this is the vote that elected it, and
+    /// `members` shows the acknowledgements received since that election.
+    pub vote: Ballot,
+    /// The current term, which may not be on disk yet.
+    pub term: u64,
+    /// The leader of `term`.
+    pub leader: Option<NodeId>,
+    /// The last index of this node's log.
+    pub last_log_index: Option<u64>,
+    /// The last entry that this node knows to be committed.
+    pub committed: Option<LogId>,
+    /// The last log index that this node's newest snapshot covers.
+    pub snapshot_log_index: Option<u64>,
+    /// The progress of the members, this node included; `None` unless this node leads.
+    pub members: Option<BTreeMap<NodeId, MemberProgress>>,
+}
+
+/// The progress of a member, as far as its leader knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemberProgress {
+    /// The last entry that the member is known to have; `None` if there is none.
+    pub matched: Option<LogId>,
+    /// The age of the newest request that the member has acknowledged; `None` if there is none.
+    pub since_contact: Option<Duration>,
+}

@@ -1,0 +1,76 @@
+//! A memory budget for outgoing messages, shared by many readers or subscribers.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use super::page_queue::{PageQueue, Stopped};
+use super::unsent_bytes::UnsentBytes;
+use crate::limits;
+
+/// The unit that a budget is counted in.
+const UNIT_BYTES: usize = 1024;
+/// The units reserved for a message before its size is known: enough for the largest message.
+#[expect(clippy::cast_possible_truncation, reason = "a message is a few MiB")]
+const MESSAGE_UNITS: u32 = limits::READ_MESSAGE_BYTES_MAX.div_ceil(UNIT_BYTES) as u32;
+
+/// A byte budget shared by many deliveries.
+///
+/// Read-ahead may use half of the budget. The other half is reserved for clients that have read
+/// all their messages, so that slow clients do not delay fast ones.
+///
+/// A delivery waits for the budget only after its client has read everything. The delivery
+/// holds none of the budget then, so waiting cannot deadlock: room appears once other clients
+/// read their messages or are disconnected.
+#[derive(Clone)]
+pub(crate) struct MessageBudget {
+    units: Arc<Semaphore>,
+    /// Messages are prepared ahead only while at least this many units are free.
+    free_units_to_read_ahead: usize,
+    unsent: UnsentBytes,
+}
+
+impl MessageBudget {
+    /// Creates a budget of `bytes_max`. `unsent` counts the messages being sent, which
+    /// still hold their part of the budget.
+    pub(crate) fn new(bytes_max: usize, unsent: UnsentBytes) -> Self {
+        let units = bytes_max / UNIT_BYTES;
+        Self {
+            units: Arc::new(Semaphore::new(units)),
+            free_units_to_read_ahead: units / 2,
+            unsent,
+        }
+    }
+
+    /// Reserves room for one more message to `page_queue`, whatever its size.
+    ///
+    /// # Errors
+    /// When the client went away or has stalled.
+    pub(crate) async fn reserve(
+        &self,
+        page_queue: &PageQueue,
+    ) -> Result<OwnedSemaphorePermit, Stopped> {
+        if self.units.available_permits() >= self.free_units_to_read_ahead
+            && let Ok(ahead) = self.units.clone().try_acquire_many_owned(MESSAGE_UNITS)
+        {
+            return Ok(ahead);
+        }
+        page_queue.emptied().await?;
+        let mut room = std::pin::pin!(self.units.clone().acquire_many_owned(MESSAGE_UNITS));
+        loop {
+            self.unsent.close_stalled();
+            if let Ok(permit) = timeout(limits::STALLED_CHECK_INTERVAL, &mut room).await {
+                return Ok(permit.expect("it is never closed"));
+            }
+        }
+    }
+}
+
+/// Reduces `permit` to the units that a message of `bytes` needs, and frees the rest.
+pub(crate) fn shrink(mut permit: OwnedSemaphorePermit, bytes: usize) -> OwnedSemaphorePermit {
+    let used = (bytes / UNIT_BYTES + 1).min(permit.num_permits());
+    permit
+        .split(used)
+        .expect("no more is split off than there is")
+}

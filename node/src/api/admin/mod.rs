@@ -1,0 +1,224 @@
+//! `AdminService`: operating a cluster.
+
+mod cluster_watch;
+mod members;
+mod node;
+mod status;
+mod upgrade;
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use huntlog_proto::v1;
+use huntlog_proto::v1::admin_service_server::AdminService;
+use huntlog_raft::PartitionId;
+use tonic::{Request, Response, Status};
+
+use crate::cluster::MemberChanger;
+use crate::routing::{Call, NodeContext};
+use crate::status::{ApiError, Operation};
+use crate::transport::ConnectionInfo;
+use cluster_watch::ClusterReports;
+pub(super) use cluster_watch::ClusterWatch;
+use status::partition_status;
+
+/// The `AdminService` of a node.
+pub(crate) struct AdminApi {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) changer: Arc<MemberChanger>,
+    watch: ClusterWatch,
+}
+
+impl AdminApi {
+    /// Creates the service for `context`; `changer` changes the members.
+    pub(crate) fn new(context: Arc<NodeContext>, changer: Arc<MemberChanger>) -> Self {
+        Self {
+            context,
+            changer,
+            watch: ClusterWatch::default(),
+        }
+    }
+}
+
+/// Handles a request that changes a node or the cluster. Refuses it if it cannot be audited.
+async fn audited<Q: Debug, A, F>(
+    request: Request<Q>,
+    handle: impl FnOnce(Q, Call) -> F,
+) -> Result<A, Status>
+where
+    F: Future<Output = Result<A, Status>>,
+{
+    let call = Call::of(&request);
+    let arguments = format!("{:?}", request.get_ref());
+    let work = handle(request.into_inner(), call.clone());
+    call.caller.audit_call(arguments, work).await
+}
+
+#[tonic::async_trait]
+impl AdminService for AdminApi {
+    async fn get_status(
+        &self,
+        request: Request<v1::GetStatusRequest>,
+    ) -> Result<Response<v1::GetStatusResponse>, Status> {
+        let identity = self.context.peers().identity();
+        let health = self.context.health().state();
+        let all = self.context.partitions().all();
+        let asked = all
+            .values()
+            .map(|partition| partition_status(partition, &health));
+        let mut partitions = futures::future::join_all(asked).await;
+        let quarantined = self.context.partitions().quarantined();
+        // A partition may have been stopped while the others were asked.
+        partitions.retain(|it| !quarantined.contains_key(&PartitionId(it.partition)));
+        let quarantined = quarantined
+            .into_iter()
+            .map(|(id, reason)| v1::QuarantinedPartition {
+                partition: id.0,
+                reason,
+            });
+        Ok(Response::new(v1::GetStatusResponse {
+            caller: Call::of(&request).caller.identity.name.clone(),
+            node_id: identity.node_id.0,
+            node_uuid: identity.node_uuid,
+            cluster_name: identity.cluster_name,
+            cluster_id: identity.cluster_id,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            partitions,
+            draining: self.context.service().is_draining(),
+            feature_level_min: identity.levels.min,
+            feature_level_max: identity.levels.max,
+            partition_count: self.context.partitions().count(),
+            quarantined: quarantined.collect(),
+        }))
+    }
+
+    type WatchClusterStream = ClusterReports;
+
+    async fn watch_cluster(
+        &self,
+        request: Request<v1::WatchClusterRequest>,
+    ) -> Result<Response<ClusterReports>, Status> {
+        let connection = request.extensions().get::<ConnectionInfo>();
+        self.watch
+            .open_stream(
+                self.context.clone(),
+                connection.and_then(|it| it.share.as_ref()),
+            )
+            .map(Response::new)
+            .map_err(|error| error.into_status(Operation::Read))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<v1::TransferLeaderRequest>,
+    ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
+        audited(request, |request, call| self.transfer(request, call)).await
+    }
+
+    async fn take_snapshot(
+        &self,
+        request: Request<v1::TakeSnapshotRequest>,
+    ) -> Result<Response<v1::TakeSnapshotResponse>, Status> {
+        audited(request, |request, call| self.snapshot(request, call)).await
+    }
+
+    async fn reload_node(
+        &self,
+        request: Request<v1::ReloadNodeRequest>,
+    ) -> Result<Response<v1::ReloadNodeResponse>, Status> {
+        audited(request, async |_, call| {
+            let security = &call.caller.security;
+            let faults = security.reload_files(true).await;
+            let policy = security.policy();
+            Ok(Response::new(v1::ReloadNodeResponse {
+                node_id: security.config.node.id,
+                faults,
+                access_hash: policy.access.hash().to_owned(),
+                certificate_expires_at: policy.expiry().map(Into::into),
+            }))
+        })
+        .await
+    }
+
+    async fn list_sessions(
+        &self,
+        request: Request<v1::ListSessionsRequest>,
+    ) -> Result<Response<v1::ListSessionsResponse>, Status> {
+        let call = Call::of(&request);
+        self.sessions(request.into_inner(), call)
+            .await
+            .map(Response::new)
+            .map_err(|error| error.into_status(Operation::Read))
+    }
+
+    async fn init_cluster(
+        &self,
+        request: Request<v1::InitClusterRequest>,
+    ) -> Result<Response<v1::InitClusterResponse>, Status> {
+        audited(request, async |request, call| {
+            self.init(request, call)
+                .await
+                .map(Response::new)
+                .map_err(|error| error.into_status(Operation::Write))
+        })
+        .await
+    }
+
+    async fn list_members(
+        &self,
+        request: Request<v1::ListMembersRequest>,
+    ) -> Result<Response<v1::ListMembersResponse>, Status> {
+        let call = Call::of(&request);
+        self.list(request.into_inner(), call).await
+    }
+
+    async fn add_member(
+        &self,
+        request: Request<v1::AddMemberRequest>,
+    ) -> Result<Response<v1::AddMemberResponse>, Status> {
+        audited(request, |request, call| self.add(request, call)).await
+    }
+
+    async fn promote_member(
+        &self,
+        request: Request<v1::PromoteMemberRequest>,
+    ) -> Result<Response<v1::PromoteMemberResponse>, Status> {
+        audited(request, |request, call| self.promote(request, call)).await
+    }
+
+    async fn drain_node(
+        &self,
+        request: Request<v1::DrainNodeRequest>,
+    ) -> Result<Response<v1::DrainNodeResponse>, Status> {
+        audited(request, async |request, _| {
+            // Run in a separate task, so that a cancelled call cannot leave the node half drained.
+            tokio::spawn(Self::drain(self.context.clone(), request.undo))
+                .await
+                .unwrap_or(Err(ApiError::Dropped))
+                .map(Response::new)
+                .map_err(|error| error.into_status(Operation::Write))
+        })
+        .await
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        request: Request<v1::FinalizeUpgradeRequest>,
+    ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
+        audited(request, |request, call| self.finalize(request, call)).await
+    }
+
+    async fn accept_time(
+        &self,
+        request: Request<v1::AcceptTimeRequest>,
+    ) -> Result<Response<v1::AcceptTimeResponse>, Status> {
+        audited(request, |request, call| self.accept(request, call)).await
+    }
+
+    async fn remove_member(
+        &self,
+        request: Request<v1::RemoveMemberRequest>,
+    ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
+        audited(request, |request, call| self.remove(request, call)).await
+    }
+}

@@ -1,0 +1,97 @@
+//! The status of a partition and its members, as responses report it.
+
+use bytes::Bytes;
+use huntlog_proto::v1;
+use huntlog_raft::{MemberNode, NodeId, PartitionId, Role};
+
+use crate::api::reading::duration_to_proto;
+use crate::partition::Partition;
+use crate::telemetry::{HealthState, UnreadyReason};
+use crate::wire::timestamp_of_ms;
+
+pub(super) async fn partition_status(
+    partition: &Partition,
+    health: &HealthState,
+) -> v1::PartitionStatus {
+    let group = partition.raft().state();
+    let progress = partition.raft().progress();
+    // A crash can take back a vote that is not on disk yet, so neither its term nor its leader
+    // is reported.
+    let vote = progress.vote;
+    let leader = progress
+        .leader
+        .filter(|id| (vote.term, vote.node_id) == (progress.term, *id));
+    let contact = match group.leads() {
+        true => None,
+        false => partition.lead().since_contact().await,
+    };
+    let replica = partition.replica();
+    let log = replica.log();
+    // Take one view under one lock, so that all values come from the same state.
+    let view = replica.machine().view().clone();
+    let digest = view.digest();
+    v1::PartitionStatus {
+        partition: partition.id().0,
+        role: role_to_proto(group.role).into(),
+        term: vote.term,
+        leader_id: leader.map_or(0, |id| id.0),
+        ready: is_ready(partition.id(), health) && partition.is_founded(),
+        members: members_to_proto(partition),
+        last_log_index: progress.last_log_index.unwrap_or(0),
+        durable_log_index: log.durable_index().unwrap_or(0),
+        committed_log_index: progress.committed.map_or(0, |id| id.index),
+        applied_log_index: view.last_applied().map_or(0, |id| id.index),
+        snapshot_log_index: partition.snapshot_log_index().unwrap_or(0),
+        first_log_index: log.history_start(),
+        end_offset: view.end_offset(),
+        log_time: Some(timestamp_of_ms(view.time_ms())),
+        sessions: view.session_count(),
+        hunts: view.hunt_count(),
+        digest: digest.map_or_else(Bytes::new, |check| Bytes::copy_from_slice(&check.digest.0)),
+        digest_log_index: digest.map_or(0, |check| check.index),
+        since_leader_contact: contact.and_then(duration_to_proto),
+        feature_level: view.level(),
+        bytes_since_snapshot: replica.bytes_since_snapshot(),
+    }
+}
+
+/// Returns the members of the partition's group, with what this node knows of each.
+pub(in crate::api) fn members_to_proto(partition: &Partition) -> Vec<v1::Member> {
+    let state = partition.raft().state();
+    let voters = state.voters();
+    let progress = partition.raft().progress().members.unwrap_or_default();
+    let drained = partition.lead().drained_nodes();
+    let member = |(node_id, node): (NodeId, MemberNode)| {
+        let known = progress.get(&node_id);
+        v1::Member {
+            node_id: node_id.0,
+            node_uuid: node.uuid,
+            client_address: node.client_address,
+            peer_address: node.peer_address,
+            voter: voters.contains(&node_id),
+            matched_log_index: known.map(|known| known.matched.map_or(0, |id| id.index)),
+            since_contact: known
+                .and_then(|known| known.since_contact)
+                .and_then(duration_to_proto),
+            draining: drained.contains(&node_id),
+        }
+    };
+    state.members().nodes.into_iter().map(member).collect()
+}
+
+/// Returns whether the node is ready as in `/readyz`, but ignores the troubles of other
+/// partitions.
+fn is_ready(partition: PartitionId, health: &HealthState) -> bool {
+    let concerns = |trouble: &UnreadyReason| trouble.partition.is_none_or(|of| of == partition);
+    health.is_live() && !health.unready.keys().any(concerns)
+}
+
+fn role_to_proto(role: Role) -> v1::Role {
+    match role {
+        Role::Leader => v1::Role::Leader,
+        Role::Follower => v1::Role::Follower,
+        Role::Candidate => v1::Role::Candidate,
+        Role::Learner => v1::Role::Learner,
+        Role::Stopped => v1::Role::Unspecified,
+    }
+}

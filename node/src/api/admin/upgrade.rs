@@ -1,0 +1,86 @@
+//! The calls that raise the feature level, and that accept a jump of the log's time.
+
+use huntlog_machine::{FIRST_LEVEL, LevelRange, RELEASE_0_3};
+use huntlog_proto::v1;
+use huntlog_proto::v1::admin_service_client::AdminServiceClient;
+use huntlog_raft::PartitionId;
+use tonic::Response;
+
+use super::AdminApi;
+use super::members::{RpcResult, refused, within};
+use crate::cluster::{Change, MemberError};
+use crate::partition::WriteError;
+use crate::routing::{Call, Route};
+use crate::status::ApiError;
+use crate::wire::{time_to_accept, timestamp_of_ms};
+
+impl AdminApi {
+    pub(super) async fn finalize(
+        &self,
+        request: v1::FinalizeUpgradeRequest,
+        call: Call,
+    ) -> RpcResult<v1::FinalizeUpgradeResponse> {
+        let partition = self
+            .partition_of_members(request.partition)
+            .map_err(refused)?;
+        if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
+            // A leader that supports only the first level does not know this call.
+            let leader_level = partition.check_leaders_level(leader.id, FIRST_LEVEL + 1);
+            leader_level.map_err(|error| match error {
+                WriteError::FeatureLevel { have, .. } => refused(MemberError::LevelsDiffer {
+                    have,
+                    need: self.changer.state().identity().local().levels.max,
+                    unable: vec![(leader.id, String::new(), LevelRange::UNTOLD)],
+                }),
+                error => refused(error),
+            })?;
+            let send = async |channel, request| {
+                AdminServiceClient::new(channel)
+                    .finalize_upgrade(request)
+                    .await
+            };
+            return self
+                .forward(&partition, &leader, &call, request, send)
+                .await;
+        }
+        let raised = within(&call, self.changer.finalize(&partition)).await?;
+        Ok(Response::new(v1::FinalizeUpgradeResponse {
+            feature_level: raised.level,
+            already_done: raised.change == Change::AlreadyMade,
+            behind_node_ids: raised.behind.iter().map(|id| id.0).collect(),
+        }))
+    }
+
+    pub(super) async fn accept(
+        &self,
+        request: v1::AcceptTimeRequest,
+        call: Call,
+    ) -> RpcResult<v1::AcceptTimeResponse> {
+        let until_ms = time_to_accept(request.until).map_err(refused)?;
+        let partition = self
+            .context
+            .to_write(PartitionId(request.partition))
+            .map_err(refused)?;
+        if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
+            // Only releases that support feature level 3 implement this call, so check the
+            // leader's release first.
+            let leader_level = partition.check_leaders_level(leader.id, RELEASE_0_3);
+            leader_level.map_err(refused)?;
+            let send = async |channel, request| {
+                AdminServiceClient::new(channel).accept_time(request).await
+            };
+            return self
+                .forward(&partition, &leader, &call, request, send)
+                .await;
+        }
+        let accepted = partition.accept_time(until_ms);
+        let accepted = tokio::time::timeout_at(call.deadline, accepted).await;
+        let (time_ms, moved) = accepted
+            .map_err(|_| refused(ApiError::Deadline))?
+            .map_err(refused)?;
+        Ok(Response::new(v1::AcceptTimeResponse {
+            log_time: Some(timestamp_of_ms(time_ms)),
+            already_done: !moved,
+        }))
+    }
+}

@@ -1,0 +1,310 @@
+//! Formation of a cluster from the initial members of the configuration.
+//!
+//! The initial member with the lowest id coordinates. It asks the others for their uuids. Once
+//! all have answered and none belongs to a cluster, it mints the cluster's id, stores the id in
+//! its own directory, and has every other member store it too. Only then does it write the
+//! first membership to the log. Every step is idempotent, so the next start finishes what a
+//! crash has interrupted.
+//!
+//! Meanwhile the other members poll each other too, and join a cluster as soon as a peer
+//! reports one. If that cluster has a different uuid on record for this node's id, this
+//! directory was emptied or replaced, and the start fails.
+//!
+//! A node whose configuration names no initial members waits until an operator forms a cluster
+//! with it, or adds it to one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use huntlog_machine::{FIRST_LEVEL, LevelRange};
+use huntlog_proto::peer;
+use huntlog_raft::{LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, Peers};
+use tokio::sync::watch;
+
+use super::adoption::give_cluster;
+use super::error::FormationError;
+use crate::cluster::identity::{NodeIdentity, UuidMismatch, new_uuid};
+use crate::cluster::probe::{Recipient, probe_peer, reported_levels};
+use crate::partition::{Partition, Partitions};
+
+/// Pause between two rounds of asking the initial members.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+
+/// Time to wait for the cluster to form before logging which members are missing.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
+
+/// Answers of the initial members in one round.
+pub(in crate::cluster) struct Round {
+    /// The members that answered, this node included.
+    pub(in crate::cluster) members: BTreeMap<NodeId, peer::MemberNode>,
+    /// The feature levels that each member reads.
+    levels: BTreeMap<NodeId, LevelRange>,
+    /// The existing cluster that a member has reported, if any, and its members. This node
+    /// is one of them.
+    pub(in crate::cluster) cluster: Option<(String, Vec<peer::MemberNode>)>,
+}
+
+impl Round {
+    /// Returns the highest feature level that all answering members support. The new cluster
+    /// starts at that level.
+    pub(in crate::cluster) fn common_level(&self) -> Result<u32, FormationError> {
+        let highest = self.levels.values().map(|levels| levels.max).min();
+        let level = highest.unwrap_or(FIRST_LEVEL);
+        if self.levels.values().all(|levels| levels.contains(level)) {
+            return Ok(level);
+        }
+        let each = self.levels.iter();
+        let each: Vec<_> = each
+            .map(|(id, levels)| format!("node {id} reads level {levels}"))
+            .collect();
+        Err(FormationError::Levels(each.join(", ")))
+    }
+}
+
+/// Waits until this node belongs to a cluster. The node forms one with the `initial`
+/// members, or another node adds it to one, which `adopted` signals. Without `initial`
+/// members it only waits.
+///
+/// # Errors
+/// - When the initial members cannot form a cluster with this node.
+/// - When a cluster has a different data directory on record for this node's id. This node
+///   learns that by asking the initial members, or through the channel `otherwise` when a
+///   member of that cluster contacts it.
+/// - When the identity cannot be written.
+pub async fn form(
+    identity: &NodeIdentity,
+    peers: &Peers,
+    initial: &BTreeMap<NodeId, MemberNode>,
+    mut adopted: watch::Receiver<u64>,
+    mut otherwise: watch::Receiver<Option<UuidMismatch>>,
+) -> Result<(), FormationError> {
+    let own = identity.local();
+    let coordinator = initial.keys().next() == Some(&own.node_id);
+    let started = tokio::time::Instant::now();
+    let mut reported = false;
+    while !identity.formed() {
+        if let Some(known) = otherwise.borrow_and_update().clone() {
+            return Err(FormationError::Replaced {
+                cluster_id: known.cluster_id,
+                node_id: own.node_id,
+                known_uuid: known.known_uuid,
+                own_uuid: own.node_uuid,
+            });
+        }
+        if initial.is_empty() {
+            tokio::select! {
+                // Closed channels only mean that the node is stopping, which
+                // drops this future.
+                Ok(()) = adopted.changed() => {}
+                Ok(()) = otherwise.changed() => {}
+                else => std::future::pending().await,
+            }
+            continue;
+        }
+        let round = ask_around(&own, peers, initial).await?;
+        if let Some((cluster_id, members)) = round.cluster {
+            identity.join(&cluster_id, members, false, FIRST_LEVEL)?;
+            break;
+        }
+        if coordinator && round.members.len() == initial.len() {
+            let level = round.common_level()?;
+            let members = round.members.into_values().collect();
+            identity.join(&new_uuid(), members, false, level)?;
+            break;
+        }
+        if !reported && started.elapsed() > REPORT_AFTER {
+            reported = true;
+            let missing: Vec<_> = initial
+                .iter()
+                .filter(|(id, _)| !round.members.contains_key(id))
+                .map(|(id, node)| format!("{id} at {}", node.peer_address))
+                .collect();
+            tracing::warn!(
+                ?missing,
+                "the cluster is not formed yet: waiting for its initial members"
+            );
+        }
+        // Wake early if another node adds this one to a cluster. A closed channel only means
+        // that the node is stopping, which drops this future.
+        let _ = tokio::time::timeout(ROUND_PAUSE, adopted.changed()).await;
+    }
+    let local = identity.local();
+    peers.set_cluster_id(&local.cluster_id);
+    tracing::info!(
+        cluster_id = local.cluster_id,
+        "this node belongs to the cluster"
+    );
+    Ok(())
+}
+
+pub(in crate::cluster) async fn ask_around(
+    own: &LocalIdentity,
+    peers: &Peers,
+    initial: &BTreeMap<NodeId, MemberNode>,
+) -> Result<Round, FormationError> {
+    let answers = futures::future::join_all(initial.iter().map(async |(id, node)| {
+        if *id == own.node_id {
+            return (*id, node, None);
+        }
+        let answer = probe_peer(own, peers, &node.peer_address, Recipient::Node(*id))
+            .await
+            .ok();
+        (*id, node, answer)
+    }))
+    .await;
+    let mut round = Round {
+        members: BTreeMap::new(),
+        levels: BTreeMap::from([(own.node_id, own.levels)]),
+        cluster: None,
+    };
+    for (id, node, answer) in answers {
+        let uuid = if id == own.node_id {
+            own.node_uuid.clone()
+        } else {
+            let Some(answer) = answer else { continue };
+            round.levels.insert(id, reported_levels(&answer));
+            check_answer(own, id, &node.peer_address, &answer)?;
+            if !answer.cluster_id.is_empty() {
+                check_membership(own, &answer)?;
+                match &round.cluster {
+                    Some((other, _)) if *other != answer.cluster_id => {
+                        return Err(FormationError::Split(other.clone(), answer.cluster_id));
+                    }
+                    _ => round.cluster = Some((answer.cluster_id, answer.members)),
+                }
+            }
+            answer.node_uuid
+        };
+        round.members.insert(
+            id,
+            peer::MemberNode {
+                node_id: id.0,
+                node_uuid: uuid,
+                peer_address: node.peer_address.clone(),
+                client_address: node.client_address.clone(),
+                ..peer::MemberNode::default()
+            },
+        );
+    }
+    Ok(round)
+}
+
+fn check_answer(
+    own: &LocalIdentity,
+    id: NodeId,
+    address: &str,
+    answer: &peer::HelloResponse,
+) -> Result<(), FormationError> {
+    if answer.protocol_version != PROTOCOL_VERSION {
+        return Err(FormationError::Protocol {
+            address: address.to_owned(),
+            found: answer.protocol_version,
+            supported: PROTOCOL_VERSION,
+        });
+    }
+    if answer.cluster_name != own.cluster_name {
+        return Err(FormationError::OtherCluster {
+            address: address.to_owned(),
+            found: answer.cluster_name.clone(),
+            expected: own.cluster_name.clone(),
+        });
+    }
+    if answer.node_id != id.0 {
+        return Err(FormationError::OtherNode {
+            address: address.to_owned(),
+            found: NodeId(answer.node_id),
+            expected: id,
+        });
+    }
+    if answer.partition_count.max(1) != own.partitions {
+        return Err(FormationError::Partitions {
+            address: address.to_owned(),
+            found: answer.partition_count.max(1),
+            expected: own.partitions,
+        });
+    }
+    Ok(())
+}
+
+/// Checks that the answering peer's cluster lists this node as a member, with this data
+/// directory's uuid.
+pub(in crate::cluster) fn check_membership(
+    own: &LocalIdentity,
+    answer: &peer::HelloResponse,
+) -> Result<(), FormationError> {
+    match answer.members.iter().find(|m| m.node_id == own.node_id.0) {
+        Some(known) if known.node_uuid == own.node_uuid => Ok(()),
+        Some(known) => Err(FormationError::Replaced {
+            cluster_id: answer.cluster_id.clone(),
+            node_id: own.node_id,
+            known_uuid: known.node_uuid.clone(),
+            own_uuid: own.node_uuid.clone(),
+        }),
+        None => Err(FormationError::NotAMember {
+            cluster_id: answer.cluster_id.clone(),
+            node_id: own.node_id,
+        }),
+    }
+}
+
+/// Finishes the formation on the coordinator: every initial member writes the cluster's id,
+/// then the first membership goes into the log. Does nothing on other nodes, or once the
+/// log has a membership.
+///
+/// # Errors
+/// When the members stored in the data directory do not decode.
+pub async fn finish_forming(
+    identity: Arc<NodeIdentity>,
+    peers: Arc<Peers>,
+    partitions: Arc<Partitions>,
+) -> Result<(), FormationError> {
+    let own = identity.local();
+    let members = identity.members()?;
+    if identity.was_added()? || members.keys().next() != Some(&own.node_id) {
+        return Ok(());
+    }
+    let mut waiting: Vec<Arc<Partition>> = Vec::new();
+    for partition in partitions.all().values() {
+        if !matches!(partition.raft().is_initialized().await, Ok(true)) {
+            waiting.push(partition.clone());
+        }
+    }
+    if waiting.is_empty() {
+        return Ok(());
+    }
+    let request = peer::AdoptRequest {
+        protocol_version: PROTOCOL_VERSION,
+        cluster_name: own.cluster_name.clone(),
+        cluster_id: own.cluster_id.clone(),
+        members: members
+            .iter()
+            .map(|(id, node)| huntlog_raft::member_to_proto(*id, node))
+            .collect(),
+        exists: false,
+        partition_count: own.partitions,
+        feature_level: identity.founding_level()?,
+        ..peer::AdoptRequest::default()
+    };
+    for (id, node) in members.iter().filter(|(id, _)| **id != own.node_id) {
+        let mut told = false;
+        while let Err(status) = give_cluster(&peers, *id, node, &request).await {
+            if status.code() == tonic::Code::FailedPrecondition && !told {
+                told = true;
+                tracing::warn!(
+                    node = id.0,
+                    reason = status.message(),
+                    "an initial member refuses to be part of the cluster; correct the configurations"
+                );
+            }
+            tokio::time::sleep(ROUND_PAUSE).await;
+        }
+    }
+    let initialized = waiting.iter().map(async |partition| {
+        if let Err(error) = partition.raft().initialize(members.clone()).await {
+            tracing::error!(partition = partition.id().0, %error, "the first membership was not written");
+        }
+    });
+    futures::future::join_all(initialized).await;
+    Ok(())
+}

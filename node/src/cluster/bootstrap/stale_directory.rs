@@ -1,0 +1,190 @@
+//! The check at startup that the data directory is not an emptied, copied or outdated one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future;
+use huntlog_proto::peer;
+use huntlog_raft::{MemberNode, NodeId, PartitionId, Peers};
+use huntlog_storage::Storage;
+
+use super::error::FormationError;
+use super::formation::check_membership;
+use crate::cluster::consistency::fork::{Forked, compare_log};
+use crate::cluster::identity::{IdentityFault, NodeIdentity, RemovedFromCluster};
+use crate::cluster::probe::{Recipient, probe_peer};
+
+/// Error of a stale data directory: it lacks state that the peers remember this node having.
+#[derive(Debug, thiserror::Error)]
+pub enum StaleDirectory {
+    /// Entries that this node has acknowledged are missing.
+    #[error(
+        "node {peer} remembers that this node had acknowledged the log of partition {partition} up to index {remembered}, the data directory ends at {found}: it is an older copy. Starting it could lose acknowledged events: start the node on the directory that it used last, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
+    )]
+    Log {
+        /// The peer that remembers the entries.
+        peer: NodeId,
+        /// The partition.
+        partition: PartitionId,
+        /// The last log index acknowledged.
+        remembered: u64,
+        /// The last log index found, 0 for none.
+        found: u64,
+    },
+    /// A vote that this node has given is missing.
+    #[error(
+        "node {peer} remembers that this node had voted in term {remembered} of partition {partition}, the data directory says {found}: it is an older copy. Starting it could elect two leaders: start the node on the directory that it used last, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
+    )]
+    Vote {
+        /// The peer that remembers the vote.
+        peer: NodeId,
+        /// The partition.
+        partition: PartitionId,
+        /// The term voted in.
+        remembered: u64,
+        /// The term found, 0 for none.
+        found: u64,
+    },
+    /// The directory has committed entries that a peer lacks.
+    #[error(transparent)]
+    Forked(#[from] Forked),
+    /// The cluster does not list this node, or has a different data directory on record for it.
+    #[error(transparent)]
+    Membership(#[from] FormationError),
+    /// The cluster has removed this node.
+    #[error(transparent)]
+    Removed(#[from] RemovedFromCluster),
+    /// The directory's members do not decode.
+    #[error(transparent)]
+    Identity(#[from] IdentityFault),
+}
+
+/// Asks the members what they remember of this node, before Raft sees the log. Members that do
+/// not answer are skipped.
+///
+/// It asks both the members stored in the data directory and those in the configuration,
+/// because a directory from another cluster lists the wrong members.
+///
+/// # Errors
+/// When a peer remembers more than the data directory has, has committed other entries, or has a
+/// different directory on record for this node.
+pub async fn refuse_stale_directory(
+    identity: &NodeIdentity,
+    peers: &Peers,
+    initial: &BTreeMap<NodeId, MemberNode>,
+    storage: &Storage,
+) -> Result<(), StaleDirectory> {
+    let own = identity.local();
+    let members = identity.members()?;
+    let was_added = identity.was_added()?;
+    let known = members
+        .iter()
+        .map(|(id, node)| (id, node, Recipient::member(*id, node)));
+    let configured = initial
+        .iter()
+        .map(|(id, node)| (id, node, Recipient::Node(*id)));
+    let mut asked = BTreeSet::new();
+    let questions = known
+        .chain(configured)
+        .filter(|(id, node, _)| **id != own.node_id && asked.insert(&node.peer_address))
+        .map(|(_, node, recipient)| probe_peer(&own, peers, &node.peer_address, recipient));
+    let answers = future::join_all(questions).await;
+    let mut answering = Vec::new();
+    for answer in answers.into_iter().flatten() {
+        if answer.cluster_id != own.cluster_id {
+            tracing::warn!(
+                node = answer.node_id,
+                theirs = answer.cluster_id,
+                ours = own.cluster_id,
+                "a member's address answers for another cluster"
+            );
+            let namesake = !answer.cluster_id.is_empty() && answer.cluster_name == own.cluster_name;
+            if namesake
+                && let Err(replaced @ FormationError::Replaced { .. }) =
+                    check_membership(&own, &answer)
+            {
+                return Err(replaced.into());
+            }
+            continue;
+        }
+        if answer.asker_removed {
+            return Err(RemovedFromCluster::of(identity).into());
+        }
+        match check_membership(&own, &answer) {
+            // An added node stores the cluster's id before the log makes it a member, so the
+            // peer may not list it yet.
+            Err(FormationError::NotAMember { .. }) if was_added => {}
+            // A partition that the peer has quarantined may still need this node.
+            Err(FormationError::NotAMember { .. }) if own.partitions > 1 => {}
+            // This node is a founding member, so if the peer does not list it, it was removed.
+            // `asker_removed` can still be unset: a peer that has just started does not know
+            // yet that the removal is committed.
+            Err(FormationError::NotAMember { .. }) => {
+                return Err(RemovedFromCluster::of(identity).into());
+            }
+            checked => checked?,
+        }
+        for remembered in &answer.remembered {
+            check_remembered(storage, NodeId(answer.node_id), remembered)?;
+        }
+        answering.extend(members.get_key_value(&NodeId(answer.node_id)));
+    }
+
+    // Raft would append the entries of a forked leader to this node's log.
+    let logs = Vec::from_iter(
+        storage
+            .partitions()
+            .into_iter()
+            .map(|id| storage.partition(id)),
+    );
+    let comparisons = answering.into_iter().flat_map(|(id, node)| {
+        logs.iter()
+            .map(move |log| compare_log(peers, (*id, node), log, u64::MAX))
+    });
+    let forked = future::join_all(comparisons)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .next();
+    forked.map_or(Ok(()), |forked| Err(forked.into()))
+}
+
+fn check_remembered(
+    storage: &Storage,
+    peer: NodeId,
+    remembered: &peer::Remembered,
+) -> Result<(), StaleDirectory> {
+    let partition = PartitionId(remembered.partition);
+    if !storage.partitions().contains(&partition) {
+        // Nothing of the partition is stored here, so this node never acknowledged any of it.
+        // An emptied directory would already have failed the uuid check.
+        return Ok(());
+    }
+    let log = storage.partition(partition);
+    let term = remembered
+        .vote
+        .as_ref()
+        .and_then(|vote| vote.leader_id.as_ref())
+        .map_or(0, |leader| leader.term);
+    let voted = log.vote().map_or(0, |vote| vote.term);
+    if let Some(log_id) = &remembered.log_id {
+        let found = log.last().map_or(0, |id| id.index);
+        if found < log_id.index {
+            return Err(StaleDirectory::Log {
+                peer,
+                partition,
+                remembered: log_id.index,
+                found,
+            });
+        }
+    }
+    if voted < term {
+        return Err(StaleDirectory::Vote {
+            peer,
+            partition,
+            remembered: term,
+            found: voted,
+        });
+    }
+    Ok(())
+}

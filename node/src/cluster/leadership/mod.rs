@@ -1,0 +1,4 @@
+//! Moving leaders between nodes: on request, and to balance the load.
+
+pub(super) mod balance;
+pub(super) mod transfer;

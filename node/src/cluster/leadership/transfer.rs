@@ -1,0 +1,156 @@
+//! Transfer of leadership at an operator's request. The leader first asks the other voters
+//! whether they can lead. Without this check it could step down in favour of a node that is
+//! down, leaving the cluster without a leader until the next election.
+
+use std::collections::BTreeSet;
+
+use huntlog_proto::peer;
+use huntlog_raft::{NodeId, Peers};
+
+use crate::cluster::probe::{probe_member, runs_partition};
+use crate::limits;
+use crate::partition::{AdminError, Partition, Partitions};
+
+/// The other voters, grouped by their answers.
+#[derive(Debug, Default)]
+struct Others {
+    in_service: BTreeSet<NodeId>,
+    drained: BTreeSet<NodeId>,
+    silent: BTreeSet<NodeId>,
+}
+
+/// Sends a hello to the other voters of `partition`, and returns the answers that arrive.
+async fn ask_voters(partition: &Partition, peers: &Peers) -> Vec<peer::HelloResponse> {
+    let own = peers.identity();
+    let members = partition.raft().state().members();
+    let questions = members
+        .nodes
+        .iter()
+        .filter(|(id, _)| **id != own.node_id && members.voters.contains(id))
+        .map(|(id, node)| probe_member(&own, peers, *id, node));
+    futures::future::join_all(questions)
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+impl Others {
+    /// Groups the other voters by their `answers`, and records in `partition` which are drained.
+    fn group_voters(partition: &Partition, answers: &[peer::HelloResponse]) -> Self {
+        let mut others = Self {
+            silent: partition.raft().state().voters(),
+            ..Self::default()
+        };
+        others.silent.remove(&partition.raft().node_id());
+        for answer in answers {
+            let id = NodeId(answer.node_id);
+            if runs_partition(answer, partition.id()) && others.silent.remove(&id) {
+                partition.lead().note_drained(id, answer.draining);
+                match answer.draining {
+                    true => others.drained.insert(id),
+                    false => others.in_service.insert(id),
+                };
+            }
+        }
+        others
+    }
+
+    /// Checks that the answering voters, this node included, can elect a leader.
+    fn check_quorum(&self) -> Result<(), AdminError> {
+        let answering = 1 + self.in_service.len() + self.drained.len();
+        let voters = answering + self.silent.len();
+        match 2 * answering > voters {
+            true => Ok(()),
+            false => Err(AdminError::NoQuorum { answering, voters }),
+        }
+    }
+
+    /// Lists why none of the other voters can lead.
+    fn unfit(&self) -> Vec<String> {
+        let drained = self
+            .drained
+            .iter()
+            .map(|id| format!("node {id} is drained"));
+        let silent = self.silent.iter();
+        let silent = silent.map(|id| format!("node {id} does not answer"));
+        drained.chain(silent).collect()
+    }
+}
+
+/// Hands leadership to `to`, or to the most up-to-date voter in service. Only voters that have
+/// just answered are considered.
+///
+/// # Errors
+/// When this node does not lead, no suitable successor or no quorum answers, or the chosen
+/// successor does not take over.
+pub async fn transfer_leader(
+    partition: &Partition,
+    peers: &Peers,
+    to: Option<NodeId>,
+) -> Result<NodeId, AdminError> {
+    if !partition.raft().state().leads() {
+        return Err(AdminError::NotLeader(partition.id()));
+    }
+    if let Some(to) = to {
+        if to == peers.identity().node_id {
+            return Ok(to);
+        }
+        if !partition.raft().state().voters().contains(&to) {
+            return Err(AdminError::NoVoter(to));
+        }
+    }
+    let others = Others::group_voters(partition, &ask_voters(partition, peers).await);
+    let successors = match to {
+        Some(to) if others.drained.contains(&to) => return Err(AdminError::Drained(to)),
+        Some(to) if others.in_service.contains(&to) => BTreeSet::from([to]),
+        Some(to) => return Err(AdminError::Silent(to)),
+        None => others.in_service.clone(),
+    };
+    if successors.is_empty() {
+        return Err(match others.unfit() {
+            unfit if unfit.is_empty() => AdminError::NoOtherVoter,
+            unfit => AdminError::NoSuccessor(unfit),
+        });
+    }
+    others.check_quorum()?;
+    partition.lead().transfer(&successors).await
+}
+
+/// Drains this node in all its partitions, see [`crate::partition::LeaderState::drain`].
+///
+/// # Errors
+/// When this node is a voter and no other voter is in service, or when no node takes over one of
+/// its leaderships. The node then stays in service in all partitions.
+pub async fn drain_partitions(partitions: &Partitions, peers: &Peers) -> Result<(), AdminError> {
+    let all: Vec<_> = partitions.all().values().cloned().collect();
+    let Some(first) = all.iter().find(|partition| !partition.lead().is_drained()) else {
+        return Ok(());
+    };
+    let answers = ask_voters(first, peers).await;
+    let mut successors = Vec::new();
+    for partition in &all {
+        let others = Others::group_voters(partition, &answers);
+        let votes = partition
+            .raft()
+            .state()
+            .voters()
+            .contains(&peers.identity().node_id);
+        if votes && others.in_service.is_empty() {
+            return Err(AdminError::LastInService(others.unfit()));
+        }
+        successors.push((partition.lead(), others.in_service));
+    }
+    for some in successors.chunks(limits::TRANSFERS_MAX) {
+        let drained = some.iter().map(|(lead, others)| lead.drain(others));
+        if let Some(error) = futures::future::join_all(drained)
+            .await
+            .into_iter()
+            .find_map(Result::err)
+        {
+            all.iter().for_each(|partition| partition.lead().undrain());
+            return Err(error);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! The periodic hellos to all members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::{FutureExt as _, future};
+use huntlog_raft::{NodeId, PartitionId, RaftStatus};
+
+use crate::cluster::identity::RemovedFromCluster;
+use crate::cluster::probe::{probe_member, runs_partition};
+use crate::cluster::state::ClusterState;
+use crate::limits;
+use crate::partition::LogClock;
+use crate::telemetry::Metrics;
+
+/// Asks the members periodically for their clocks, the history they keep, and whether they
+/// are drained.
+///
+/// # Errors
+/// Once a member says that this node was removed.
+pub async fn probe_members(
+    cluster: Arc<ClusterState>,
+    clock: Arc<LogClock>,
+    metrics: Arc<Metrics>,
+) -> Result<Infallible, RemovedFromCluster> {
+    let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
+    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (identity, peers, partitions) = (cluster.identity(), cluster.peers(), cluster.partitions());
+    let mut contacts = BTreeMap::new();
+    loop {
+        rounds.tick().await;
+        let own = identity.local();
+        let all = partitions.all();
+        // A new cluster needs readings of the other nodes' clocks to time-stamp its first
+        // entries, so start the first round as soon as there are members.
+        let joined = |state: &RaftStatus| (!state.members().nodes.is_empty()).then_some(());
+        let joined = all.values().map(|partition| {
+            let mut group = partition.raft().watch();
+            async move { group.wait_for(joined).await }.boxed()
+        });
+        let _ = future::select_all(joined).await;
+        let members = partitions.members();
+        let questions =
+            members
+                .iter()
+                .filter(|(id, _)| **id != own.node_id)
+                .map(async |(id, node)| {
+                    let asked = Instant::now();
+                    let answer = probe_member(&own, peers, *id, node).await.ok()?;
+                    cluster.liveness().note_hello(&answer);
+                    clock.observe(*id, answer.clock_unix_ms, asked.elapsed());
+                    metrics
+                        .peer(*id)
+                        .round_trip_seconds
+                        .observe(asked.elapsed());
+                    for partition in all.values() {
+                        partition.lead().note_drained(*id, answer.draining);
+                    }
+                    for history in &answer.histories {
+                        if let Some(partition) = all.get(&PartitionId(history.partition)) {
+                            partition.note_history(*id, history.earliest_offset);
+                        }
+                    }
+                    Some(answer)
+                });
+        let answers = future::join_all(questions).await;
+        if answers.iter().flatten().any(|answer| answer.asker_removed) {
+            return Err(RemovedFromCluster::of(identity));
+        }
+        let answered = answers
+            .iter()
+            .flatten()
+            .map(|answer| NodeId(answer.node_id));
+        let reached: BTreeSet<NodeId> = answered.chain([own.node_id]).collect();
+        cluster.liveness().keep_only(&reached);
+        for partition in all.values() {
+            let voters = partition.raft().state().voters();
+            let running = answers
+                .iter()
+                .flatten()
+                .filter(|answer| runs_partition(answer, partition.id()));
+            let up = 1 + running
+                .filter(|answer| voters.contains(&NodeId(answer.node_id)))
+                .count();
+            // Only voters report this metric. A learner's count could mislead, since it may
+            // reach voters that cannot reach each other.
+            if voters.contains(&own.node_id) {
+                partition.metrics().set_voters_reached(up, voters.len());
+            }
+        }
+        let others = members.into_keys().filter(|id| *id != own.node_id);
+        record_contacts(&mut contacts, &others.collect(), &reached, &metrics);
+        #[expect(
+            clippy::cast_precision_loss,
+            reason = "a skew of 2^53 ms is not told finer"
+        )]
+        let ahead_seconds = clock.skew().ahead_ms as f64 / 1_000.0;
+        metrics.node.clock_skew_seconds.set(ahead_seconds);
+    }
+}
+
+/// Updates the time of the last contact with each of the `others`, and each peer's
+/// `last_contact_seconds` gauge.
+fn record_contacts(
+    contacts: &mut BTreeMap<NodeId, Instant>,
+    others: &BTreeSet<NodeId>,
+    reached: &BTreeSet<NodeId>,
+    metrics: &Metrics,
+) {
+    for (removed, _) in contacts.extract_if(.., |id, _| !others.contains(id)) {
+        metrics.forget_peer(removed);
+    }
+    let now = Instant::now();
+    for id in others {
+        let last = contacts.entry(*id).or_insert(now);
+        if reached.contains(id) {
+            *last = now;
+        }
+        let silence = (now - *last).as_secs_f64();
+        metrics.peer(*id).last_contact_seconds.set(silence);
+    }
+}

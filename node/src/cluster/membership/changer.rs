@@ -1,0 +1,471 @@
+//! Adding, promoting and removing members.
+//!
+//! The leader makes one change at a time. A change fails if the membership is no longer the
+//! one that it was checked against. Every operation is idempotent: a repeated request
+//! reports that the change was already made.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use huntlog_machine::FIRST_LEVEL;
+use huntlog_proto::peer;
+use huntlog_raft::{
+    LocalIdentity, MemberNode, Members, MembersChange, NodeId, PROTOCOL_VERSION, PartitionId,
+    ProposeError, RaftStatus, Stopped, member_to_proto,
+};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use super::checks::{
+    active_level, check_caught_up, check_new, check_newcomer, check_quorum, lags_little,
+};
+use super::committed::{Stage, removal};
+use super::error::MemberError;
+use crate::cluster::bootstrap::adoption::give_cluster;
+use crate::cluster::client_port::{ClientPort, ask_client_port, nobody_at};
+use crate::cluster::probe::{Recipient, probe_member, probe_peer, reported_levels, runs_partition};
+use crate::cluster::state::ClusterState;
+use crate::limits;
+use crate::partition::{AdminError, Partition};
+
+/// Outcome of a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// The change is committed.
+    Made,
+    /// The change had been made before.
+    AlreadyMade,
+}
+
+/// Outcome of adding a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Added {
+    /// Whether the member is new.
+    pub change: Change,
+    /// Warnings for the operator.
+    pub warnings: Vec<String>,
+}
+
+/// The executor of membership changes while this node leads partition 0, whose members are the
+/// cluster's.
+pub struct MemberChanger {
+    state: Arc<ClusterState>,
+    /// The permit to change members, held while a change is under way.
+    one: Arc<Mutex<()>>,
+}
+
+impl MemberChanger {
+    /// Creates the changer for the node of `state`.
+    pub fn new(state: Arc<ClusterState>) -> Self {
+        Self {
+            state,
+            one: Arc::default(),
+        }
+    }
+
+    /// Returns this node's cluster state.
+    pub fn state(&self) -> &Arc<ClusterState> {
+        &self.state
+    }
+
+    /// Adds node `id` as a learner. The node must be waiting to join, at the addresses in
+    /// `node`. With `force`, it is added even if nothing answers at its client address.
+    ///
+    /// # Errors
+    /// When the node is refused, or the change is not finished within
+    /// [`limits::MEMBER_CHANGE_TIMEOUT`].
+    pub async fn add(
+        &self,
+        partition: &Arc<Partition>,
+        id: NodeId,
+        node: MemberNode,
+        force: bool,
+    ) -> Result<Added, MemberError> {
+        let (permit, members) = self.begin(partition).await?;
+        let own = self.state.identity().local();
+        if let Some(known) = members.nodes.get(&id) {
+            let change = self.added_before(&own, id, known, &node).await?;
+            drop(permit);
+            self.state.wait_for_stage(id, Stage::Learner).await?;
+            let warnings = Vec::new();
+            return Ok(Added { change, warnings });
+        }
+        check_new(&members, id, &node)?;
+        // Ask the node itself whether it can join.
+        let answer = probe_peer(
+            &own,
+            self.state.peers(),
+            &node.peer_address,
+            Recipient::Node(id),
+        )
+        .await
+        .map_err(|status| MemberError::Unreachable {
+            address: node.peer_address.clone(),
+            cause: status.message().to_owned(),
+        })?;
+        check_newcomer(&own, &members, id, &node.peer_address, &answer)?;
+        self.check_newcomer_level(partition, &node.peer_address, &answer)
+            .await?;
+        // Check that clients reach the same node.
+        let address = &node.client_address;
+        let port = ask_client_port(self.state.peers(), address, &answer.node_uuid);
+        let warnings = match port.await {
+            ClientPort::Itself => Vec::new(),
+            ClientPort::Another(who) => {
+                return Err(MemberError::WrongNode {
+                    address: address.clone(),
+                    what: format!("serves clients as another node, {who}"),
+                });
+            }
+            ClientPort::Silent(why) if force => vec![nobody_at(id, address, &why)],
+            ClientPort::Silent(cause) => {
+                return Err(MemberError::ClientsFindNobody {
+                    id,
+                    address: address.clone(),
+                    cause,
+                });
+            }
+        };
+        let node = MemberNode {
+            uuid: answer.node_uuid,
+            ..node
+        };
+        // Make the node write the cluster's id to its disk before it becomes a member.
+        let everyone = members
+            .nodes
+            .iter()
+            .chain([(&id, &node)])
+            .map(|(id, node)| member_to_proto(*id, node))
+            .collect();
+        let adoption = peer::AdoptRequest {
+            protocol_version: PROTOCOL_VERSION,
+            cluster_name: own.cluster_name,
+            cluster_id: own.cluster_id,
+            members: everyone,
+            exists: true,
+            partition_count: own.partitions,
+            ..peer::AdoptRequest::default()
+        };
+        give_cluster(self.state.peers(), id, &node, &adoption)
+            .await
+            .map_err(|status| match status.code() {
+                tonic::Code::FailedPrecondition => MemberError::WrongNode {
+                    address: node.peer_address.clone(),
+                    what: format!("does not take this cluster: {}", status.message()),
+                },
+                _ => MemberError::Unreachable {
+                    address: node.peer_address.clone(),
+                    cause: status.message().to_owned(),
+                },
+            })?;
+        // Replicate the change.
+        let change = MembersChange::Add(id, node);
+        self.propose(permit, partition, change, &members).await?;
+        tracing::info!(node = id.0, ?warnings, "a learner was added");
+        self.state.wait_for_stage(id, Stage::Learner).await?;
+        let change = Change::Made;
+        Ok(Added { change, warnings })
+    }
+
+    /// Checks that the answering node reads the feature level in force. In a new cluster
+    /// whose founding level is not in force yet, the node must read the founding level.
+    async fn check_newcomer_level(
+        &self,
+        partition: &Partition,
+        address: &str,
+        answer: &peer::HelloResponse,
+    ) -> Result<(), MemberError> {
+        let founding = self.state.identity().founding_level();
+        let levels = reported_levels(answer);
+        let in_force = active_level(partition, levels.max).await?;
+        let level = founding.unwrap_or(FIRST_LEVEL).max(in_force);
+        match levels.contains(level) {
+            true => Ok(()),
+            false => Err(MemberError::NewcomerLevel {
+                address: address.to_owned(),
+                levels,
+                level,
+            }),
+        }
+    }
+
+    /// Handles a request to add an id that is already a member. The request counts as a repeat
+    /// unless the addresses or the data directory differ from those of `known`.
+    async fn added_before(
+        &self,
+        own: &LocalIdentity,
+        id: NodeId,
+        known: &MemberNode,
+        wanted: &MemberNode,
+    ) -> Result<Change, MemberError> {
+        let at = |node: &MemberNode| (node.peer_address.clone(), node.client_address.clone());
+        if at(known) != at(wanted) {
+            return Err(MemberError::IdTaken {
+                id,
+                known: at(known),
+                wanted: at(wanted),
+            });
+        }
+        let recipient = Recipient::member(id, known);
+        match probe_peer(own, self.state.peers(), &known.peer_address, recipient).await {
+            Ok(answer) if answer.node_uuid != known.uuid => Err(MemberError::Emptied {
+                id,
+                address: known.peer_address.clone(),
+                known: known.uuid.clone(),
+                found: answer.node_uuid,
+            }),
+            _ => Ok(Change::AlreadyMade),
+        }
+    }
+
+    /// Makes the learner `id` a voter. Unless `force` is set, the learner must answer and
+    /// have caught up, and the cluster must keep its quorum.
+    ///
+    /// # Errors
+    /// As [`Self::add`]. After [`MemberError::CatchingUp`], try again.
+    pub async fn promote(
+        &self,
+        partition: &Arc<Partition>,
+        id: NodeId,
+        force: bool,
+    ) -> Result<Change, MemberError> {
+        let (permit, members) = self.begin(partition).await?;
+        if !members.nodes.contains_key(&id) {
+            return Err(match members.has_removed(id) {
+                true => MemberError::IdRetired(id),
+                false => MemberError::NotAMember(id),
+            });
+        }
+        if members.voters.contains(&id) {
+            drop(permit);
+            self.state.wait_for_stage(id, Stage::Voter).await?;
+            return Ok(Change::AlreadyMade);
+        }
+        if members.voters.len() >= limits::VOTERS_MAX {
+            return Err(MemberError::TooMany {
+                what: "voters",
+                limit: limits::VOTERS_MAX,
+            });
+        }
+        let mut voters = members.voters.clone();
+        voters.insert(id);
+        if !force {
+            let answering = self.answering(&members).await;
+            if !answering.contains(&id) {
+                return Err(MemberError::Silent(id));
+            }
+            check_caught_up(partition, id)?;
+            self.check_replicas(id, &members.nodes[&id]).await?;
+            check_quorum(&members, &voters, &answering, || {
+                format!("promoting node {id}")
+            })?;
+        }
+        let change = MembersChange::Promote(id);
+        self.propose(permit, partition, change, &members).await?;
+        tracing::info!(node = id.0, "a learner was made a voter");
+        self.state.wait_for_stage(id, Stage::Voter).await?;
+        Ok(Change::Made)
+    }
+
+    /// Checks that the learner has nearly caught up in each of several partitions. Other nodes
+    /// lead most of them, so the learner itself is asked.
+    async fn check_replicas(&self, id: NodeId, node: &MemberNode) -> Result<(), MemberError> {
+        let own = self.state.identity().local();
+        if own.partitions == 1 {
+            return Ok(());
+        }
+        let answer = probe_member(&own, self.state.peers(), id, node).await;
+        let replicas = answer.map_err(|_| MemberError::Silent(id))?.replicas;
+        for partition in self.state.partitions().all().values() {
+            let replica = replicas.iter().find(|it| it.partition == partition.id().0);
+            let matched = replica.map_or(0, |replica| replica.applied_log_index);
+            let last = partition
+                .replica()
+                .tail()
+                .mark()
+                .next_index
+                .saturating_sub(1);
+            if replica.is_none() || !lags_little(matched, last) {
+                return Err(MemberError::CatchingUp { id, matched, last });
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the member `id` for ever. With `force`, it is removed even if the cluster loses
+    /// its quorum.
+    ///
+    /// # Errors
+    /// As [`Self::add`]. [`MemberError::HandedOver`] when `id` is this node: the new leader
+    /// must then carry out the removal.
+    pub async fn remove(
+        &self,
+        partition: &Arc<Partition>,
+        id: NodeId,
+        force: bool,
+    ) -> Result<Change, MemberError> {
+        let (permit, members) = self.begin(partition).await?;
+        if members.has_removed(id) {
+            drop(permit);
+            self.state.wait_for_stage(id, Stage::Removed).await?;
+            return Ok(Change::AlreadyMade);
+        }
+        if !members.nodes.contains_key(&id) {
+            return Err(MemberError::NotAMember(id));
+        }
+        if members.voters.contains(&id) {
+            let mut voters = members.voters.clone();
+            voters.remove(&id);
+            if voters.is_empty() {
+                return Err(MemberError::LastVoter(id));
+            }
+            if !force {
+                let answering = self.answering(&members).await;
+                check_quorum(&members, &voters, &answering, || {
+                    format!("removing node {id}")
+                })?;
+            }
+        }
+        if id == self.state.identity().local().node_id {
+            return Err(hand_over(partition).await);
+        }
+        let change = removal(&members, id);
+        self.propose(permit, partition, change, &members).await?;
+        tracing::info!(node = id.0, "a member was removed");
+        self.state.wait_for_stage(id, Stage::Removed).await?;
+        Ok(Change::Made)
+    }
+
+    /// Acquires the permit to change members, and returns the members. Waits briefly for the
+    /// previous change to be committed, because a new leader does not know at once what is
+    /// committed.
+    pub(in crate::cluster) async fn begin(
+        &self,
+        partition: &Arc<Partition>,
+    ) -> Result<(OwnedMutexGuard<()>, Members), MemberError> {
+        if !partition.raft().state().leads() {
+            return Err(MemberError::NotLeader(partition.id()));
+        }
+        let settled = |state: &RaftStatus| {
+            let [newest, committed] = state.membership_log_ids();
+            let members = state.members();
+            (newest == committed && !members.joint).then_some(members)
+        };
+        let mut group = partition.raft().watch();
+        let begun = async {
+            loop {
+                // Wait without the permit: `finish_changes` needs it to leave joint consensus.
+                group.wait_for(settled).await?;
+                let permit = self.one.clone().lock_owned().await;
+                if let Some(members) = settled(&group.state()) {
+                    return Ok((permit, members));
+                }
+            }
+        };
+        match tokio::time::timeout(limits::HELLO_TIMEOUT, begun).await {
+            Ok(begun) => begun.map_err(|_: Stopped| MemberError::NotLeader(partition.id())),
+            Err(_) => Err(MemberError::InProgress),
+        }
+    }
+
+    /// Returns the members that answer now with the expected identity, this node included.
+    async fn answering(&self, members: &Members) -> BTreeSet<NodeId> {
+        let own = self.state.identity().local();
+        let questions = members
+            .nodes
+            .iter()
+            .filter(|(id, _)| **id != own.node_id)
+            .map(async |(id, node)| {
+                let silent = match probe_member(&own, self.state.peers(), *id, node).await {
+                    // A node that has just been added is still starting its partitions.
+                    Ok(answer) if answer.levels.is_empty() => return Some(*id),
+                    Ok(answer) if runs_partition(&answer, PartitionId(0)) => return Some(*id),
+                    Ok(_) => "it does not run partition 0".to_owned(),
+                    Err(silent) => silent,
+                };
+                let address = &node.peer_address;
+                tracing::warn!(node = id.0, address, silent, "a member counts as silent");
+                None
+            });
+        let answers = futures::future::join_all(questions).await;
+        answers.into_iter().flatten().chain([own.node_id]).collect()
+    }
+
+    /// Proposes `change` on a task of its own, which finishes it even if the caller goes
+    /// away. Other changes wait until it is finished.
+    async fn propose(
+        &self,
+        permit: OwnedMutexGuard<()>,
+        partition: &Arc<Partition>,
+        change: MembersChange,
+        members: &Members,
+    ) -> Result<(), MemberError> {
+        let started = Instant::now();
+        let based_on = members.log_id;
+        let proposing = tokio::spawn({
+            let partition = partition.clone();
+            async move {
+                let proposed = partition.raft().change_members(change, based_on).await;
+                drop(permit);
+                proposed
+            }
+        });
+        let unfinished = |cause: String| MemberError::Unfinished {
+            after: started.elapsed(),
+            cause,
+        };
+        match tokio::time::timeout(limits::MEMBER_CHANGE_TIMEOUT, proposing).await {
+            Ok(Ok(Ok(()))) => Ok(()),
+            Ok(Ok(Err(ProposeError::NotLeader))) => Err(MemberError::NotLeader(partition.id())),
+            Ok(Ok(Err(ProposeError::Superseded))) => Err(MemberError::InProgress),
+            Ok(Ok(Err(ProposeError::Unfinished(cause)))) => Err(unfinished(cause)),
+            Ok(Err(panic)) => Err(unfinished(panic.to_string())),
+            Err(_) => Err(unfinished("too few voters have acknowledged it".to_owned())),
+        }
+    }
+
+    /// Finishes changes that an earlier leader left half done, while this node leads. A
+    /// change has two steps, and its leader can die between them. Returns when Raft stops.
+    pub async fn finish_changes(self: Arc<Self>, partition: Arc<Partition>) {
+        while half_changed(&partition).await.is_ok() {
+            // If this node began the change itself, wait: its own task finishes the change.
+            let _permit = self.one.lock().await;
+            if !partition.raft().state().members().joint {
+                continue;
+            }
+            tracing::warn!("a membership change was left half done, and is finished now");
+            if let Err(error) = partition.lead().finish_members_change().await {
+                tracing::warn!(%error, "the membership change is not finished yet");
+                tokio::time::sleep(limits::RETRY_DELAY_UNAVAILABLE).await;
+            }
+        }
+    }
+}
+
+/// Waits until this node leads and a joint membership is committed, so that the change's second
+/// step is due.
+async fn half_changed(partition: &Partition) -> Result<(), Stopped> {
+    let half_changed = |state: &RaftStatus| {
+        let [newest, committed] = state.membership_log_ids();
+        let joint = || state.members().joint;
+        (state.leads() && newest == committed && joint()).then_some(())
+    };
+    partition.raft().watch().wait_for(half_changed).await
+}
+
+/// Hands leadership to another voter, so that the new leader can remove this node.
+///
+/// Raft lets a leader commit its own removal, but then there is no leader until an
+/// election. Handing over first takes some milliseconds instead.
+async fn hand_over(partition: &Partition) -> MemberError {
+    match partition.lead().give_up().await {
+        Ok(leader) | Err(AdminError::OtherLeads { leader, .. }) => {
+            match partition.raft().state().members().nodes.remove(&leader) {
+                Some(node) => MemberError::HandedOver { leader, node },
+                None => MemberError::NotLeader(partition.id()),
+            }
+        }
+        Err(AdminError::NotLeader(id)) => MemberError::NotLeader(id),
+        Err(error) => MemberError::NotHandedOver(error.to_string()),
+    }
+}

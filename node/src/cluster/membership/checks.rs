@@ -1,0 +1,155 @@
+//! The checks that a change of members has to pass.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use huntlog_proto::peer;
+use huntlog_raft::{LocalIdentity, MemberNode, Members, NodeId, PROTOCOL_VERSION};
+
+use super::committed::is_retired;
+use super::error::MemberError;
+use super::quorum::keeps_quorum;
+use crate::limits;
+use crate::partition::Partition;
+
+pub(in crate::cluster) fn check_new(
+    members: &Members,
+    id: NodeId,
+    node: &MemberNode,
+) -> Result<(), MemberError> {
+    if is_retired(members, id) {
+        return Err(MemberError::IdRetired(id));
+    }
+    let wanted = [&node.peer_address, &node.client_address];
+    for (by, member) in &members.nodes {
+        for address in wanted {
+            if [&member.peer_address, &member.client_address].contains(&address) {
+                return Err(MemberError::AddressTaken {
+                    address: address.clone(),
+                    by: *by,
+                });
+            }
+        }
+    }
+    if members.nodes.len() >= limits::MEMBERS_MAX {
+        return Err(MemberError::TooMany {
+            what: "members",
+            limit: limits::MEMBERS_MAX,
+        });
+    }
+    Ok(())
+}
+
+/// Checks that the answering node can be added as `id`.
+pub(in crate::cluster) fn check_newcomer(
+    own: &LocalIdentity,
+    members: &Members,
+    id: NodeId,
+    address: &str,
+    answer: &peer::HelloResponse,
+) -> Result<(), MemberError> {
+    let wrong = |what: String| {
+        Err(MemberError::WrongNode {
+            address: address.to_owned(),
+            what,
+        })
+    };
+    if answer.protocol_version != PROTOCOL_VERSION {
+        return wrong(format!(
+            "speaks peer protocol {}, this cluster speaks {PROTOCOL_VERSION}",
+            answer.protocol_version
+        ));
+    }
+    if answer.cluster_name != own.cluster_name {
+        return wrong(format!(
+            "is configured for cluster `{}`, this one is `{}`",
+            answer.cluster_name, own.cluster_name
+        ));
+    }
+    if answer.partition_count.max(1) != own.partitions {
+        return wrong(format!(
+            "has cluster.partitions = {}, this cluster has {}",
+            answer.partition_count.max(1),
+            own.partitions
+        ));
+    }
+    if answer.node_id != id.0 {
+        return wrong(format!("is node {}, not node {id}", answer.node_id));
+    }
+    if !answer.cluster_id.is_empty() && answer.cluster_id != own.cluster_id {
+        return wrong(format!(
+            "belongs to cluster {} already, this one is {}",
+            answer.cluster_id, own.cluster_id
+        ));
+    }
+    let same = |(_, node): &(&NodeId, &MemberNode)| node.uuid == answer.node_uuid;
+    if let Some((by, _)) = members.nodes.iter().find(same) {
+        return Err(MemberError::DirectoryTaken {
+            address: address.to_owned(),
+            by: *by,
+        });
+    }
+    Ok(())
+}
+
+/// Checks that the learner has nearly caught up, so that it will not delay commits once it is a
+/// voter.
+pub(in crate::cluster) fn check_caught_up(
+    partition: &Partition,
+    id: NodeId,
+) -> Result<(), MemberError> {
+    let progress = partition.raft().progress();
+    let members = progress.members;
+    let members = members.ok_or(MemberError::NotLeader(partition.id()))?;
+    let matched = members.get(&id).and_then(|member| member.matched);
+    let matched = matched.map(|id| id.index);
+    let last = progress.last_log_index.unwrap_or(0);
+    // A learner with no entries never counts as caught up, however short the log: replication
+    // to it may not work at all.
+    if matched.is_some_and(|matched| lags_little(matched, last)) {
+        return Ok(());
+    }
+    let matched = matched.unwrap_or(0);
+    Err(MemberError::CatchingUp { id, matched, last })
+}
+
+pub(in crate::cluster) fn lags_little(matched: u64, last: u64) -> bool {
+    last.saturating_sub(matched) <= limits::PROMOTE_LAG_ENTRIES_MAX
+}
+
+pub(in crate::cluster) fn check_quorum(
+    members: &Members,
+    after: &BTreeSet<NodeId>,
+    answering: &BTreeSet<NodeId>,
+    change: impl FnOnce() -> String,
+) -> Result<(), MemberError> {
+    keeps_quorum(&members.voters, after, answering).map_err(|loss| MemberError::QuorumLoss {
+        change: change(),
+        loss,
+    })
+}
+
+/// Returns the feature level in force. First waits until this node has applied everything
+/// that earlier leaders committed, which can include a higher level. `need` is only
+/// reported in the error.
+///
+/// # Errors
+/// [`MemberError::LevelUnconfirmed`], when no quorum confirms that this node leads.
+/// [`MemberError::NotLeader`], when another node leads by now.
+pub(in crate::cluster) async fn active_level(
+    partition: &Partition,
+    need: u32,
+) -> Result<u32, MemberError> {
+    let deadline = Instant::now() + limits::HELLO_TIMEOUT;
+    let confirmed = partition.linearizable(deadline).await;
+    let have = partition.level();
+    match confirmed {
+        Ok(_) => Ok(have),
+        Err(_) if !partition.raft().state().leads() => Err(MemberError::NotLeader(partition.id())),
+        Err(cause) => Err(MemberError::LevelUnconfirmed { have, need, cause }),
+    }
+}
+
+#[cfg(test)]
+#[path = "checks_tests.rs"]
+mod tests;

@@ -1,0 +1,219 @@
+//! Errors of changes to the members or the feature level.
+
+use std::time::Duration;
+
+use huntlog_machine::LevelRange;
+use huntlog_raft::{MemberNode, NodeId, PartitionId};
+
+use super::quorum::QuorumLoss;
+use crate::partition::ReadIndexError;
+
+/// Error of a change to the members or the feature level. Nothing was changed, unless the
+/// variant says otherwise.
+#[derive(Debug, thiserror::Error)]
+pub enum MemberError {
+    /// This node is not the leader.
+    #[error("this node does not lead partition {0}")]
+    NotLeader(PartitionId),
+    /// The member to remove was the leader, so it has handed leadership over. The new leader
+    /// must carry out the removal.
+    #[error("node {leader} leads now")]
+    HandedOver {
+        /// The new leader.
+        leader: NodeId,
+        /// The new leader's addresses.
+        node: MemberNode,
+    },
+    /// The member to remove is the leader, and it could not hand leadership over.
+    #[error("leadership was not handed over before the removal: {0}")]
+    NotHandedOver(String),
+    /// Another change is under way.
+    #[error("another membership change is under way")]
+    InProgress,
+    /// The id belongs to a member.
+    #[error(
+        "node {id} is a member already, at {} for nodes and {} for clients, and was to be added at {} and {}",
+        known.0, known.1, wanted.0, wanted.1
+    )]
+    IdTaken {
+        /// The id.
+        id: NodeId,
+        /// The member's addresses, for nodes and for clients.
+        known: (String, String),
+        /// The addresses asked for.
+        wanted: (String, String),
+    },
+    /// The id belonged to a removed member.
+    #[error("node id {0} was a removed member's")]
+    IdRetired(NodeId),
+    /// The address belongs to a member.
+    #[error("{address} is the address of node {by}")]
+    AddressTaken {
+        /// The address asked for.
+        address: String,
+        /// The member with this address.
+        by: NodeId,
+    },
+    /// The new node's data directory is a copy of a member's directory.
+    #[error("the node at {address} has the data directory of node {by}, copied")]
+    DirectoryTaken {
+        /// The address of the node with the copy.
+        address: String,
+        /// The member whose directory was copied.
+        by: NodeId,
+    },
+    /// The member's data directory is not the one that the cluster knows.
+    #[error(
+        "node {id} is known with data directory {known}, the one at {address} has {found}: it was emptied or replaced"
+    )]
+    Emptied {
+        /// The member.
+        id: NodeId,
+        /// The member's address.
+        address: String,
+        /// The uuid the cluster knows.
+        known: String,
+        /// The uuid found at the address.
+        found: String,
+    },
+    /// The cluster has no such member.
+    #[error("node {0} is no member")]
+    NotAMember(NodeId),
+    /// The last voter cannot be removed.
+    #[error("node {0} is the only voter")]
+    LastVoter(NodeId),
+    /// The limit of voters or members is reached.
+    #[error("the cluster has {limit} {what}, its limit")]
+    TooMany {
+        /// Voters or members.
+        what: &'static str,
+        /// The limit.
+        limit: usize,
+    },
+    /// The node to be added does not answer.
+    #[error("no node answers at {address}: {cause}")]
+    Unreachable {
+        /// The address that was tried.
+        address: String,
+        /// The cause.
+        cause: String,
+    },
+    /// No node answers at the client address of the node to be added.
+    #[error("no node answers at {address}, where clients are to reach node {id}: {cause}")]
+    ClientsFindNobody {
+        /// The node to be added.
+        id: NodeId,
+        /// The address that was tried.
+        address: String,
+        /// The cause.
+        cause: String,
+    },
+    /// The node that answers is not the one expected.
+    #[error("the node at {address} {what}")]
+    WrongNode {
+        /// The address that was tried.
+        address: String,
+        /// The difference, in words.
+        what: String,
+    },
+    /// The member does not answer.
+    #[error("node {0} does not answer")]
+    Silent(NodeId),
+    /// The node to be added does not support the feature level in force.
+    #[error(
+        "the node at {address} reads feature level {levels}, and level {level} is in force in this cluster"
+    )]
+    NewcomerLevel {
+        /// The node's address.
+        address: String,
+        /// The levels that the node reads.
+        levels: LevelRange,
+        /// The level that is in force, or is about to be put in force.
+        level: u32,
+    },
+    /// The feature level cannot be raised, because a member does not support the new level.
+    #[error(
+        "feature level {need} cannot be put in force in place of {have}: {}",
+        in_words(unable)
+    )]
+    LevelsDiffer {
+        /// The level in force.
+        have: u32,
+        /// The level to be put in force.
+        need: u32,
+        /// The members that do not support `need`: id, release, supported levels.
+        unable: Vec<(NodeId, String, LevelRange)>,
+    },
+    /// The feature level cannot be raised while a membership change or another level change is
+    /// in progress.
+    #[error(
+        "feature level {need} cannot be put in force in place of {have} while another change of the members or of the level is under way"
+    )]
+    LevelInProgress {
+        /// The level in force, as far as this node knows.
+        have: u32,
+        /// The level to be put in force.
+        need: u32,
+    },
+    /// The level in force is unknown: an earlier leader may have raised it.
+    #[error(
+        "this node has applied feature level {have}, and whether level {need} is in force is not known: {cause}"
+    )]
+    LevelUnconfirmed {
+        /// The level in force, as far as this node knows.
+        have: u32,
+        /// The level in question.
+        need: u32,
+        /// The cause.
+        cause: ReadIndexError,
+    },
+    /// The feature level cannot be raised, because a member does not answer.
+    #[error(
+        "feature level {need} cannot be put in force in place of {have} while members do not answer: {}",
+        silent.iter().map(|(id, why)| format!("node {id}, {why}")).collect::<Vec<_>>().join("; ")
+    )]
+    LevelSilent {
+        /// The level in force.
+        have: u32,
+        /// The level to be put in force.
+        need: u32,
+        /// The silent members, with the causes.
+        silent: Vec<(NodeId, String)>,
+    },
+    /// The learner lags too far behind to become a voter.
+    #[error("node {id} has the log up to {matched} of {last}")]
+    CatchingUp {
+        /// The learner.
+        id: NodeId,
+        /// The last log index it is known to have; 0 for none.
+        matched: u64,
+        /// The leader's last index.
+        last: u64,
+    },
+    /// The change would lose the quorum.
+    #[error("{change} would leave too few who answer: {loss}")]
+    QuorumLoss {
+        /// The change, in words.
+        change: String,
+        /// The quorum that would be lost.
+        loss: QuorumLoss,
+    },
+    /// The change is in the log, and not known to be committed.
+    #[error("the change was not finished within {} ms{}", .after.as_millis(), if .cause.is_empty() { String::new() } else { format!(": {cause}") })]
+    Unfinished {
+        /// The time waited.
+        after: Duration,
+        /// The cause, as far as it is known.
+        cause: String,
+    },
+}
+
+fn in_words(unable: &[(NodeId, String, LevelRange)]) -> String {
+    let words = unable
+        .iter()
+        .map(|(id, release, levels)| match release.as_str() {
+            "" => format!("node {id} reads level {levels}"),
+            release => format!("node {id}, of release {release}, reads level {levels}"),
+        });
+    words.collect::<Vec<_>>().join("; ")
+}

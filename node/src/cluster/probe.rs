@@ -1,0 +1,103 @@
+//! Hellos: requests outside Raft by which nodes exchange their identities, their clocks, and
+//! what they remember of each other's progress.
+
+use huntlog_machine::{FIRST_LEVEL, LevelRange};
+use huntlog_proto::peer;
+use huntlog_raft::{
+    LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, PartitionId, Peers, Purpose,
+};
+
+use crate::limits;
+
+/// The intended recipient of a hello. If a hello names the recipient's id but a different uuid,
+/// the recipient learns that its data directory was emptied or replaced.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Recipient<'a> {
+    /// A node whose uuid is not known yet.
+    Node(NodeId),
+    /// A member, by id and uuid.
+    Member(NodeId, &'a str),
+}
+
+impl<'a> Recipient<'a> {
+    /// Addresses the hello to the member `id`.
+    pub(super) fn member(id: NodeId, node: &'a MemberNode) -> Self {
+        Self::Member(id, &node.uuid)
+    }
+}
+
+/// Asks the node at `address` for its identity.
+///
+/// # Errors
+/// When the node does not answer in time.
+pub(super) async fn probe_peer(
+    own: &LocalIdentity,
+    peers: &Peers,
+    address: &str,
+    recipient: Recipient<'_>,
+) -> Result<peer::HelloResponse, tonic::Status> {
+    let (Recipient::Node(id) | Recipient::Member(id, _)) = recipient;
+    let mut client = peers
+        .client(id, address, Purpose::Control)
+        .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
+    let (to_node_id, to_node_uuid) = match recipient {
+        Recipient::Node(_) => (0, ""),
+        Recipient::Member(id, uuid) => (id.0, uuid),
+    };
+    let request = peer::HelloRequest {
+        to_node_id,
+        to_node_uuid: to_node_uuid.to_owned(),
+        protocol_version: PROTOCOL_VERSION,
+        cluster_name: own.cluster_name.clone(),
+        cluster_id: own.cluster_id.clone(),
+        node_id: own.node_id.0,
+        node_uuid: own.node_uuid.clone(),
+    };
+    let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.hello(request))
+        .await
+        .map_err(|_| tonic::Status::deadline_exceeded("no answer"))??;
+    Ok(response.into_inner())
+}
+
+/// Returns the feature levels that the answering node's release reads.
+pub(super) fn reported_levels(answer: &peer::HelloResponse) -> LevelRange {
+    match answer.feature_level_max {
+        0 => LevelRange::UNTOLD,
+        max => LevelRange {
+            min: answer.feature_level_min.max(FIRST_LEVEL),
+            max,
+        },
+    }
+}
+
+/// Whether the answering node runs `partition`. A node that has quarantined the partition still
+/// answers hellos.
+pub(super) fn runs_partition(answer: &peer::HelloResponse, partition: PartitionId) -> bool {
+    answer.partition_count <= 1 || answer.levels.iter().any(|it| it.partition == partition.0)
+}
+
+/// Asks the member `id` for its identity, and accepts no other node's answer.
+///
+/// # Errors
+/// The cause, in words: another node's identity, or why there is no answer.
+pub(super) async fn probe_member(
+    own: &LocalIdentity,
+    peers: &Peers,
+    id: NodeId,
+    node: &MemberNode,
+) -> Result<peer::HelloResponse, String> {
+    match probe_peer(own, peers, &node.peer_address, Recipient::member(id, node)).await {
+        Ok(answer)
+            if answer.cluster_id == own.cluster_id
+                && answer.node_id == id.0
+                && answer.node_uuid == node.uuid =>
+        {
+            Ok(answer)
+        }
+        Ok(answer) => Err(format!(
+            "node {} ({}) of cluster `{}` answers there",
+            answer.node_id, answer.node_uuid, answer.cluster_id
+        )),
+        Err(status) => Err(status.message().to_owned()),
+    }
+}

@@ -1,0 +1,15 @@
+//! Upkeep of the data on disk: takes snapshots, deletes the history that they cover, and
+//! rebuilds missing records from the log at a start.
+
+mod rebuild_records;
+mod rebuild_snapshot;
+mod retention;
+mod snapshots;
+
+pub(crate) use rebuild_records::RebuildRecordsError;
+pub(super) use rebuild_records::{fill_missing_records, set_damaged_snapshots_aside};
+pub(super) use rebuild_snapshot::rebuild_snapshot;
+pub(crate) use retention::Retention;
+pub(super) use retention::RetentionTask;
+pub(crate) use snapshots::{SnapshotEvery, SnapshotTaken};
+pub(super) use snapshots::{take_snapshot, take_snapshots};

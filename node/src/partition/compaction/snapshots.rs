@@ -1,0 +1,129 @@
+//! The schedule of snapshots.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use huntlog_raft::RaftGroup;
+use huntlog_storage::SnapshotStore;
+
+use crate::partition::error::AdminError;
+use crate::partition::replica::Replica;
+use crate::telemetry::Attempts;
+
+/// Interval at which the size of the log is compared with the snapshot policy.
+const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Policy for snapshots. One is taken once either limit is reached, if there are new
+/// entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SnapshotEvery {
+    /// The payload bytes that no snapshot covers, of all partitions of the node together.
+    pub bytes: u64,
+    /// The time since the last snapshot.
+    pub interval: Duration,
+}
+
+/// Result of a requested snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SnapshotTaken {
+    /// The last log index that the snapshot covers.
+    pub log_index: u64,
+    /// The size of the snapshot's file.
+    pub size_bytes: u64,
+}
+
+/// Takes snapshots by the policy `every`. A snapshot that cannot be written is tried again
+/// with exponential backoff.
+pub(in crate::partition) async fn take_snapshots(
+    group: RaftGroup,
+    replica: Arc<Replica>,
+    every: SnapshotEvery,
+    mut attempts: Attempts,
+) {
+    let mut last_taken = Instant::now();
+    let mut pause = tokio::time::interval(SNAPSHOT_CHECK_INTERVAL);
+    pause.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        pause.tick().await;
+        let bytes = replica.bytes_since_snapshot();
+        let failed = replica.snapshot_failure().borrow().is_some();
+        if !failed {
+            // Clear any earlier failure: an operator may have taken a snapshot since.
+            attempts.note_success();
+        }
+        let by_size = || {
+            replica
+                .budgets
+                .snapshots
+                .is_due(replica.log().id(), every.bytes)
+        };
+        let due = failed || (bytes > 0 && (last_taken.elapsed() >= every.interval || by_size()));
+        let Some(applied) = replica.machine().view().last_applied().filter(|_| due) else {
+            continue;
+        };
+        match snapshot_through(&group, &replica, applied.index).await {
+            Ok(()) => last_taken = Instant::now(),
+            Err(AdminError::Snapshot(_)) => attempts.back_off().await,
+            Err(_) => return,
+        }
+    }
+}
+
+/// Takes a snapshot of the applied state, and returns once it is on disk.
+pub(in crate::partition) async fn take_snapshot(
+    group: &RaftGroup,
+    replica: &Replica,
+    snapshots: SnapshotStore,
+    limit: Duration,
+) -> Result<SnapshotTaken, AdminError> {
+    let applied = replica.machine().view().last_applied();
+    let applied = applied.ok_or(AdminError::Empty)?;
+    let taken = snapshot_through(group, replica, applied.index);
+    tokio::time::timeout(limit, taken)
+        .await
+        .map_err(|_| AdminError::Timeout(limit))??;
+    let info = snapshots.newest(replica.log().id());
+    let info = info.ok_or(AdminError::Empty)?;
+    Ok(SnapshotTaken {
+        log_index: info.log_id.index,
+        size_bytes: info.size_bytes,
+    })
+}
+
+/// Takes a snapshot that covers log index `index`, or waits for one that does.
+pub(super) async fn snapshot_through(
+    group: &RaftGroup,
+    replica: &Replica,
+    index: u64,
+) -> Result<(), AdminError> {
+    let before = group.progress().snapshot_log_index;
+    let _turn = replica.budgets.snapshots.building.lock().await;
+    let newest = group.progress().snapshot_log_index;
+    if newest != before && newest >= Some(index) {
+        return Ok(());
+    }
+    let mut failure = replica.snapshot_failure();
+    let mut failed = pin!(async {
+        loop {
+            if failure.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+            // The watch also changes when a successful snapshot clears the error.
+            if let Some(reason) = failure.borrow_and_update().clone() {
+                return reason;
+            }
+        }
+    });
+    loop {
+        // openraft ignores the request while it builds another snapshot. That snapshot may not
+        // cover `index`, so ask again.
+        group.take_snapshot().await?;
+        tokio::select! {
+            biased;
+            reason = &mut failed => return Err(AdminError::Snapshot(reason)),
+            taken = group.wait_snapshot(index) => return Ok(taken?),
+            () = tokio::time::sleep(SNAPSHOT_CHECK_INTERVAL) => {}
+        }
+    }
+}

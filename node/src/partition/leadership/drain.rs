@@ -1,0 +1,111 @@
+//! Draining: an operator takes a node out of service. A drained node still replicates and
+//! votes, and leads only while no other node can.
+
+use std::collections::BTreeSet;
+
+use huntlog_raft::NodeId;
+use tokio::time::Instant;
+
+use super::state::LeaderState;
+use crate::limits;
+use crate::partition::error::AdminError;
+
+impl LeaderState {
+    /// Drains this node. If it leads, it hands leadership to one of `successors`. From then on
+    /// it does not stand for election while another node leads.
+    ///
+    /// # Errors
+    /// When no node takes leadership over. This node then stays in service.
+    pub async fn drain(&self, successors: &BTreeSet<NodeId>) -> Result<(), AdminError> {
+        self.set_drained(true);
+        if self.is_one_of_several && self.quorum.is_lost() {
+            // One stuck partition must not keep the node in service. Its leadership is handed over
+            // later.
+            return Ok(());
+        }
+        match self.transfer(successors).await {
+            // This node does not lead any more.
+            Ok(_) | Err(AdminError::NotLeader(_) | AdminError::OtherLeads { .. }) => Ok(()),
+            Err(error) => {
+                self.set_drained(false);
+                Err(error)
+            }
+        }
+    }
+
+    /// Puts this node back in service, after [`Self::drain`].
+    pub fn undrain(&self) {
+        self.set_drained(false);
+    }
+
+    fn set_drained(&self, drained: bool) {
+        self.drained.set_own_node(drained);
+        self.group.set_elects(!drained);
+    }
+
+    /// Keeps this node from leading while it is drained, as far as possible. If this node
+    /// leads, it hands over as soon as a node in service is available. It stands for election
+    /// only after hearing from no leader for [`limits::DRAINED_SILENCE_MAX`]: a node in service
+    /// would have been elected by then. Returns when Raft stops.
+    pub async fn avoid_leadership(&self) {
+        let mut group = self.group.watch();
+        let mut keeps = false;
+        let mut led = Instant::now();
+        loop {
+            if !self.is_drained() {
+                (keeps, led) = (false, Instant::now());
+            } else if group.state().leads() {
+                led = Instant::now();
+                self.hand_on(&mut keeps).await;
+            } else {
+                keeps = false;
+                let contact = self.group.leader_contact_age().await;
+                let contact = contact.and_then(|age| Instant::now().checked_sub(age));
+                led = contact.map_or(led, |contact| contact.max(led));
+                let alone = led.elapsed() > limits::DRAINED_SILENCE_MAX;
+                // The node may have been put back in service in the meantime.
+                self.group.set_elects(alone || !self.is_drained());
+            }
+            tokio::select! {
+                changed = group.changed() => if changed.is_err() {
+                    return;
+                },
+                // Poll as well, because the watch does not fire when the leader falls silent.
+                () = tokio::time::sleep(limits::RETRY_DELAY_UNAVAILABLE) => {}
+            }
+        }
+    }
+
+    /// Hands leadership over to a node in service. If none takes it, sets `keeps`, and logs
+    /// once that this node keeps leadership.
+    async fn hand_on(&self, keeps: &mut bool) {
+        let error = match self.in_service() {
+            successors if successors.is_empty() => AdminError::NoOtherVoter,
+            successors => match self.transfer(&successors).await {
+                Ok(_) | Err(AdminError::OtherLeads { .. }) => return,
+                Err(error) => error,
+            },
+        };
+        if !std::mem::replace(keeps, true) {
+            tracing::warn!(
+                partition = self.partition.0,
+                %error,
+                "this node is drained, and leads and takes writes since no node in service can"
+            );
+        }
+    }
+
+    /// Returns the other voters that answer this leader and are not drained, as far as it
+    /// knows.
+    fn in_service(&self) -> BTreeSet<NodeId> {
+        let drained = self.drained.others();
+        let members = self.group.progress().members.unwrap_or_default();
+        let mut others = self.group.state().voters();
+        others.remove(&self.node_id);
+        others.retain(|id| {
+            let contact = members.get(id).and_then(|member| member.since_contact);
+            !drained.contains(id) && contact.is_some_and(|ago| ago < limits::PEER_CONNECT_TIMEOUT)
+        });
+        others
+    }
+}

@@ -1,0 +1,179 @@
+//! Fast failover: a follower whose connection to the leader breaks asks for votes as soon as
+//! the leader's lease expires, without also waiting for the election timer.
+//!
+//! When a leader's process ends, its connections break at once, well before the election timer
+//! runs out. A broken connection is only a hint. No node grants a vote while it considers the
+//! lease valid, so a leader that still reaches a quorum keeps leading. When no connection
+//! breaks, as in a network partition, the election timer works as usual.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use huntlog_raft::{Ballot, NodeId, RaftTimings};
+use tokio::time::Instant;
+
+use super::priority::election_priority;
+use super::state::LeaderState;
+
+/// Timings of a follower's requests for votes after a connection has broken.
+#[derive(Debug, Clone, Copy)]
+struct SuccessionTimings {
+    /// The length of the leader's lease, as its followers count it.
+    lease: Duration,
+    /// The time between the requests of two candidates, so that they do not split the vote.
+    /// One heartbeat interval is enough: if the network is fast enough for heartbeats, an
+    /// election takes no longer than that.
+    turn: Duration,
+}
+
+impl From<RaftTimings> for SuccessionTimings {
+    fn from(timings: RaftTimings) -> Self {
+        Self {
+            lease: Duration::from_millis(timings.election_max_ms),
+            turn: Duration::from_millis(timings.heartbeat_ms),
+        }
+    }
+}
+
+impl SuccessionTimings {
+    /// Returns how long after its last contact with the leader a candidate asks for votes, if
+    /// `others` candidates go first. The extra quarter of `turn` lets the lease also expire on
+    /// nodes that received the last heartbeat a little later.
+    fn due(self, others: usize) -> Duration {
+        self.lease + self.turn / 4 + self.turns(others)
+    }
+
+    /// Returns the interval between one candidate's requests for votes: one turn for each of
+    /// the `candidates`. A lone candidate waits two turns, to leave time for answers.
+    fn round(self, candidates: usize) -> Duration {
+        self.turns(candidates.max(2))
+    }
+
+    fn turns(self, count: usize) -> Duration {
+        self.turn
+            .saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
+    }
+}
+
+impl LeaderState {
+    /// Asks for votes whenever the leader's connection breaks, unless the leader reconnects in
+    /// time. Returns when Raft stops.
+    pub async fn succeed_leaders(&self) {
+        let mut group = self.group.watch();
+        let raft_ended = async { while group.changed().await.is_ok() {} };
+        tokio::select! {
+            () = raft_ended => {}
+            never = self.watch_leader_connections() => match never {},
+        }
+    }
+
+    async fn watch_leader_connections(&self) -> Infallible {
+        const OWN_SENDER: &str = "the sender is this partition's own";
+        let mut leader = self.group.peer_raft().leader_connection();
+        loop {
+            let heard_on = leader.borrow_and_update().clone();
+            if let Some(mut connection) = heard_on {
+                tokio::select! {
+                    // Nothing is sent on `end`. The channel closes when the connection breaks.
+                    _ = connection.end.changed() => self.succeed(connection.vote).await,
+                    changed = leader.changed() => {
+                        changed.expect(OWN_SENDER);
+                        continue;
+                    }
+                }
+            }
+            // Wait until a new leader connects, or the same leader reconnects.
+            leader.changed().await.expect(OWN_SENDER);
+        }
+    }
+
+    /// Asks for votes repeatedly, until this node's vote changes or the old leader is heard
+    /// again. `lost` is the ballot that elected the old leader. Without a quorum the rounds go
+    /// on for ever, as ordinary elections would. Each round postpones the election timer.
+    async fn succeed(&self, lost: Ballot) {
+        let timings = SuccessionTimings::from(self.timings);
+        let broke = Instant::now();
+        let mut begun = false;
+        while self.follows(&lost) && !self.is_drained() {
+            let candidates = self.candidates(&lost);
+            let due = timings.due(
+                candidates
+                    .iter()
+                    .take_while(|id| **id != self.node_id)
+                    .count(),
+            );
+            let Some(silence) = self.group.leader_contact_age().await else {
+                return;
+            };
+            if silence < due {
+                if broke.elapsed() >= due {
+                    return;
+                }
+                tokio::time::sleep(due - silence).await;
+                continue;
+            }
+            if !std::mem::replace(&mut begun, true) {
+                self.metrics.replica.successions_begun.inc();
+                tracing::info!(
+                    partition = self.partition.0,
+                    leader = lost.node_id.0,
+                    silent_ms = silence.as_millis(),
+                    "the leader's connection broke and its lease is over: asking for votes"
+                );
+            }
+            if self.group.ask_for_votes().await.is_err() {
+                return;
+            }
+            tokio::time::sleep(timings.round(candidates.len())).await;
+        }
+    }
+
+    /// Returns whether this node is a voter whose newest vote is still `leader`.
+    fn follows(&self, leader: &Ballot) -> bool {
+        let state = self.group.state();
+        state.vote == *leader && state.voters().contains(&self.node_id)
+    }
+
+    /// Returns the candidates in the order in which they ask for votes. `lost` is the ballot
+    /// that elected the old leader.
+    fn candidates(&self, lost: &Ballot) -> Vec<NodeId> {
+        let drained = self.drained.others();
+        let voters = self.group.state().voters();
+        let mut candidates: Vec<_> = voters.iter().copied().collect();
+        candidates.sort_by_key(|id| election_priority(self.partition, &voters, *id));
+        candidates.retain(|id| *id != lost.node_id && !drained.contains(id));
+        candidates
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMINGS: RaftTimings = RaftTimings {
+        heartbeat_ms: 40,
+        election_min_ms: 150,
+        election_max_ms: 300,
+    };
+
+    /// Two candidates that ask at once split the vote, and an attempt within the lease is
+    /// wasted.
+    #[test]
+    fn candidates_ask_one_after_the_other_once_the_lease_is_over() {
+        let timings = SuccessionTimings::from(TIMINGS);
+        let due = |others| timings.due(others).as_millis();
+        assert_eq!([due(0), due(1), due(2)], [310, 350, 390]);
+    }
+
+    #[test]
+    fn whoever_asks_again_lets_all_others_ask_first() {
+        let timings = SuccessionTimings::from(TIMINGS);
+        let attempts = |rank| {
+            let first = timings.due(rank);
+            [first, first + timings.round(4)].map(|at| at.as_millis())
+        };
+        let of_four: Vec<_> = (0..4).map(attempts).collect();
+        assert_eq!(of_four, [[310, 470], [350, 510], [390, 550], [430, 590]]);
+        assert_eq!(timings.round(1), timings.round(2));
+    }
+}

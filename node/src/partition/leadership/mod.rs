@@ -1,0 +1,15 @@
+//! Leadership of the partition's group.
+
+mod digest_mismatch;
+mod drain;
+mod drained;
+mod fast_failover;
+mod leader_contact;
+mod priority;
+mod state;
+mod transfer;
+
+pub(super) use digest_mismatch::DigestMismatches;
+pub(crate) use digest_mismatch::{DigestMismatch, QuorumDisagrees};
+pub(crate) use priority::election_priority;
+pub(crate) use state::LeaderState;

@@ -1,0 +1,115 @@
+//! This node's view of who leads its group, and the state behind its leadership decisions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use huntlog_raft::{NodeId, PartitionId, RaftGroup, RaftTimings};
+
+use super::drained::DrainedNodes;
+use super::leader_contact::LeaderContact;
+use crate::partition::quorum_contact::QuorumContact;
+use crate::partition::replica::Replica;
+use crate::partition::write::{HeldAppends, Proposer};
+use crate::telemetry::PartitionMetrics;
+
+/// This node's part in the leadership of its group.
+pub struct LeaderState {
+    pub(super) partition: PartitionId,
+    pub(super) node_id: NodeId,
+    /// Whether the cluster has further partitions.
+    pub(super) is_one_of_several: bool,
+    pub(super) group: RaftGroup,
+    pub(super) replica: Arc<Replica>,
+    /// The proposer, which holds appends back while leadership moves.
+    pub(super) proposer: Proposer,
+    pub(super) quorum: QuorumContact,
+    pub(super) timings: RaftTimings,
+    pub(super) metrics: PartitionMetrics,
+    pub(super) drained: DrainedNodes,
+    pub(super) contact: LeaderContact,
+}
+
+impl LeaderState {
+    /// Creates the state, with no drained nodes known yet.
+    pub(in crate::partition) fn new(
+        is_one_of_several: bool,
+        group: RaftGroup,
+        replica: Arc<Replica>,
+        proposer: Proposer,
+        quorum: QuorumContact,
+        timings: RaftTimings,
+        metrics: PartitionMetrics,
+    ) -> Self {
+        Self {
+            partition: replica.log().id(),
+            node_id: group.node_id(),
+            is_one_of_several,
+            group,
+            replica,
+            proposer,
+            quorum,
+            timings,
+            metrics,
+            drained: DrainedNodes::default(),
+            contact: LeaderContact::new(),
+        }
+    }
+
+    /// Holds appends back, see [`Proposer::hold_appends`].
+    pub(crate) async fn hold_appends(&self) -> Option<HeldAppends> {
+        self.proposer.hold_appends().await
+    }
+
+    /// Returns the tracker of this leader's contact with its quorum.
+    pub fn quorum(&self) -> &QuorumContact {
+        &self.quorum
+    }
+
+    /// Returns the time since this node last heard from a leader. If this node leads, contact
+    /// with a quorum counts instead. Returns `None` if there was no contact since the start.
+    /// The result may be an overestimate, but never an underestimate.
+    pub async fn since_contact(&self) -> Option<Duration> {
+        match self.quorum.age() {
+            Some(age) => Some(age),
+            None => self.contact.since(self.group.leader_contact_age()).await,
+        }
+    }
+
+    /// Returns whether the leader has been silent for too long. If this node leads, the
+    /// quorum's silence counts instead. Raft's own state does not show silence: it names the
+    /// old leader until another one is elected, which never happens without a quorum.
+    pub fn is_silent(&self) -> bool {
+        self.contact.is_silent()
+    }
+
+    /// Checks whether the leader is silent, and returns the result if it has changed.
+    pub async fn silence_changed(&self) -> Option<bool> {
+        let silence_max = self.quorum.silence_max();
+        // A recent heartbeat saves waking Raft's core.
+        let since = match self.group.peer_raft().took_beat_within(silence_max) {
+            true => Some(silence_max),
+            false => self.since_contact().await,
+        };
+        self.contact.update_silence(since, silence_max)
+    }
+
+    /// Returns whether this node is drained.
+    pub fn is_drained(&self) -> bool {
+        self.drained.own_node()
+    }
+
+    /// Returns all drained nodes, as far as this node knows.
+    pub fn drained_nodes(&self) -> BTreeSet<NodeId> {
+        let mut drained = self.drained.others();
+        if self.is_drained() {
+            drained.insert(self.node_id);
+        }
+        drained
+    }
+
+    /// Records whether another node is drained.
+    pub fn note_drained(&self, node: NodeId, drained: bool) {
+        self.drained.note(node, drained);
+    }
+}

@@ -1,0 +1,158 @@
+//! Handing leadership over.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use huntlog_raft::{MemberProgress, NodeId, ProposeError};
+
+use super::priority::election_priority;
+use super::state::LeaderState;
+use crate::limits;
+use crate::partition::error::AdminError;
+
+impl LeaderState {
+    /// Hands leadership to the most suitable of `successors`, and returns once this node sees
+    /// the successor lead. A successor can take over only if it has every entry. So appends in
+    /// flight are applied first, and new appends are held back. Once another node leads, the
+    /// held appends are refused as not appended.
+    ///
+    /// # Errors
+    /// When this node does not lead, or `successors` contains no other voter. Also when the
+    /// wrong node takes over, or no node does within [`limits::LEADER_TRANSFER_TIMEOUT`].
+    pub async fn transfer(&self, successors: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
+        let voters = self.group.state().members().voters_to_be;
+        let successors = successors.intersection(&voters).copied().collect();
+        let target = self.successor(&successors)?;
+        self.hand_to(target).await
+    }
+
+    /// Hands leadership to the most suitable voter, even a drained one if there is no
+    /// other. Used when this node cannot remain the leader.
+    ///
+    /// # Errors
+    /// As [`Self::transfer`].
+    pub async fn give_up(&self) -> Result<NodeId, AdminError> {
+        let target = self.successor(&self.group.state().members().voters_to_be)?;
+        self.hand_to(target).await
+    }
+
+    /// If this node leads, completes a membership change whose first step (joint consensus) is
+    /// committed. If the change removes this node, hands leadership over instead, and the next
+    /// leader completes the change.
+    ///
+    /// # Errors
+    /// When the change cannot be completed, or leadership cannot be handed over.
+    pub async fn finish_members_change(&self) -> Result<(), ProposeError> {
+        let members = self.group.state().members();
+        if !members.joint {
+            return Ok(());
+        }
+        if members.voters_to_be.contains(&self.node_id) {
+            return self.group.finish_members_change(members.log_id).await;
+        }
+        let handed = match self.successor(&members.voters_to_be) {
+            Ok(successor) => self.hand_to(successor).await,
+            Err(error) => Err(error),
+        };
+        match handed {
+            Ok(_) | Err(AdminError::OtherLeads { .. }) => Ok(()),
+            Err(error) => Err(ProposeError::Unfinished(error.to_string())),
+        }
+    }
+
+    /// Returns whether a quorum of other voters has durably stored entries that this leader's
+    /// disk lacks. Those voters can then go on without this leader.
+    pub fn others_are_ahead(&self) -> bool {
+        let own = self.replica.log().durable_index();
+        let voters = self.group.state().voters();
+        let members = self.group.progress().members.unwrap_or_default();
+        let ahead = voters.iter().filter(|id| {
+            let progress = members.get(id).filter(|_| **id != self.node_id);
+            progress.is_some_and(|member| member.matched.map(|id| id.index) > own)
+        });
+        self.quorum.holds() && 2 * ahead.count() > voters.len()
+    }
+
+    /// Whether `node` has answered this leader within its lease, and lacks few entries.
+    pub fn keeps_up(&self, node: NodeId) -> bool {
+        let progress = self.group.progress();
+        let lease = Duration::from_millis(self.timings.election_max_ms);
+        let member = progress
+            .members
+            .as_ref()
+            .and_then(|members| members.get(&node));
+        member.is_some_and(|member| {
+            let reach = member
+                .matched
+                .map(|id| id.index + limits::SUCCESSOR_LAG_ENTRIES_MAX);
+            reach >= progress.last_log_index
+                && member.since_contact.is_some_and(|since| since < lease)
+        })
+    }
+
+    /// Chooses the best of `candidates` to lead instead of this node. The criteria, most important
+    /// first: the voter answers; it is not drained; it keeps up and has the earliest turn (only
+    /// with several partitions); it has the most of the log.
+    fn successor(&self, candidates: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
+        let members = self.group.progress().members;
+        let members = members.ok_or(AdminError::NotLeader(self.partition))?;
+        let drained = self.drained.others();
+        let answers = |member: &MemberProgress| {
+            let since = member.since_contact;
+            since.is_some_and(|since| since < limits::PEER_CONNECT_TIMEOUT)
+        };
+        let voters = self.group.state().voters();
+        let turn = |id| {
+            (self.is_one_of_several && self.keeps_up(id))
+                .then(|| Reverse(election_priority(self.partition, &voters, id)))
+        };
+        members
+            .iter()
+            .filter(|(id, _)| **id != self.node_id && candidates.contains(id))
+            .max_by_key(|(id, member)| {
+                (
+                    answers(member),
+                    !drained.contains(id),
+                    turn(**id),
+                    member.matched,
+                )
+            })
+            .map(|(id, _)| *id)
+            .ok_or(AdminError::NoOtherVoter)
+    }
+
+    async fn hand_to(&self, target: NodeId) -> Result<NodeId, AdminError> {
+        let mut group = self.group.watch();
+        let term = group.state().vote.term;
+        // Hold appends until another node leads: openraft refuses appends during the
+        // transfer in any case.
+        let held = self.hold_appends().await;
+        if held.is_none() {
+            tracing::warn!(
+                partition = self.partition.0,
+                successor = target.0,
+                "appends in flight take long; another node may be elected instead of the one named"
+            );
+        }
+        if !self.group.transfer_leader(target).await? {
+            return Err(AdminError::NoOtherVoter);
+        }
+        let limit = limits::LEADER_TRANSFER_TIMEOUT;
+        // Also stop waiting if this node itself is re-elected in a later term.
+        let changed = group.wait_for(|state| {
+            let leader = state.leader?;
+            (leader != self.node_id || state.vote.term > term).then_some(leader)
+        });
+        let leader = tokio::time::timeout(limit, changed)
+            .await
+            .map_err(|_| AdminError::Timeout(limit))??;
+        match leader == target {
+            true => Ok(leader),
+            false => Err(AdminError::OtherLeads {
+                wanted: target,
+                leader,
+            }),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Tracks how far back each other member's history reaches.
+//!
+//! A node can lack events that other nodes still have: it may have joined through a snapshot,
+//! or its retention may have deleted more. So nodes tell each other the earliest offset that
+//! they can read.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use huntlog_raft::{MemberNode, NodeId};
+
+/// A member's last answer.
+#[derive(Debug, Clone, Copy)]
+struct LastResponse {
+    earliest_offset: u64,
+    at: Instant,
+}
+
+/// The earliest offset of each other node that has answered. An earliest offset only rises,
+/// so an old answer still shows which events a node lacks.
+#[derive(Debug, Default)]
+pub(in crate::partition) struct PeerHistory {
+    known: BTreeMap<NodeId, LastResponse>,
+}
+
+/// The result of looking for a member that has events which this node lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HistoryElsewhere {
+    /// Another member has the events.
+    At {
+        /// The member's id.
+        id: NodeId,
+        /// The member's addresses.
+        node: MemberNode,
+    },
+    /// No member has the events.
+    Nowhere {
+        /// The earliest offset that any other member has; `None` when there are no others.
+        earliest: Option<u64>,
+    },
+    /// Not every member has answered yet.
+    Unknown,
+}
+
+impl PeerHistory {
+    /// Records that the events from `earliest_offset` on can be read from `id`.
+    pub(in crate::partition) fn note(&mut self, id: NodeId, earliest_offset: u64, at: Instant) {
+        let known = LastResponse {
+            earliest_offset,
+            at,
+        };
+        self.known.insert(id, known);
+    }
+
+    /// Finds a member that has the events from `offset` on. Prefers the member that answered
+    /// most recently.
+    pub(in crate::partition) fn find_holder(
+        &self,
+        offset: u64,
+        others: &BTreeMap<NodeId, MemberNode>,
+    ) -> HistoryElsewhere {
+        let holder = others
+            .iter()
+            .filter_map(|(id, node)| Some((id, node, self.known.get(id)?)))
+            .filter(|(_, _, known)| known.earliest_offset <= offset)
+            .max_by_key(|(_, _, known)| known.at);
+        if let Some((id, node, _)) = holder {
+            return HistoryElsewhere::At {
+                id: *id,
+                node: node.clone(),
+            };
+        }
+        let said: Option<Vec<u64>> = others
+            .keys()
+            .map(|id| self.known.get(id).map(|known| known.earliest_offset))
+            .collect();
+        said.map_or(HistoryElsewhere::Unknown, |said| {
+            HistoryElsewhere::Nowhere {
+                earliest: said.into_iter().min(),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: NodeId) -> MemberNode {
+        MemberNode {
+            client_address: format!("node{id}:7650"),
+            ..MemberNode::default()
+        }
+    }
+
+    fn others(ids: &[NodeId]) -> BTreeMap<NodeId, MemberNode> {
+        ids.iter().map(|id| (*id, node(*id))).collect()
+    }
+
+    fn at(id: NodeId) -> HistoryElsewhere {
+        HistoryElsewhere::At { id, node: node(id) }
+    }
+
+    #[test]
+    fn whoever_has_it_and_was_heard_of_last_is_asked() {
+        let start = Instant::now();
+        let later = |seconds| start + std::time::Duration::from_secs(seconds);
+        let mut peer_history = PeerHistory::default();
+        peer_history.note(NodeId(1), 0, start);
+        peer_history.note(NodeId(2), 100, later(8));
+        peer_history.note(NodeId(3), 50, later(5));
+        let members = others(&[NodeId(1), NodeId(2), NodeId(3)]);
+        assert_eq!(peer_history.find_holder(10, &members), at(NodeId(1)));
+        assert_eq!(peer_history.find_holder(60, &members), at(NodeId(3)));
+        assert_eq!(peer_history.find_holder(100, &members), at(NodeId(2)));
+        // A node that is no longer a member is not asked.
+        let left = others(&[NodeId(2), NodeId(3)]);
+        let nowhere = HistoryElsewhere::Nowhere { earliest: Some(50) };
+        assert_eq!(peer_history.find_holder(10, &left), nowhere);
+    }
+
+    #[test]
+    fn nothing_is_gone_while_a_member_has_not_said() {
+        let mut peer_history = PeerHistory::default();
+        peer_history.note(NodeId(2), 100, Instant::now());
+        assert_eq!(
+            peer_history.find_holder(10, &others(&[NodeId(2), NodeId(3)])),
+            HistoryElsewhere::Unknown
+        );
+        peer_history.note(NodeId(3), 70, Instant::now());
+        let nowhere = HistoryElsewhere::Nowhere { earliest: Some(70) };
+        assert_eq!(
+            peer_history.find_holder(10, &others(&[NodeId(2), NodeId(3)])),
+            nowhere
+        );
+        let alone = HistoryElsewhere::Nowhere { earliest: None };
+        assert_eq!(peer_history.find_holder(10, &others(&[])), alone);
+    }
+}

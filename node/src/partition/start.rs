@@ -1,0 +1,236 @@
+//! Starting a partition: recovery of its state, its Raft group, and its background tasks.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use huntlog_machine::ApplyError;
+use huntlog_raft::{
+    MachineRules, NodeId, PartitionId, Peers, RaftGroup, RaftGroupParts, RaftStartError,
+    RaftTimings,
+};
+use huntlog_storage::Storage;
+use parking_lot::{Mutex, RwLock};
+
+use super::compaction::{RebuildRecordsError, RetentionTask};
+use super::leadership::{DigestMismatches, LeaderState};
+use super::quorum_contact::QuorumContact;
+use super::read::{Asker, ReadIndex};
+use super::replica::Replica;
+use super::write::{Proposer, ProposerParts};
+use super::{
+    AppendBudget, Budgets, LogClock, Partition, Retention, SnapshotEvery, compaction, gauges, write,
+};
+use crate::telemetry::{Job, Metrics};
+
+/// The parts that a partition is started with.
+pub struct PartitionParts {
+    /// The partition's number.
+    pub id: PartitionId,
+    /// The cluster's number of partitions.
+    pub count: u32,
+    /// This node's id.
+    pub node_id: NodeId,
+    /// The cluster's name.
+    pub cluster_name: String,
+    /// Raft's timers.
+    pub timings: RaftTimings,
+    /// The schedule of snapshots.
+    pub snapshot_every: SnapshotEvery,
+    /// The limits of the history that is kept on disk.
+    pub retention: Retention,
+    /// The rules that the machine is created with.
+    pub rules: MachineRules,
+    /// The node's storage.
+    pub storage: Storage,
+    /// The connections to the peers.
+    pub peers: Arc<Peers>,
+    /// The node's budget for appends.
+    pub append_budget: AppendBudget,
+    /// The node's other budgets.
+    pub budgets: Budgets,
+    /// The clock that stamps this partition's entries.
+    pub clock: Arc<LogClock>,
+    /// The node's metrics.
+    pub metrics: Arc<Metrics>,
+}
+
+/// Error that keeps a partition from starting.
+#[derive(Debug, thiserror::Error)]
+pub enum PartitionStartError {
+    /// Lost records could not be derived again.
+    #[error(transparent)]
+    RebuildRecords(#[from] RebuildRecordsError),
+    /// The log cannot be applied.
+    #[error("partition {partition} does not start: {source}")]
+    Apply {
+        /// The partition.
+        partition: PartitionId,
+        /// The cause.
+        source: ApplyError,
+    },
+    /// Raft does not start on the stored data.
+    #[error("partition {partition} does not start: {source}")]
+    Raft {
+        /// The partition.
+        partition: PartitionId,
+        /// The cause.
+        source: RaftStartError,
+    },
+}
+
+impl PartitionStartError {
+    /// Returns whether the replica has diverged: applying its log does not lead to the state that
+    /// other nodes have (I7).
+    pub fn is_divergence(&self) -> bool {
+        matches!(self, Self::Apply { source, .. } if source.is_of_entry())
+    }
+
+    /// Returns whether another start would fail in the same way, because the stored data is
+    /// damaged or comes from a later release.
+    pub fn is_lasting(&self) -> bool {
+        match self {
+            Self::Apply { source, .. } => matches!(source, ApplyError::LevelUnknown { .. }),
+            Self::RebuildRecords(error) => error.is_lasting(),
+            Self::Raft { .. } => false,
+        }
+    }
+}
+
+impl Partition {
+    /// Starts the partition on the stored data: restores the newest snapshot, applies the
+    /// committed entries after it again, and joins its group.
+    ///
+    /// # Errors
+    /// When the stored state cannot be restored.
+    pub async fn start(parts: PartitionParts) -> Result<Arc<Self>, PartitionStartError> {
+        let metrics = parts.metrics.partition(parts.id);
+        let log = parts.storage.partition(parts.id);
+        let snapshots = parts.storage.snapshots();
+
+        // Before Raft starts, the newest snapshot must be undamaged, the log must follow it
+        // without a gap, and the entries that it covers need their records.
+        compaction::set_damaged_snapshots_aside(parts.id, snapshots.clone()).await?;
+        compaction::rebuild_snapshot(log.clone(), snapshots.clone(), &parts.rules).await?;
+        match compaction::fill_missing_records(log.clone(), snapshots.clone(), &parts.rules).await {
+            Err(error) if !error.is_lasting() => {
+                tracing::warn!(partition = parts.id.0, %error, "outcomes could not be derived again; other nodes answer for them, and the next start tries again");
+            }
+            filled => filled?,
+        }
+
+        let machine = Arc::new(RwLock::new(parts.rules.empty(parts.id)));
+        let replica = Replica::new(
+            machine.clone(),
+            log,
+            parts.clock.clone(),
+            parts.budgets,
+            metrics.clone(),
+        );
+        let replica = Arc::new(replica);
+        let started = RaftGroup::start(RaftGroupParts {
+            partition: parts.id,
+            node_id: parts.node_id,
+            cluster_name: parts.cluster_name,
+            timings: parts.timings,
+            storage: parts.storage.clone(),
+            peers: parts.peers.clone(),
+            machine,
+            rules: parts.rules,
+            observer: replica.clone(),
+        });
+        let started = started.await.inspect_err(|_| replica.release_budgets());
+        let group = started.map_err(|source| match replica.failure() {
+            // Raft applies committed entries again when it starts, so applying can fail
+            // here.
+            Some(failure) => PartitionStartError::Apply {
+                partition: parts.id,
+                source: failure.clone(),
+            },
+            None => PartitionStartError::Raft {
+                partition: parts.id,
+                source,
+            },
+        })?;
+        // The clock learns the log's time from applied entries. Restoring a snapshot applies no
+        // entries, so pass the time on here.
+        let time_ms = replica.machine().view().time_ms();
+        parts.clock.note_applied(parts.id, time_ms);
+
+        let proposer = Proposer::new(parts.append_budget, parts.count, metrics.clone());
+        let quorum = QuorumContact::new(group.clone(), parts.timings);
+        let partition = Arc::new(Self {
+            id: parts.id,
+            count: parts.count,
+            founded: AtomicBool::new(false),
+            lead: LeaderState::new(
+                parts.count > 1,
+                group.clone(),
+                replica.clone(),
+                proposer.clone(),
+                quorum,
+                parts.timings,
+                metrics.clone(),
+            ),
+            group,
+            replica,
+            proposer,
+            read_index: ReadIndex::default(),
+            storage: parts.storage,
+            metrics,
+            mismatches: DigestMismatches::default(),
+            peer_history: Mutex::default(),
+            tasks: Mutex::default(),
+        });
+        let retention_task = RetentionTask {
+            group: partition.group.clone(),
+            replica: partition.replica.clone(),
+            snapshots,
+            retention: parts.retention,
+            shares_segments: parts.count > 1,
+            snapshot_every_bytes: parts.snapshot_every.bytes,
+        };
+        partition.spawn_tasks(
+            parts.peers,
+            parts.snapshot_every,
+            retention_task,
+            &parts.metrics,
+        );
+        Ok(partition)
+    }
+
+    fn spawn_tasks(
+        &self,
+        peers: Arc<Peers>,
+        snapshot_every: SnapshotEvery,
+        retention_task: RetentionTask,
+        metrics: &Metrics,
+    ) {
+        let group = || self.group.clone();
+        let replica = || self.replica.clone();
+        let mut tasks = self.tasks.lock();
+        tasks.spawn(self.proposer.clone().run(ProposerParts {
+            group: group(),
+            replica: replica(),
+            quorum: self.lead.quorum().clone(),
+        }));
+        let asker = Asker {
+            group: group(),
+            peers,
+            partition: self.id,
+        };
+        tasks.spawn(self.read_index.clone().run(move || asker.clone().ask()));
+        tasks.spawn(write::propose_ticks(group(), replica()));
+        tasks.spawn(compaction::take_snapshots(
+            group(),
+            replica(),
+            snapshot_every,
+            metrics.attempts(Job::Snapshot),
+        ));
+        tasks.spawn(retention_task.run(metrics.attempts(Job::Retention)));
+        tasks.spawn(gauges::follow_group(
+            group(),
+            replica(),
+            self.metrics.clone(),
+        ));
+    }
+}

@@ -1,0 +1,69 @@
+//! The failures of a write, and whether each may have been applied.
+
+use huntlog_raft::{MemberNode, NodeId, ProposalError};
+
+use super::clock::TimeJump;
+
+/// The reason why a command has no result.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum WriteError {
+    /// Another node leads.
+    #[error("node {leader} leads, not this node")]
+    NotLeader {
+        /// The leader.
+        leader: NodeId,
+        /// The leader's addresses, when known.
+        node: Option<MemberNode>,
+    },
+    /// No leader is known.
+    #[error("no leader is known")]
+    NoLeader,
+    /// The node's budget for appends in flight is used up.
+    #[error("this node has {in_flight_bytes} bytes of appends in flight, its limit")]
+    Overloaded {
+        /// The limit that was reached.
+        in_flight_bytes: usize,
+    },
+    /// The partition's share of the node's budget for appends in flight is used up.
+    #[error("this partition's appends in flight have used up its share of the node's limit")]
+    PartitionOverloaded,
+    /// The node is shutting down.
+    #[error("this node is stopping")]
+    Stopping,
+    /// The command needs a feature level that is not in force yet.
+    #[error("the request needs feature level {need}, and level {have} is in force")]
+    FeatureLevel {
+        /// The level in force.
+        have: u32,
+        /// The level that the command needs.
+        need: u32,
+    },
+    /// The clocks are too far ahead of the log.
+    #[error("{0}: more than an entry may bring it forward")]
+    TimeJump(TimeJump),
+    /// The entry was appended, and its outcome is unknown to this node.
+    #[error("this node lost its leadership while the request was in flight")]
+    LeadershipLost,
+    /// This node's Raft has stopped.
+    #[error("this node failed while the request was in flight")]
+    NodeFailed,
+}
+
+impl WriteError {
+    /// Returns whether it is certain that the command has not been applied and never will
+    /// be.
+    pub fn not_applied(&self) -> bool {
+        !matches!(self, Self::LeadershipLost | Self::NodeFailed)
+    }
+}
+
+impl From<ProposalError> for WriteError {
+    fn from(unanswered: ProposalError) -> Self {
+        match unanswered {
+            ProposalError::NotLeader(Some((leader, node))) => Self::NotLeader { leader, node },
+            ProposalError::NotLeader(None) => Self::NoLeader,
+            ProposalError::LeadershipLost => Self::LeadershipLost,
+            ProposalError::Stopped(_) => Self::NodeFailed,
+        }
+    }
+}

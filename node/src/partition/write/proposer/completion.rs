@@ -1,0 +1,123 @@
+//! The end of a proposed entry: each submitter gets its result or its error.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use huntlog_machine::{BatchResult, CommandResult};
+use huntlog_raft::{EntryResults, Proposal, ProposalError};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::{Committed, Proposed, Shared, Submission};
+use crate::partition::WriteError;
+use crate::partition::read::fill_outcomes_from_log;
+use crate::partition::replica::Replica;
+use crate::telemetry::{PartitionMetrics, ProposalResult, Stage};
+
+/// A proposed entry, which passes Raft's answer on to the callers of its commands.
+pub(super) struct ProposedEntry {
+    pub(super) number: u64,
+    pub(super) since: Instant,
+    pub(super) shared: Arc<Shared>,
+    pub(super) replica: Arc<Replica>,
+    pub(super) _place: OwnedSemaphorePermit,
+}
+
+impl Proposal for ProposedEntry {
+    fn committed(&mut self) {
+        let now = Instant::now();
+        self.shared
+            .metrics
+            .proposer
+            .commit_seconds
+            .observe(now - self.since);
+        let mut fastest = self.shared.fastest_commit.lock();
+        *fastest = Some(fastest.unwrap_or(Duration::MAX).min(now - self.since));
+        drop(fastest);
+        if let Some(proposed) = self.shared.proposed.lock().get_mut(&self.number) {
+            for submission in &mut proposed.batch {
+                submission.enter_stage(Stage::Apply, now);
+            }
+        }
+    }
+
+    fn ended(self, answered: Result<EntryResults, ProposalError>) {
+        let proposed = self.shared.proposed.lock().remove(&self.number);
+        // If the entry is no longer listed, its callers have already received an error.
+        if let Some(Proposed { batch, .. }) = proposed {
+            match answered {
+                Ok(answered) => answer(batch, answered, &self.replica, &self.shared.metrics),
+                Err(unanswered) => refuse(batch, &unanswered.into(), &self.shared.metrics),
+            }
+        }
+    }
+}
+
+pub(super) fn answer(
+    batch: Vec<Submission>,
+    EntryResults { log_index, applied }: EntryResults,
+    replica: &Arc<Replica>,
+    metrics: &PartitionMetrics,
+) {
+    debug_assert_eq!(batch.len(), applied.results.len());
+    let time_ms = applied.time_ms;
+    let committed = move |result| Committed {
+        result,
+        log_index,
+        time_ms,
+        trace: None,
+    };
+    let mut to_look_up = Vec::new();
+    for (mut submission, result) in batch.into_iter().zip(applied.results) {
+        submission.count_result(kind_of(&result), Some(log_index), metrics);
+        match result {
+            CommandResult::Batch(dropped @ BatchResult::DuplicateDropped { .. }) => {
+                to_look_up.push((submission, dropped));
+            }
+            result => submission.answer(committed(result), metrics),
+        }
+    }
+    if to_look_up.is_empty() {
+        return;
+    }
+    // Read outcomes from disk in a separate task, so that other answers are not delayed.
+    let (replica, metrics) = (replica.clone(), metrics.clone());
+    tokio::spawn(async move {
+        for (submission, mut dropped) in to_look_up {
+            fill_outcomes_from_log(&mut dropped, &submission.command, &replica).await;
+            submission.answer(committed(CommandResult::Batch(dropped)), &metrics);
+        }
+    });
+}
+
+fn kind_of(result: &CommandResult) -> ProposalResult {
+    match result {
+        CommandResult::Batch(BatchResult::Applied(_))
+        | CommandResult::SessionOpened { .. }
+        | CommandResult::Level(_)
+        | CommandResult::Group(Ok(_))
+        | CommandResult::Partitions(_) => ProposalResult::Applied,
+        CommandResult::Batch(BatchResult::Duplicate(_) | BatchResult::DuplicateDropped { .. }) => {
+            ProposalResult::Duplicate
+        }
+        CommandResult::Batch(BatchResult::Refused(_))
+        | CommandResult::SessionRefused(_)
+        | CommandResult::Group(Err(_)) => ProposalResult::Refused,
+    }
+}
+
+pub(super) fn refuse(
+    batch: impl IntoIterator<Item = Submission>,
+    error: &WriteError,
+    metrics: &PartitionMetrics,
+) {
+    let result = if error.not_applied() {
+        ProposalResult::NotLeader
+    } else {
+        ProposalResult::Unknown
+    };
+    for mut submission in batch {
+        submission.count_result(result, None, metrics);
+        let _ = submission.answer.send(Err(error.clone()));
+    }
+}

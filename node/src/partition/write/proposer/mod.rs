@@ -1,0 +1,397 @@
+//! From submitted commands to log entries: group commit.
+//!
+//! The proposer puts all waiting commands into one entry, and never waits for more when it
+//! is idle. Only a few entries are in flight at a time, so more commands share an entry as
+//! the load grows.
+
+mod completion;
+mod sizing;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use huntlog_machine::{CommandResult, EncodedCommand, EntryBuilder};
+use huntlog_raft::RaftGroup;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::append_budget::{AppendBudget, AppendRoom, PartitionAppends};
+use super::error::WriteError;
+use crate::limits;
+use crate::partition::quorum_contact::QuorumContact;
+use crate::partition::replica::Replica;
+use crate::telemetry::{AppendTrace, PartitionMetrics, ProposalResult, Stage};
+use completion::{ProposedEntry, refuse};
+
+/// The number of entries that can be in flight at a time.
+#[expect(clippy::cast_possible_truncation, reason = "a small number")]
+const ALL_PLACES: u32 = limits::ENTRIES_IN_FLIGHT_MAX as u32;
+
+/// A command that is committed and applied.
+#[derive(Debug)]
+pub struct Committed {
+    /// The state machine's result.
+    pub result: CommandResult,
+    /// The log entry that carries it.
+    pub log_index: u64,
+    /// The log's time once that entry is applied, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The trace of a client's batch, which ends once the caller is done with this result.
+    trace: Option<Box<AppendTrace>>,
+}
+
+/// Answer to a waiting caller.
+pub(crate) type WriteResult = Result<Committed, WriteError>;
+
+struct Submission {
+    command: EncodedCommand,
+    answer: oneshot::Sender<WriteResult>,
+    /// Held until the answer is given.
+    budget: AppendRoom,
+    submitted: Instant,
+    trace: Option<Box<AppendTrace>>,
+}
+
+impl Submission {
+    fn enter_stage(&mut self, stage: Stage, now: Instant) {
+        if let Some(trace) = &mut self.trace {
+            trace.enter_stage(stage, now);
+        }
+    }
+
+    fn count_result(
+        &mut self,
+        result: ProposalResult,
+        log_index: Option<u64>,
+        metrics: &PartitionMetrics,
+    ) {
+        metrics.proposal(result).inc();
+        if let Some(trace) = &mut self.trace {
+            (trace.outcome, trace.log_index) = (result.name(), log_index);
+        }
+    }
+
+    fn answer(mut self, mut committed: Committed, metrics: &PartitionMetrics) {
+        let now = Instant::now();
+        metrics
+            .proposer
+            .append_seconds
+            .observe(now - self.submitted);
+        self.enter_stage(Stage::Answer, now);
+        committed.trace = self.trace;
+        // The caller may have gone away.
+        let _ = self.answer.send(Ok(committed));
+        drop(self.budget);
+    }
+}
+
+struct Shared {
+    queue: Mutex<Queue>,
+    wake: Notify,
+    /// The commands of entries that are proposed and not answered, oldest first.
+    proposed: Mutex<BTreeMap<u64, Proposed>>,
+    has_proposed: Notify,
+    /// Permits: one for each entry that is proposed but not applied yet.
+    in_flight: Arc<Semaphore>,
+    /// The shortest time from a proposal to its commit so far.
+    fastest_commit: Mutex<Option<Duration>>,
+    /// True once the proposer is closed and every command answered.
+    drained: watch::Sender<bool>,
+    budget: PartitionAppends,
+    metrics: PartitionMetrics,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Submission>,
+    closed: bool,
+}
+
+struct Proposed {
+    since: Instant,
+    batch: Vec<Submission>,
+}
+
+/// Guard that keeps new commands from being proposed. Nothing is in flight while it exists.
+pub(crate) struct HeldAppends {
+    _places: OwnedSemaphorePermit,
+}
+
+/// Handle for submitting commands. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Proposer {
+    shared: Arc<Shared>,
+}
+
+/// The parts of its partition that the proposer needs.
+pub(in crate::partition) struct ProposerParts {
+    pub group: RaftGroup,
+    pub replica: Arc<Replica>,
+    pub quorum: QuorumContact,
+}
+
+impl Proposer {
+    /// Creates a proposer. Commands are only queued until [`Self::run`] proposes them.
+    pub(in crate::partition) fn new(
+        budget: AppendBudget,
+        partitions: u32,
+        metrics: PartitionMetrics,
+    ) -> Self {
+        Self {
+            shared: Arc::new(Shared {
+                queue: Mutex::default(),
+                wake: Notify::new(),
+                proposed: Mutex::default(),
+                has_proposed: Notify::new(),
+                in_flight: Arc::new(Semaphore::new(limits::ENTRIES_IN_FLIGHT_MAX)),
+                fastest_commit: Mutex::default(),
+                drained: watch::Sender::new(false),
+                budget: PartitionAppends::new(budget, partitions),
+                metrics,
+            }),
+        }
+    }
+
+    /// Reserves room for an append of `bytes`, or counts its refusal.
+    pub(crate) fn reserve_append(&self, bytes: usize) -> Result<AppendRoom, WriteError> {
+        self.shared.budget.reserve(bytes).inspect_err(|_| {
+            self.shared
+                .metrics
+                .proposal(ProposalResult::Overloaded)
+                .inc();
+        })
+    }
+
+    /// Queues `command`. The receiver gets the answer once the command is applied or has
+    /// failed. Commands are proposed in the order of these calls.
+    ///
+    /// # Errors
+    /// When a budget is used up, or the proposer is closed. The command is not queued.
+    pub(crate) fn submit(
+        &self,
+        command: EncodedCommand,
+        trace: Option<Box<AppendTrace>>,
+    ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
+        self.enqueue(command, trace)
+            .inspect(|_| self.shared.wake.notify_one())
+    }
+
+    /// Writes `command` with the next entry that is proposed anyway, or with one of its own once
+    /// `patience` is over.
+    pub(in crate::partition) async fn write_patiently(
+        &self,
+        command: EncodedCommand,
+        patience: Duration,
+    ) -> WriteResult {
+        let mut answer = self.enqueue(command, None)?;
+        if !patience.is_zero()
+            && let Ok(answer) = tokio::time::timeout(patience, &mut answer).await
+        {
+            return answer.unwrap_or(Err(WriteError::NodeFailed));
+        }
+        self.shared.wake.notify_one();
+        answer.await.unwrap_or(Err(WriteError::NodeFailed))
+    }
+
+    /// Queues `command` without waking the proposer.
+    fn enqueue(
+        &self,
+        command: EncodedCommand,
+        trace: Option<Box<AppendTrace>>,
+    ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
+        let budget = self.reserve_append(command.bytes().len())?;
+        let (answer, receiver) = oneshot::channel();
+        let submitted = Instant::now();
+        let mut submission = Submission {
+            command,
+            answer,
+            budget,
+            submitted,
+            trace,
+        };
+        submission.enter_stage(Stage::Queue, submitted);
+        let mut queue = self.shared.queue.lock();
+        if queue.closed {
+            return Err(WriteError::Stopping);
+        }
+        queue.waiting.push_back(submission);
+        Ok(receiver)
+    }
+
+    /// Refuses further commands; those queued are still proposed.
+    pub(crate) fn close(&self) {
+        self.shared.queue.lock().closed = true;
+        self.shared.wake.notify_one();
+    }
+
+    /// Waits until everything queued before [`Self::close`] is answered.
+    pub(crate) async fn drained(&self) {
+        let mut drained = self.shared.drained.subscribe();
+        // The sender lives as long as this proposer.
+        let _ = drained.wait_for(|drained| *drained).await;
+    }
+
+    /// Waits until everything in flight is applied, and holds back new commands until the
+    /// returned guard is dropped. Returns `None` when the wait exceeds
+    /// [`limits::HELD_APPENDS_WAIT_MAX`].
+    pub(in crate::partition) async fn hold_appends(&self) -> Option<HeldAppends> {
+        let applied = self.shared.in_flight.clone().acquire_many_owned(ALL_PLACES);
+        let held = tokio::time::timeout(limits::HELD_APPENDS_WAIT_MAX, applied).await;
+        let places = held.ok()?.expect("this semaphore is never closed");
+        Some(HeldAppends { _places: places })
+    }
+
+    /// Fails the queued commands as NOT_APPLIED, once they can no longer be proposed. Commands
+    /// that were already proposed fail as UNKNOWN instead.
+    pub(in crate::partition) fn refuse_queued(&self) {
+        let waiting = std::mem::take(&mut self.shared.queue.lock().waiting);
+        refuse(waiting, &WriteError::Stopping, &self.shared.metrics);
+        self.refuse_older_than(Duration::ZERO);
+    }
+
+    /// Proposes until [`Self::close`] is called and the queue is empty.
+    pub(in crate::partition) async fn run(self, parts: ProposerParts) {
+        tokio::select! {
+            () = self.propose_all(&parts) => {}
+            () = self.give_up_unanswered(&parts.quorum) => {}
+        }
+    }
+
+    async fn propose_all(&self, parts: &ProposerParts) {
+        for number in 0.. {
+            if !self.something_waits().await {
+                break;
+            }
+            // Take an in-flight permit only once there is work: `hold_appends` needs all
+            // permits, so an idle proposer must not hold one.
+            let (places, target_bytes) = self.entry_limits(&parts.replica);
+            let place = self.next_place(parts, places).await;
+            let batch = self.next_batch(target_bytes);
+            if parts.quorum.is_lost() {
+                refuse(batch, &WriteError::NoLeader, &self.shared.metrics);
+            } else if !batch.is_empty() {
+                self.propose(parts, number, batch, place).await;
+            }
+        }
+        let _ = self.shared.in_flight.acquire_many(ALL_PLACES).await;
+        self.shared.drained.send_replace(true);
+    }
+
+    /// Times out proposed commands while this node has no quorum. After
+    /// [`QuorumContact::silence_max`], their callers are told that the outcome is unknown.
+    /// openraft itself answers only when it hears of another leader. Until it does, the entries
+    /// still count as in flight.
+    async fn give_up_unanswered(&self, quorum: &QuorumContact) {
+        let mut is_silent = false;
+        loop {
+            let oldest = self
+                .shared
+                .proposed
+                .lock()
+                .values()
+                .next()
+                .map(|one| one.since);
+            let Some(oldest) = oldest else {
+                is_silent = false;
+                self.shared.has_proposed.notified().await;
+                continue;
+            };
+            sleep_until(oldest + quorum.silence_max()).await;
+            // Check twice. If this node itself was stalled, the others only seem silent,
+            // and are heard again before the second check.
+            let was_silent = std::mem::replace(&mut is_silent, !quorum.holds());
+            if was_silent && is_silent {
+                self.refuse_older_than(quorum.silence_max());
+            }
+            sleep(limits::QUORUM_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn refuse_older_than(&self, age: Duration) {
+        let mut proposed = self.shared.proposed.lock();
+        let old = proposed.extract_if(.., |_, one| one.since.elapsed() >= age);
+        let old: Vec<Proposed> = old.map(|(_, one)| one).collect();
+        drop(proposed);
+        for one in old {
+            refuse(one.batch, &WriteError::LeadershipLost, &self.shared.metrics);
+        }
+    }
+
+    /// Waits for the permits to put another entry in flight.
+    ///
+    /// If a leader is cut off while all permits are taken, none is released: openraft answers
+    /// the entries in flight only once it hears of another leader. Meanwhile queued commands
+    /// are refused as not appended, so that callers can go elsewhere.
+    async fn next_place(&self, parts: &ProposerParts, places: u32) -> OwnedSemaphorePermit {
+        loop {
+            let permits = self.shared.in_flight.clone().acquire_many_owned(places);
+            match tokio::time::timeout(limits::QUORUM_CHECK_INTERVAL, permits).await {
+                Ok(permits) => return permits.expect("this semaphore is never closed"),
+                Err(_) if parts.quorum.holds() => {}
+                Err(_) => {
+                    let waiting = std::mem::take(&mut self.shared.queue.lock().waiting);
+                    refuse(waiting, &WriteError::NoLeader, &self.shared.metrics);
+                }
+            }
+        }
+    }
+
+    /// Waits for a command. Returns `false` once the proposer is closed and empty.
+    async fn something_waits(&self) -> bool {
+        loop {
+            let wake = self.shared.wake.notified();
+            {
+                let queue = self.shared.queue.lock();
+                if !queue.waiting.is_empty() || queue.closed {
+                    return !queue.waiting.is_empty();
+                }
+            }
+            wake.await;
+        }
+    }
+
+    async fn propose(
+        &self,
+        parts: &ProposerParts,
+        number: u64,
+        mut batch: Vec<Submission>,
+        place: OwnedSemaphorePermit,
+    ) {
+        let replica = &parts.replica;
+        replica.clock().known(replica.log().id()).await;
+        let stamp_ms = match parts.replica.stamp_ms() {
+            Ok(stamp_ms) => stamp_ms,
+            Err(jump) => return refuse(batch, &WriteError::TimeJump(jump), &self.shared.metrics),
+        };
+        let mut builder = EntryBuilder::new(stamp_ms, parts.replica.digest_check());
+        for submission in &batch {
+            builder.push(&submission.command);
+        }
+        let metrics = &self.shared.metrics.proposer;
+        if let Some(oldest) = batch.first() {
+            metrics.queue_seconds.observe(oldest.submitted.elapsed());
+        }
+        metrics.entry_bytes.observe(builder.len_bytes());
+        metrics
+            .entry_events
+            .observe(usize::try_from(builder.events()).unwrap_or(usize::MAX));
+        metrics.entry_batches.observe(batch.len());
+        let since = Instant::now();
+        for submission in &mut batch {
+            submission.enter_stage(Stage::Commit, since);
+        }
+        let proposed = Proposed { since, batch };
+        self.shared.proposed.lock().insert(number, proposed);
+        self.shared.has_proposed.notify_one();
+        let entry = ProposedEntry {
+            number,
+            since,
+            shared: self.shared.clone(),
+            replica: parts.replica.clone(),
+            _place: place,
+        };
+        parts.group.propose(builder.finish(), entry).await;
+    }
+}

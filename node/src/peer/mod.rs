@@ -1,0 +1,412 @@
+//! The peer port's service. It checks the sender of each message, then hands the message to
+//! its partition.
+
+mod heartbeats;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::stream::FuturesUnordered;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use huntlog_proto::peer;
+use huntlog_proto::peer::peer_service_server::PeerService;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::auth::Caller;
+use crate::cluster::{
+    ClusterState, respond_to_comparison, respond_to_log_comparison, take_adoption,
+};
+use crate::limits;
+use crate::partition::{Partition, Partitions, ReadIndexError, Running, wall_clock_ms};
+use crate::status::{ApiError, Operation};
+use crate::telemetry::{Condition, Health};
+use crate::transport::ConnectionInfo;
+use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};
+
+/// The gRPC service of the peer port.
+#[derive(Clone)]
+pub(crate) struct PeerServer {
+    state: Arc<ClusterState>,
+    health: Health,
+    stop: CancellationToken,
+    started: Instant,
+}
+
+impl PeerServer {
+    /// Creates the service for `state`. Its streams end once `stop` is cancelled.
+    pub(crate) fn new(state: Arc<ClusterState>, health: Health, stop: CancellationToken) -> Self {
+        Self {
+            state,
+            health,
+            stop,
+            started: Instant::now(),
+        }
+    }
+
+    /// Returns the partition's Raft for a message of a leader or a candidate.
+    async fn raft_for(
+        &self,
+        caller: &Caller,
+        header: &Option<peer::Header>,
+        vote: &Option<peer::BallotVote>,
+        partition: u32,
+    ) -> Result<PeerRaft, Status> {
+        check_sender(caller, header, vote)?;
+        let raft = self.state.raft(header.as_ref(), PartitionId(partition))?;
+        if let Some(node) = caller.certified
+            && is_outsider(self.state.partitions(), node).await
+        {
+            return Err(refuse_outsider(caller, node));
+        }
+        if let Some(node) = self.unknown_member(header.as_ref().map(|it| it.from_node_id)) {
+            caller.warn_of_outsider(node);
+        }
+        Ok(raft)
+    }
+
+    /// Returns the `sender` if this node knows members, and it is none of them.
+    fn unknown_member(&self, sender: Option<u64>) -> Option<NodeId> {
+        let partitions = self.state.partitions();
+        let unknown = sender.map(NodeId).filter(|it| !partitions.has_member(*it));
+        unknown.filter(|_| !partitions.members().is_empty())
+    }
+
+    /// Checks the sender of a request that changes nothing. Any node may send one, since this node
+    /// may not know the newest members.
+    fn admit_question(&self, caller: &Caller, sender: Option<u64>) -> Result<(), Status> {
+        caller.check_sender(|node| sender.is_none_or(|named| named == node))?;
+        if let Some(node) = self.unknown_member(sender) {
+            caller.note_outsider(node);
+        }
+        Ok(())
+    }
+}
+
+/// Whether `node` is not a known member, even though some partition's membership is up to date on
+/// this node. If none is up to date, messages from an unknown node must be accepted: it may have
+/// been added while this node was away (Raft dissertation, section 4.1).
+async fn is_outsider(partitions: &Partitions, node: NodeId) -> bool {
+    if partitions.has_member(node) {
+        return false;
+    }
+    let all = partitions.all();
+    let checks = all.values().map(|it| knows_members(it, node));
+    let checks = FuturesUnordered::from_iter(checks);
+    checks.any(std::future::ready).await && !partitions.has_member(node)
+}
+
+/// Whether this node has all of a partition's membership changes, judged without relying on
+/// `sender`. During an election or an overload the answer is yes, until the leader has been silent
+/// for too long.
+async fn knows_members(partition: &Partition, sender: NodeId) -> bool {
+    let state = partition.raft().state();
+    if state.voters().is_empty() || state.leader == Some(sender) || partition.lead().is_silent() {
+        return false;
+    }
+    let deadline = Instant::now() + limits::HELLO_TIMEOUT;
+    !matches!(
+        partition.linearizable(deadline).await,
+        Err(ReadIndexError::Leader(_) | ReadIndexError::Behind { .. })
+    )
+}
+
+fn refuse_outsider(caller: &Caller, node: NodeId) -> Status {
+    caller
+        .refuse(ApiError::NotAMember(node))
+        .into_status(Operation::Write)
+}
+
+/// Checks that the sender in `header`, and the leader or candidate of `vote`, are the node that the
+/// caller's certificate names.
+fn check_sender(
+    caller: &Caller,
+    header: &Option<peer::Header>,
+    vote: &Option<peer::BallotVote>,
+) -> Result<(), Status> {
+    let sender = header.as_ref().map(|header| header.from_node_id);
+    let leader = vote.and_then(|vote| Some(vote.leader_id?.node_id));
+    caller.check_sender(|node| sender.into_iter().chain(leader).all(|named| named == node))
+}
+
+/// Returns each partition's applied index and digest; nothing if there is only one partition.
+fn replica_reports(partitions: &Running) -> Vec<peer::ReplicaReport> {
+    let reports = partitions
+        .values()
+        .filter(|it| it.count() > 1)
+        .filter_map(|partition| {
+            let applied = partition.replica().digest_check()?;
+            Some(peer::ReplicaReport {
+                partition: partition.id().0,
+                applied_log_index: applied.index,
+                digest: applied.digest.0.to_vec().into(),
+            })
+        });
+    reports.collect()
+}
+
+#[tonic::async_trait]
+impl PeerService for PeerServer {
+    type AppendStreamStream =
+        Pin<Box<dyn Stream<Item = Result<peer::AppendEntriesResponse, Status>> + Send>>;
+
+    async fn append_stream(
+        &self,
+        request: Request<Streaming<peer::AppendEntriesRequest>>,
+    ) -> Result<Response<Self::AppendStreamStream>, Status> {
+        let this = self.clone();
+        let connection = ConnectionInfo::end_in(request.extensions());
+        // A stopping node ends the stream itself. A leader that has nothing to send would
+        // keep the stream open, and the node could not stop.
+        let stopped = self.stop.clone().cancelled_owned();
+        let caller = Caller::of(&request);
+        let sender = caller.clone();
+        let requests = request.into_inner().map(move |request| {
+            request.and_then(|it| check_sender(&sender, &it.header, &it.vote).map(|()| it))
+        });
+        let mut requests = Box::pin(requests.take_until(stopped));
+        // The response headers are sent before the first request arrives: the leader waits
+        // for them, and may have nothing to send yet.
+        let answers = futures::stream::once(async move {
+            let Some(first) = requests.try_next().await? else {
+                return Err(Status::cancelled(
+                    "the stream ended before its first request",
+                ));
+            };
+            let raft = this
+                .raft_for(&caller, &first.header, &first.vote, first.partition)
+                .await?;
+            Ok(raft.append_stream(connection, first, requests))
+        });
+        Ok(Response::new(Box::pin(answers.try_flatten())))
+    }
+
+    type BeatsStream = futures::stream::BoxStream<'static, Result<peer::BeatsResponse, Status>>;
+
+    async fn beats(
+        &self,
+        request: Request<Streaming<peer::BeatsRequest>>,
+    ) -> Result<Response<Self::BeatsStream>, Status> {
+        Ok(Response::new(self.answer_beats(request)))
+    }
+
+    async fn append_entries(
+        &self,
+        request: Request<peer::AppendEntriesRequest>,
+    ) -> Result<Response<peer::AppendEntriesResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let raft = self
+            .raft_for(&caller, &request.header, &request.vote, request.partition)
+            .await?;
+        raft.append_entries(request).await.map(Response::new)
+    }
+
+    async fn vote(
+        &self,
+        request: Request<peer::VoteRequest>,
+    ) -> Result<Response<peer::VoteResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let raft = self
+            .raft_for(&caller, &request.header, &request.vote, request.partition)
+            .await?;
+        raft.vote(request).await.map(Response::new)
+    }
+
+    async fn pre_vote(
+        &self,
+        request: Request<peer::VoteRequest>,
+    ) -> Result<Response<peer::VoteResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let raft = self
+            .raft_for(&caller, &request.header, &request.vote, request.partition)
+            .await?;
+        raft.pre_vote(request).await.map(Response::new)
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<peer::InstallSnapshotRequest>>,
+    ) -> Result<Response<peer::InstallSnapshotResponse>, Status> {
+        let (caller, mut parts) = (Caller::of(&request), request.into_inner());
+        let start = match parts.message().await?.and_then(|message| message.part) {
+            Some(peer::install_snapshot_request::Part::Start(start)) => start,
+            _ => {
+                return Err(Status::invalid_argument(
+                    "a snapshot begins with its description",
+                ));
+            }
+        };
+        let raft = self
+            .raft_for(&caller, &start.header, &start.vote, start.partition)
+            .await?;
+        raft.install_snapshot(start, parts).await.map(Response::new)
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<peer::TransferLeaderRequest>,
+    ) -> Result<Response<peer::TransferLeaderResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let raft = self
+            .raft_for(
+                &caller,
+                &request.header,
+                &request.from_leader,
+                request.partition,
+            )
+            .await?;
+        raft.transfer_leader(request).await.map(Response::new)
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<peer::ReadIndexRequest>,
+    ) -> Result<Response<peer::ReadIndexResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        self.admit_question(&caller, request.header.as_ref().map(|it| it.from_node_id))?;
+        let raft = self
+            .state
+            .raft(request.header.as_ref(), PartitionId(request.partition))?;
+        raft.read_index().await.map(Response::new)
+    }
+
+    async fn compare_digest(
+        &self,
+        request: Request<peer::CompareDigestRequest>,
+    ) -> Result<Response<peer::CompareDigestResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        self.admit_question(&caller, request.header.as_ref().map(|it| it.from_node_id))?;
+        let partition = self.state.partition(PartitionId(request.partition))?;
+        let header = self.state.check(request.header.as_ref(), &partition)?;
+        respond_to_comparison(&partition, NodeId(header.from_node_id), &request).map(Response::new)
+    }
+
+    async fn compare_log(
+        &self,
+        request: Request<peer::CompareLogRequest>,
+    ) -> Result<Response<peer::CompareLogResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        self.admit_question(&caller, request.header.as_ref().map(|it| it.from_node_id))?;
+        let partition = self.state.partition(PartitionId(request.partition))?;
+        let from = NodeId(
+            self.state
+                .check(request.header.as_ref(), &partition)?
+                .from_node_id,
+        );
+        Ok(Response::new(
+            respond_to_log_comparison(partition.replica().log(), from, request).await,
+        ))
+    }
+
+    async fn compare_access(
+        &self,
+        request: Request<peer::CompareAccessRequest>,
+    ) -> Result<Response<peer::CompareAccessResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        self.admit_question(&caller, request.header.as_ref().map(|it| it.from_node_id))?;
+        let first = self.state.partitions().all().keys().next().copied();
+        let first = self.state.partition(first.unwrap_or_default())?;
+        self.state.check(request.header.as_ref(), &first)?;
+        let access = caller.security.policy().access;
+        let digests = access
+            .digests()
+            .iter()
+            .take_while(|_| request.hash != access.hash());
+        let identities = digests.map(|(name, digest)| peer::IdentityDigest {
+            name: name.clone(),
+            digest: *digest,
+        });
+        Ok(Response::new(peer::CompareAccessResponse {
+            hash: access.hash().to_owned(),
+            identities: identities.collect(),
+        }))
+    }
+
+    async fn hello(
+        &self,
+        request: Request<peer::HelloRequest>,
+    ) -> Result<Response<peer::HelloResponse>, Status> {
+        let (caller, asker) = (Caller::of(&request), request.into_inner());
+        self.admit_question(&caller, Some(asker.node_id))?;
+        self.state.note_greeting(&asker);
+        let own = self.state.identity().local();
+        let known = match self.state.partitions().members() {
+            members if !members.is_empty() => members,
+            _ => {
+                let written = self.state.identity().members();
+                written.map_err(|fault| Status::internal(fault.to_string()))?
+            }
+        };
+        let same_cluster = asker.cluster_id == own.cluster_id;
+        let remembered = match same_cluster {
+            true => self.state.memory().of_node(NodeId(asker.node_id)),
+            false => Vec::new(),
+        };
+        let partitions = self.state.partitions().all();
+        let health = self.health.state();
+        let levels = partitions.values().map(|partition| peer::PartitionLevel {
+            partition: partition.id().0,
+            feature_level: partition.level(),
+        });
+        let mut histories = Vec::new();
+        for partition in partitions.values() {
+            // Events that cannot be read here are not offered to others.
+            if let Ok(earliest_offset) = partition.earliest_offset().await {
+                let partition = partition.id();
+                histories.push(peer::History {
+                    partition: partition.0,
+                    earliest_offset,
+                });
+            }
+        }
+        Ok(Response::new(peer::HelloResponse {
+            feature_level_min: own.levels.min,
+            feature_level_max: own.levels.max,
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            levels: levels.collect(),
+            histories,
+            asker_removed: same_cluster
+                && self.state.partitions().have_removed(NodeId(asker.node_id)),
+            partition_count: own.partitions,
+            replicas: replica_reports(&partitions),
+            roster: self.state.liveness().membership_to_report(),
+            fit_to_lead: health.is_ready() && !health.warnings.contains_key(&Condition::DiskHangs),
+            uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            draining: partitions
+                .values()
+                .any(|partition| partition.lead().is_drained()),
+            protocol_version: PROTOCOL_VERSION,
+            cluster_name: own.cluster_name,
+            cluster_id: own.cluster_id,
+            node_id: own.node_id.0,
+            node_uuid: own.node_uuid,
+            clock_unix_ms: wall_clock_ms(),
+            remembered,
+            members: known
+                .iter()
+                .map(|(id, node)| member_to_proto(*id, node))
+                .collect(),
+        }))
+    }
+
+    async fn adopt(
+        &self,
+        request: Request<peer::AdoptRequest>,
+    ) -> Result<Response<peer::AdoptResponse>, Status> {
+        let (caller, members) = (Caller::of(&request), &request.get_ref().members);
+        caller.check_sender(|node| members.iter().any(|it| it.node_id == node))?;
+        if let Some(node) = caller.certified
+            && is_outsider(self.state.partitions(), node).await
+        {
+            return Err(refuse_outsider(&caller, node));
+        }
+        take_adoption(
+            self.state.identity(),
+            self.state.peers(),
+            request.into_inner(),
+        )?;
+        self.state.announce_adoption();
+        Ok(Response::new(peer::AdoptResponse {}))
+    }
+}

@@ -1,0 +1,207 @@
+//! The computer that a node runs on: its ports, its connections to other computers, its
+//! disk.
+//!
+//! Production uses [`OsPlatform`]. The simulation has its own [`Platform`], and runs all other
+//! code of a node unchanged.
+
+mod data_dir;
+mod facts;
+mod ports;
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use huntlog_machine::{LevelRange, Limits};
+pub use huntlog_raft::{ByteStream, Dial, NodeId};
+use huntlog_storage::{OpenError, OpenReport, Options, Storage};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::net::{TcpListener, TcpSocket};
+
+use crate::config::{ListenConfig, NodeConfig};
+use crate::limits;
+
+pub use data_dir::DataDirError;
+pub(crate) use facts::describe_host;
+pub use ports::{BindError, Port};
+
+/// A listening port.
+pub trait Listen: fmt::Debug + Send + Sync + 'static {
+    /// Accepts the next connection. Returns it with its remote address.
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>>;
+    /// Returns the address that the port is bound to.
+    ///
+    /// # Errors
+    /// When the system does not report the address.
+    fn local_addr(&self) -> io::Result<SocketAddr>;
+}
+
+/// The reason why a data directory could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum HostStorageError {
+    /// The directory cannot be used.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// The data in the directory cannot be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+}
+
+/// The services that a node needs from its computer. The default methods use the computer
+/// that this process runs on.
+pub trait Platform: Send + Sync + 'static {
+    /// Listens on `port`.
+    fn bind<'a>(
+        &'a self,
+        listen: &'a ListenConfig,
+        port: Port,
+    ) -> BoxFuture<'a, Result<Box<dyn Listen>, BindError>> {
+        Box::pin(async move {
+            let address = port.address(listen);
+            match listen_on(address, port) {
+                Ok(listener) => Ok(Box::new(listener) as Box<dyn Listen>),
+                Err(source) => Err(BindError {
+                    port,
+                    address,
+                    source,
+                }),
+            }
+        })
+    }
+
+    /// Returns the dialer for connections to other computers.
+    fn dialer(&self) -> Arc<dyn Dial> {
+        Arc::new(huntlog_raft::Tcp)
+    }
+
+    /// Returns the number of files and connections that the process may have open.
+    fn descriptors(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Returns the memory that the process may use, if that is known.
+    fn memory_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the type of the file system that holds a directory, such as `ext4`.
+    fn file_system(&self, _dir: &Path) -> Option<String> {
+        None
+    }
+
+    /// Returns the reason why an open data directory can no longer be used, if there is one.
+    fn data_dir_fault(&self, _dir: &Path) -> Option<String> {
+        None
+    }
+
+    /// Whether the node keeps an audit log, which needs real files.
+    fn keeps_audit_log(&self) -> bool {
+        false
+    }
+
+    /// Returns the most bytes of events that one group keeps in memory before their delivery.
+    fn look_ahead_bytes(&self) -> usize {
+        limits::LOOK_AHEAD_BYTES_MAX
+    }
+
+    /// Returns the limits of this cluster's state machines. They must be the same on all
+    /// its nodes, and must never change.
+    fn machine_limits(&self) -> Limits {
+        Limits::default()
+    }
+
+    /// Returns the feature levels that this node's release can read.
+    fn feature_levels(&self) -> LevelRange {
+        LevelRange::SUPPORTED
+    }
+
+    /// Creates the data directory if it is missing, and opens it. Blocks.
+    ///
+    /// # Errors
+    /// When the directory, or the data in it, cannot be used.
+    fn open_storage(
+        &self,
+        node: &NodeConfig,
+        options: Options,
+    ) -> Result<(Storage, OpenReport), HostStorageError> {
+        data_dir::prepare(&node.data_dir)?;
+        Ok(Storage::open(&node.data_dir, options)?)
+    }
+}
+
+fn listen_on(address: SocketAddr, port: Port) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    // All clients reconnect at once after a failover, and a dropped SYN costs them a second.
+    let backlog = match port {
+        Port::Client => limits::CLIENT_CONNECTIONS_MAX,
+        Port::Peer => limits::PEER_CONNECTIONS_MAX,
+        Port::Admin => limits::ADMIN_CONNECTIONS_MAX,
+    };
+    socket.listen(backlog.try_into().expect("a few thousand"))
+}
+
+/// The computer that this process runs on.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct OsPlatform;
+
+impl Platform for OsPlatform {
+    fn keeps_audit_log(&self) -> bool {
+        true
+    }
+
+    fn data_dir_fault(&self, dir: &Path) -> Option<String> {
+        facts::data_dir_fault(dir)
+    }
+
+    fn memory_bytes(&self) -> Option<u64> {
+        facts::memory_bytes()
+    }
+
+    fn file_system(&self, dir: &Path) -> Option<String> {
+        facts::mount_of(dir).map(|mount| mount.fs_type)
+    }
+
+    /// Raises the process's limit on open files as far as allowed, and returns it.
+    fn descriptors(&self) -> usize {
+        let limit = getrlimit(Resource::Nofile);
+        let raised = Rlimit {
+            current: limit.maximum,
+            maximum: limit.maximum,
+        };
+        if let Err(error) = setrlimit(Resource::Nofile, raised) {
+            tracing::warn!(%error, "the limit of open files stays as it is");
+        }
+        let current = getrlimit(Resource::Nofile).current;
+        current.map_or(usize::MAX, |descriptors| {
+            usize::try_from(descriptors).unwrap_or(usize::MAX)
+        })
+    }
+}
+
+impl Listen for TcpListener {
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>> {
+        Box::pin(async move {
+            loop {
+                let (stream, address) = TcpListener::accept(self).await?;
+                match stream.set_nodelay(true) {
+                    Ok(()) => return Ok((Box::new(stream) as Box<dyn ByteStream>, address)),
+                    Err(error) => {
+                        tracing::debug!(%error, "a connection was gone before it was taken");
+                    }
+                }
+            }
+        })
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        TcpListener::local_addr(self)
+    }
+}

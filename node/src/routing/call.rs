@@ -1,0 +1,158 @@
+//! The caller, the deadline and the forwarding headers of a request.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tonic::metadata::{MetadataMap, MetadataValue};
+
+use crate::auth::Caller;
+use crate::limits;
+
+/// The header that names the node that forwarded a request. A node that gets such a request
+/// and does not lead refuses it, so a request makes one hop at most.
+pub(crate) const FORWARDED_BY: &str = "huntlog-forwarded-by";
+/// The header with the uuid of the node that a forwarded request is meant for.
+pub(crate) const FORWARDED_TO: &str = "huntlog-to-node-uuid";
+/// The header with the name of the identity for which a request is forwarded.
+pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
+/// The name for which a node reads a group's events from another node.
+pub(crate) const GROUPS_READER: &str = "groups";
+/// The header that asks for only the public view in the answer to a forwarded read.
+pub(crate) const FORWARDED_PUBLIC: &str = "huntlog-public-view";
+/// The header with the leader's client address, in the answer to a forwarded request.
+pub(crate) const LEADER: &str = "huntlog-leader";
+
+const GRPC_TIMEOUT: &str = "grpc-timeout";
+
+/// The maximum margin by which this node answers ahead of the caller's deadline. At the
+/// deadline itself the transport silently drops the handler, so the caller would not get the
+/// error's details.
+const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
+const ANSWER_MARGIN_MIN: Duration = Duration::from_millis(1);
+
+/// A request in progress.
+#[derive(Debug, Clone)]
+pub(crate) struct Call {
+    pub caller: Caller,
+    /// The time by which the request must be answered.
+    pub deadline: Instant,
+    /// Whether the caller set the deadline.
+    pub deadline_named: bool,
+    /// Whether another node forwarded the request.
+    pub forwarded: bool,
+}
+
+impl Call {
+    pub(crate) fn of<Q>(request: &tonic::Request<Q>) -> Self {
+        Self::new(request.metadata(), Caller::of(request))
+    }
+
+    /// Reads the deadline and the forwarding mark from the headers.
+    pub(crate) fn new(headers: &MetadataMap, caller: Caller) -> Self {
+        let named = headers
+            .get(GRPC_TIMEOUT)
+            .and_then(|value| parse_timeout(value.to_str().ok()?));
+        let time = named.map_or(limits::REQUEST_DEADLINE_DEFAULT, |timeout| {
+            timeout
+                .saturating_sub(answer_margin(timeout))
+                .min(limits::REQUEST_DEADLINE_MAX)
+        });
+        Self {
+            caller,
+            deadline: Instant::now() + time,
+            deadline_named: named.is_some(),
+            forwarded: is_forwarded(headers),
+        }
+    }
+
+    /// Returns the time left until the deadline.
+    pub(crate) fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+/// Whether another node has forwarded the request.
+pub(super) fn is_forwarded(headers: &MetadataMap) -> bool {
+    headers.contains_key(FORWARDED_BY)
+}
+
+/// Adds a header to a request or an answer. A value that is not valid in a header is left
+/// out.
+pub(crate) fn add_header(headers: &mut MetadataMap, name: &'static str, value: &str) {
+    if let Ok(value) = MetadataValue::try_from(value) {
+        headers.insert(name, value);
+    }
+}
+
+fn answer_margin(timeout: Duration) -> Duration {
+    (timeout / 10).clamp(ANSWER_MARGIN_MIN, ANSWER_MARGIN_MAX)
+}
+
+/// Parses a timeout as "gRPC over HTTP/2" defines it: at most eight digits and a unit.
+fn parse_timeout(header: &str) -> Option<Duration> {
+    let (digits, unit) = header.split_at_checked(header.len().checked_sub(1)?)?;
+    if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let value: u64 = digits.parse().ok()?;
+    Some(match unit {
+        "H" => Duration::from_secs(value * 60 * 60),
+        "M" => Duration::from_secs(value * 60),
+        "S" => Duration::from_secs(value),
+        "m" => Duration::from_millis(value),
+        "u" => Duration::from_micros(value),
+        "n" => Duration::from_nanos(value),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_are_read_as_grpc_writes_them() {
+        for (header, expected) in [
+            ("2H", Duration::from_secs(7_200)),
+            ("3M", Duration::from_secs(180)),
+            ("4S", Duration::from_secs(4)),
+            ("250m", Duration::from_millis(250)),
+            ("5u", Duration::from_micros(5)),
+            ("99999999n", Duration::from_nanos(99_999_999)),
+        ] {
+            assert_eq!(parse_timeout(header), Some(expected), "{header}");
+        }
+        for header in ["", "S", "1", "123456789S", "-1S", "1.5S", "1x", "1S ", "ä"] {
+            assert_eq!(parse_timeout(header), None, "{header}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_answer_comes_before_the_callers_time_is_up() {
+        let call = |timeout: Option<&str>| {
+            let mut headers = MetadataMap::new();
+            if let Some(timeout) = timeout {
+                headers.insert(GRPC_TIMEOUT, timeout.parse().expect("a header value"));
+            }
+            Call::new(&headers, Caller::local())
+        };
+        assert_eq!(call(None).time_left(), limits::REQUEST_DEADLINE_DEFAULT);
+        assert!(!call(None).deadline_named);
+        assert_eq!(call(Some("1S")).time_left(), Duration::from_millis(950));
+        assert!(call(Some("1S")).deadline_named);
+        assert_eq!(call(Some("100m")).time_left(), Duration::from_millis(90));
+        assert_eq!(call(Some("2m")).time_left(), Duration::from_millis(1));
+        assert_eq!(call(Some("1n")).time_left(), Duration::ZERO);
+        assert_eq!(call(Some("9H")).time_left(), limits::REQUEST_DEADLINE_MAX);
+    }
+
+    #[test]
+    fn a_forwarded_request_is_known_by_its_header() {
+        let mut headers = MetadataMap::new();
+        assert!(!is_forwarded(&headers));
+        add_header(&mut headers, FORWARDED_BY, "2");
+        assert!(is_forwarded(&headers));
+        add_header(&mut headers, LEADER, "no\nheader");
+        assert!(!headers.contains_key(LEADER));
+    }
+}

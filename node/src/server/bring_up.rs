@@ -1,0 +1,279 @@
+//! Bringing a node up: from an open data directory to serving partitions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use huntlog_raft::{MachineRules, MemberNode, NodeId, PartitionId, RaftTimings};
+use huntlog_storage::Storage;
+
+use super::error::NodeError;
+use super::scrub::{scrub, watch_segments};
+use super::supervise::{report_quarantine, supervise_partition};
+use super::tasks::Tasks;
+use super::watchers::{
+    await_partitions, become_ready, keep_earlier_metrics, measure_log, sample, watch_clock,
+    watch_digests, watch_jobs, watch_leader, watch_members, watch_platform, watch_raft,
+    watch_tasks, watch_writes,
+};
+use crate::cluster::{
+    MemberChanger, balance_leaders, finish_forming, follow_members, form, pace_heartbeats,
+    probe_members, raise_to_founding_level, reconcile_members, refuse_stale_directory,
+    remember_peers,
+};
+use crate::config::Config;
+use crate::consumer::{Coordinators, watch_groups};
+use crate::partition::{Budgets, LogClock, Partition, PartitionParts, Retention, SnapshotEvery};
+use crate::platform::Platform;
+use crate::routing::NodeContext;
+use crate::telemetry::{Condition, Job};
+
+/// The parts of a node that is being brought up.
+pub(super) struct BringUp {
+    pub(super) platform: Arc<dyn Platform>,
+    pub(super) config: Config,
+    pub(super) storage: Storage,
+    pub(super) context: Arc<NodeContext>,
+    pub(super) changer: Arc<MemberChanger>,
+    pub(super) coordinators: Arc<Coordinators>,
+}
+
+impl BringUp {
+    /// Joins the cluster, starts the partitions, and watches over them until an error ends
+    /// the node.
+    pub(super) async fn run(self) -> Result<(), NodeError> {
+        let was_formed = self.changer.state().identity().formed();
+        self.join_cluster().await?;
+        let clock = Arc::new(LogClock::new(NodeId(self.config.node.id)));
+        self.start_partitions(&clock).await?;
+        let mut tasks = Tasks::default();
+        let partitions = self.changer.state().partitions();
+        for partition in partitions.all().values() {
+            let mut own = Tasks::default();
+            self.attend(&mut own, partition);
+            tasks.spawn(supervise_partition(
+                partition.clone(),
+                own,
+                self.context.clone(),
+            ));
+        }
+        if partitions.count() > 1 {
+            let is_new = !was_formed && !self.changer.state().identity().was_added()?;
+            self.attend_several(&mut tasks, is_new);
+        }
+        self.watch_node(&mut tasks, clock);
+        Err(tasks.failed().await)
+    }
+
+    /// Waits until this node belongs to a cluster. A node that was already a member also asks
+    /// its peers whether its data directory is an outdated copy.
+    async fn join_cluster(&self) -> Result<(), NodeError> {
+        let cluster = self.changer.state();
+        let (identity, peers) = (cluster.identity(), cluster.peers());
+        let health = self.context.health();
+        let formed_before = identity.formed();
+        let initial = initial_members(&self.config);
+        if !formed_before {
+            let waiting = if initial.is_empty() {
+                "this node belongs to no cluster: waiting for `huntctl cluster init`, or for `huntctl member add` on a cluster"
+            } else {
+                "waiting for the initial members of the cluster"
+            };
+            tracing::info!("{waiting}");
+            health.report(Condition::Forming, None, waiting);
+        }
+        let (adopted, otherwise) = (cluster.adopted(), cluster.uuid_mismatch());
+        form(identity, peers, &initial, adopted, otherwise).await?;
+        health.resolve(Condition::Forming, None);
+        self.context
+            .metrics()
+            .set_cluster_id(identity.local().cluster_id);
+        if formed_before {
+            refuse_stale_directory(identity, peers, &initial, &self.storage).await?;
+        }
+        Ok(())
+    }
+
+    async fn start_partitions(&self, clock: &Arc<LogClock>) -> Result<(), NodeError> {
+        let budgets = Budgets::default();
+        let parts = (0..self.context.partitions().count())
+            .map(|id| self.partition_parts(PartitionId(id), clock.clone(), budgets.clone()));
+        let partitions = self.changer.state().partitions();
+        partitions.start(parts).await?;
+        let health = self.context.health();
+        for id in partitions.all().keys() {
+            health.report(
+                Condition::CatchingUp,
+                Some(*id),
+                "what was committed before the start is not all applied yet",
+            );
+        }
+        health.set_partitions(partitions.all().len());
+        for (id, reason) in partitions.quarantined() {
+            report_quarantine(&self.context, id, &reason);
+        }
+        if partitions.count() > 1 {
+            health.report(Condition::CatchingUp, None, "not all partitions serve yet");
+        }
+        self.context.serve();
+        Ok(())
+    }
+
+    /// Spawns the tasks that each partition needs.
+    fn attend(&self, tasks: &mut Tasks, partition: &Arc<Partition>) {
+        let partition = || partition.clone();
+        let changer = || self.changer.clone();
+        let cluster = self.changer.state();
+        let peers = || cluster.peers().clone();
+        let health = || self.context.health().clone();
+        tasks.spawn(become_ready(
+            partition(),
+            cluster.identity().clone(),
+            health(),
+        ));
+        tasks.spawn(watch_raft(partition(), peers(), health()));
+        tasks.spawn(watch_leader(partition(), health()));
+        tasks.spawn(watch_digests(partition(), cluster.clone()));
+        tasks.spawn(watch_tasks(partition()));
+        tasks.spawn(remember_peers(partition(), cluster.memory().clone()));
+        tasks.spawn(raise_to_founding_level(changer(), partition()));
+        match partition().id() {
+            PartitionId(0) => tasks.spawn(changer().finish_changes(partition())),
+            _ => tasks.spawn(reconcile_members(cluster.clone(), partition())),
+        }
+        tasks.spawn(
+            self.coordinators
+                .clone()
+                .coordinate_groups(self.context.clone(), partition()),
+        );
+        let aside = partition();
+        tasks.spawn(async move { aside.lead().avoid_leadership().await });
+        let successor = partition();
+        tasks.spawn(async move { successor.lead().succeed_leaders().await });
+    }
+
+    /// Spawns the tasks that only a node with several partitions needs.
+    fn attend_several(&self, tasks: &mut Tasks, is_new: bool) {
+        let cluster = self.changer.state();
+        tasks.spawn(pace_heartbeats(
+            cluster.partitions().clone(),
+            self.timings(),
+        ));
+        tasks.spawn(watch_members(
+            cluster.clone(),
+            self.context.health().clone(),
+        ));
+        tasks.spawn(watch_groups(self.context.clone()));
+        tasks.spawn(await_partitions(self.context.health().clone()));
+        let cool_down = Duration::from_secs(self.config.cluster.balance_after_seconds);
+        if !cool_down.is_zero() {
+            tasks.spawn(balance_leaders(cluster.clone(), cool_down, is_new));
+        }
+    }
+
+    /// Spawns the tasks that the node needs once, however many partitions it has.
+    fn watch_node(&self, tasks: &mut Tasks, clock: Arc<LogClock>) {
+        let cluster = self.changer.state();
+        let identity = || cluster.identity().clone();
+        let peers = || cluster.peers().clone();
+        let partitions = || cluster.partitions().clone();
+        let storage = || self.storage.clone();
+        let health = || self.context.health().clone();
+        let metrics = || self.context.metrics().clone();
+        tasks.spawn(finish_forming(identity(), peers(), partitions()));
+        tasks.spawn(probe_members(cluster.clone(), clock.clone(), metrics()));
+        tasks.spawn(follow_members(
+            cluster.clone(),
+            clock.clone(),
+            metrics().attempts(Job::Members),
+        ));
+        tasks.spawn(watch_clock(clock, health()));
+        let budget = self.context.budgets().append_budget().clone();
+        tasks.spawn(sample(budget, health(), metrics()));
+        tasks.spawn(keep_earlier_metrics(metrics()));
+        // All partitions share the segments.
+        tasks.spawn(measure_log(
+            self.storage.partition(PartitionId(0)),
+            metrics(),
+        ));
+        let data_dir = self.config.node.data_dir.clone();
+        tasks.spawn(watch_platform(
+            self.platform.clone(),
+            data_dir,
+            storage(),
+            health(),
+            metrics(),
+        ));
+        tasks.spawn(watch_writes(storage(), partitions(), health(), metrics()));
+        tasks.spawn(watch_jobs(partitions(), health(), metrics()));
+        tasks.spawn(scrub(storage(), metrics()));
+        tasks.spawn(watch_segments(storage(), health(), metrics()));
+    }
+
+    fn timings(&self) -> RaftTimings {
+        RaftTimings {
+            heartbeat_ms: self.config.raft.heartbeat_ms,
+            election_min_ms: self.config.raft.election_min_ms,
+            election_max_ms: self.config.raft.election_max_ms,
+        }
+    }
+
+    fn partition_parts(
+        &self,
+        id: PartitionId,
+        clock: Arc<LogClock>,
+        budgets: Budgets,
+    ) -> PartitionParts {
+        let limit = |configured: u64| Some(configured).filter(|limit| *limit > 0);
+        PartitionParts {
+            id,
+            node_id: NodeId(self.config.node.id),
+            cluster_name: self.config.cluster.name.clone(),
+            count: self.context.partitions().count(),
+            timings: self.timings(),
+            snapshot_every: SnapshotEvery {
+                bytes: self.config.snapshot.every_bytes,
+                interval: Duration::from_secs(self.config.snapshot.every_seconds),
+            },
+            rules: MachineRules {
+                limits: self.platform.machine_limits(),
+                ignore_digests_through: match self.config.raft.ignore_digests_partition
+                    == u64::from(id.0)
+                {
+                    true => self.config.raft.ignore_digests_through,
+                    false => 0,
+                },
+                levels: self.platform.feature_levels(),
+            },
+            retention: Retention {
+                max_age: limit(self.config.retention.max_age_seconds).map(Duration::from_secs),
+                max_bytes: limit(self.config.retention.max_bytes),
+            },
+            storage: self.storage.clone(),
+            peers: self.context.peers().clone(),
+            append_budget: self.context.budgets().append_budget().clone(),
+            budgets,
+            clock,
+            metrics: self.context.metrics().clone(),
+        }
+    }
+}
+
+fn initial_members(config: &Config) -> BTreeMap<NodeId, MemberNode> {
+    config
+        .cluster
+        .initial_members
+        .iter()
+        .map(|member| {
+            (
+                NodeId(member.id),
+                MemberNode {
+                    uuid: String::new(),
+                    peer_address: member.peer_address.to_string(),
+                    client_address: member.client_address.to_string(),
+                    ..MemberNode::default()
+                },
+            )
+        })
+        .collect()
+}

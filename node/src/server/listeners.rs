@@ -1,0 +1,240 @@
+//! The two gRPC ports.
+//!
+//! The client port serves the public contract, with health and reflection. The peer port
+//! serves the peer protocol, and the public services again for requests that other nodes
+//! forward to the leader.
+
+use std::sync::Arc;
+
+use huntlog_proto::FILE_DESCRIPTOR_SET;
+use huntlog_proto::encoded::event_service_server::EventServiceServer;
+use huntlog_proto::encoded::group_service_server::GroupServiceServer;
+use huntlog_proto::peer::peer_service_server::PeerServiceServer;
+use huntlog_proto::v1::admin_service_server::AdminServiceServer;
+use huntlog_proto::v1::debug_service_server::DebugServiceServer;
+use huntlog_proto::v1::hunt_service_server::HuntServiceServer;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Server;
+use tonic_health::pb::health_server::HealthServer;
+
+use super::error::NodeError;
+use super::tasks::Tasks;
+use crate::admission::Capacity;
+use crate::api::{AdminApi, DebugApi, EventApi, GroupApi, HealthApi, HuntApi};
+use crate::auth::Security;
+use crate::cluster::MemberChanger;
+use crate::consumer::Coordinators;
+use crate::limits;
+use crate::peer::PeerServer;
+use crate::platform::{Listen, Port};
+use crate::routing::{ForwardGuard, NodeContext};
+use crate::telemetry::RpcPort;
+use crate::transport::{Acceptor, AccessLayer, RequestsLayer, RpcLayer, connections};
+
+/// The services of the client port.
+const SERVICES: [&str; 8] = [
+    "huntlog.v1.EventService",
+    "huntlog.v1.HuntService",
+    "huntlog.v1.GroupService",
+    "huntlog.v1.AdminService",
+    "huntlog.v1.DebugService",
+    "grpc.health.v1.Health",
+    "grpc.reflection.v1.ServerReflection",
+    "grpc.reflection.v1alpha.ServerReflection",
+];
+
+/// The two running servers.
+pub(crate) struct GrpcServers {
+    /// Each server holds one sender. Once all are dropped, the servers have drained.
+    running: tokio::sync::mpsc::Receiver<()>,
+}
+
+impl GrpcServers {
+    /// Serves both ports until `stop` is cancelled.
+    pub(crate) fn start(
+        [client_port, peer_port]: [Box<dyn Listen>; 2],
+        security: &Arc<Security>,
+        capacity: Capacity,
+        context: Arc<NodeContext>,
+        (changer, coordinators): (Arc<MemberChanger>, Arc<Coordinators>),
+        stop: CancellationToken,
+        tasks: &mut Tasks,
+    ) -> Result<Self, NodeError> {
+        let (running, drained) = tokio::sync::mpsc::channel(1);
+        let health = HealthApi::new(context.health().clone(), &SERVICES, stop.clone());
+        let debug = DebugApi::new(context.clone());
+        let access = |port| AccessLayer {
+            port,
+            security: security.clone(),
+            context: context.clone(),
+        };
+
+        // The client port.
+        let question = limits::QUESTION_BYTES_MAX;
+        let public = public_routes(&context, &changer, &coordinators)
+            .add_service(DebugServiceServer::new(debug).max_decoding_message_size(question))
+            .add_service(HealthServer::new(health).max_decoding_message_size(question))
+            .add_service(reflection().build_v1()?.max_decoding_message_size(question))
+            // The version that Python's grpcio-reflection and older grpcurls speak.
+            .add_service(
+                reflection()
+                    .build_v1alpha()?
+                    .max_decoding_message_size(question),
+            );
+        let client_server = Server::builder()
+            .initial_stream_window_size(limits::CLIENT_STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(limits::CLIENT_CONNECTION_WINDOW_BYTES)
+            .max_concurrent_streams(limits::CLIENT_STREAMS_PER_CONNECTION_MAX)
+            .http2_max_header_list_size(limits::CLIENT_HEADERS_BYTES_MAX)
+            .http2_keepalive_interval(Some(limits::CLIENT_KEEPALIVE_INTERVAL))
+            .http2_keepalive_timeout(Some(limits::CLIENT_KEEPALIVE_TIMEOUT))
+            .http2_max_pending_accept_reset_streams(Some(limits::RESETS_PENDING_MAX))
+            .http2_max_local_error_reset_streams(Some(limits::RESETS_OF_ERRORS_MAX))
+            .layer(RequestsLayer::new(
+                RpcPort::Client,
+                context.metrics().clone(),
+            ))
+            .layer(access(RpcPort::Client))
+            .layer(RpcLayer::new(context.clone()))
+            .add_routes(public);
+        let incoming = connections(
+            Acceptor::new(client_port, capacity.clients).for_clients(context.metrics().clone()),
+            Port::Client,
+            security.clone(),
+        );
+        tasks.spawn(serve(
+            client_server.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()),
+            running.clone(),
+        ));
+
+        // The peer port, which also serves the client requests that peers forward.
+        let peers = forwarded_routes(&context, &changer, &coordinators).add_service(
+            PeerServiceServer::new(PeerServer::new(
+                changer.state().clone(),
+                context.health().clone(),
+                stop.clone(),
+            ))
+            .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX),
+        );
+        let (stream_window_bytes, connection_window_bytes) =
+            limits::peer_port_window_bytes(context.peers().identity().partitions);
+        let peer_server = Server::builder()
+            .initial_stream_window_size(stream_window_bytes)
+            .initial_connection_window_size(connection_window_bytes)
+            .max_concurrent_streams(limits::PEER_STREAMS_PER_CONNECTION_MAX)
+            .http2_max_pending_accept_reset_streams(Some(limits::RESETS_PENDING_MAX))
+            .http2_max_local_error_reset_streams(Some(limits::RESETS_OF_ERRORS_MAX))
+            .http2_max_header_list_size(limits::CLIENT_HEADERS_BYTES_MAX)
+            .http2_keepalive_interval(Some(limits::PEER_KEEPALIVE_INTERVAL))
+            .http2_keepalive_timeout(Some(limits::PEER_KEEPALIVE_TIMEOUT))
+            .layer(RequestsLayer::new(RpcPort::Peer, context.metrics().clone()))
+            .layer(access(RpcPort::Peer))
+            .add_routes(peers);
+        let incoming = connections(
+            Acceptor::new(peer_port, capacity.peers),
+            Port::Peer,
+            security.clone(),
+        );
+        tasks.spawn(serve(
+            peer_server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()),
+            running,
+        ));
+        Ok(Self { running: drained })
+    }
+
+    /// Waits until open requests have ended, but not for longer than
+    /// [`limits::DRAIN_TIMEOUT`].
+    pub(crate) async fn drained(&mut self) {
+        let all_ended = async { while self.running.recv().await.is_some() {} };
+        if tokio::time::timeout(limits::DRAIN_TIMEOUT, all_ended)
+            .await
+            .is_err()
+        {
+            tracing::warn!("some requests were still open at the end");
+        }
+    }
+}
+
+/// Builds the reflection service. It describes the services and all messages that clients can
+/// encounter, including error details.
+fn reflection() -> tonic_reflection::server::Builder<'static> {
+    let described = [
+        FILE_DESCRIPTOR_SET,
+        tonic_types::pb::FILE_DESCRIPTOR_SET,
+        tonic_health::pb::FILE_DESCRIPTOR_SET,
+        tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
+        tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
+    ];
+    let builder = tonic_reflection::server::Builder::configure();
+    let builder = described.into_iter().fold(builder, |builder, files| {
+        builder.register_encoded_file_descriptor_set(files)
+    });
+    SERVICES.into_iter().fold(builder, |builder, service| {
+        builder.with_service_name(service)
+    })
+}
+
+fn public_routes(
+    context: &Arc<NodeContext>,
+    changer: &Arc<MemberChanger>,
+    coordinators: &Arc<Coordinators>,
+) -> Routes {
+    Routes::new(events(context))
+        .add_service(hunts(context))
+        .add_service(groups(context, coordinators))
+        .add_service(admin(context, changer))
+}
+
+/// Returns the same routes as [`public_routes`], but only for requests that other nodes
+/// forward to this one.
+fn forwarded_routes(
+    context: &Arc<NodeContext>,
+    changer: &Arc<MemberChanger>,
+    coordinators: &Arc<Coordinators>,
+) -> Routes {
+    let guard = ForwardGuard::new(context.peers().clone());
+    Routes::new(InterceptedService::new(events(context), guard.clone()))
+        .add_service(InterceptedService::new(hunts(context), guard.clone()))
+        .add_service(InterceptedService::new(
+            groups(context, coordinators),
+            guard.clone(),
+        ))
+        .add_service(InterceptedService::new(admin(context, changer), guard))
+}
+
+fn hunts(context: &Arc<NodeContext>) -> HuntServiceServer<HuntApi> {
+    HuntServiceServer::new(HuntApi::new(context.clone()))
+        .max_decoding_message_size(limits::QUESTION_BYTES_MAX)
+}
+
+fn groups(
+    context: &Arc<NodeContext>,
+    coordinators: &Arc<Coordinators>,
+) -> GroupServiceServer<GroupApi> {
+    GroupServiceServer::new(GroupApi::new(context.clone(), coordinators.clone()))
+        .max_decoding_message_size(limits::WORK_MESSAGE_BYTES_MAX)
+}
+
+fn admin(context: &Arc<NodeContext>, changer: &Arc<MemberChanger>) -> AdminServiceServer<AdminApi> {
+    AdminServiceServer::new(AdminApi::new(context.clone(), changer.clone()))
+        .max_decoding_message_size(limits::QUESTION_BYTES_MAX)
+}
+
+fn events(context: &Arc<NodeContext>) -> EventServiceServer<EventApi> {
+    let largest = limits::READ_MESSAGE_BYTES_MAX.max(limits::CLIENT_MESSAGE_BYTES_MAX);
+    EventServiceServer::new(EventApi::new(context.clone()))
+        .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(largest)
+}
+
+async fn serve(
+    server: impl Future<Output = Result<(), tonic::transport::Error>>,
+    running: tokio::sync::mpsc::Sender<()>,
+) -> Result<(), NodeError> {
+    let ended = server.await;
+    drop(running);
+    ended.map_err(|error| NodeError::Panicked(format!("a gRPC port stopped: {error}")))
+}

@@ -1,0 +1,254 @@
+//! A whole node: its storage, its ports, its partitions, from start to stop.
+
+use std::sync::Arc;
+
+use huntlog_machine::Limits;
+use huntlog_storage::{FatalError, Storage};
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::admin_http::AdminServer;
+use crate::admission::Capacity;
+use crate::auth::{Audit, Policy, Security};
+use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
+use crate::config::{Config, TlsMode};
+use crate::consumer::Coordinators;
+use crate::limits;
+use crate::partition::Partitions;
+use crate::platform::{OsPlatform, Platform, Port};
+use crate::routing::NodeContext;
+use crate::telemetry::{Health, Metrics};
+use crate::transport::secure_dialer;
+use bring_up::BringUp;
+use huntlog_raft::{NodeId, Peers};
+use listeners::GrpcServers;
+use storage::open_storage;
+use tasks::Tasks;
+
+mod bring_up;
+mod error;
+mod listeners;
+mod scrub;
+mod security;
+mod storage;
+mod supervise;
+mod tasks;
+#[cfg(test)]
+pub(crate) mod tests;
+mod watchers;
+
+pub use error::NodeError;
+
+/// A running node.
+pub struct Node {
+    health: Health,
+    context: Arc<NodeContext>,
+    cluster: Arc<ClusterState>,
+    security: Arc<Security>,
+    storage: Storage,
+    /// The tasks that start the partitions, serve the ports and watch the node.
+    tasks: Tasks,
+    fatal: watch::Receiver<Option<FatalError>>,
+    /// Stops the servers when it is dropped.
+    stop: DropGuard,
+    servers: GrpcServers,
+}
+
+impl Node {
+    /// Binds the ports, opens the data directory and begins to serve. Forming the cluster,
+    /// recovering and catching up go on in the background, and readiness shows their
+    /// progress.
+    ///
+    /// # Errors
+    /// When a certificate, the access file, a port or the data directory cannot be used.
+    pub async fn start(config: Config, metrics: Arc<Metrics>) -> Result<Self, NodeError> {
+        Self::start_on(Arc::new(OsPlatform), config, metrics).await
+    }
+
+    /// Starts a node like [`Self::start`], but with the ports, the connections and the disk
+    /// of `platform`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_on(
+        platform: Arc<dyn Platform>,
+        config: Config,
+        metrics: Arc<Metrics>,
+    ) -> Result<Self, NodeError> {
+        let descriptors = platform.descriptors();
+        let capacity = Capacity::within(descriptors)?;
+        tracing::info!(
+            descriptors,
+            clients = capacity.clients,
+            peers = capacity.peers,
+            admin = capacity.admin,
+            "places for connections, by the limit of open files"
+        );
+        expose_limits(&metrics, &config, &platform.machine_limits(), capacity);
+        metrics.slow.set_threshold_ms(config.log.slow_request_ms);
+        // Read the certificates and the access file, before any port is open.
+        let health = Health::starting();
+        let audit_path = platform.keeps_audit_log().then(|| config.audit_path());
+        let (audit, audit_queue) =
+            Audit::new(NodeId(config.node.id), audit_path, metrics.security.clone());
+        let security = Security::new(
+            config.clone(),
+            Policy::read(&config)?,
+            audit,
+            metrics.security.clone(),
+            health.clone(),
+        );
+        // Bind all ports. The admin port starts first, to answer probes during startup.
+        let client_port = platform.bind(&config.listen, Port::Client).await?;
+        let peer_port = platform.bind(&config.listen, Port::Peer).await?;
+        let admin_port = platform.bind(&config.listen, Port::Admin).await?;
+        let stop = CancellationToken::new();
+        let mut tasks = Tasks::default();
+        let admin = AdminServer::new(
+            admin_port,
+            capacity.admin,
+            security.clone(),
+            metrics.clone(),
+            health.clone(),
+        );
+        tasks.spawn(admin.serve(stop.clone().cancelled_owned()));
+
+        // Open the data directory.
+        let (fatal_seen, fatal) = watch::channel(None);
+        let opened = async {
+            let storage = open_storage(platform.clone(), &config, &metrics, fatal_seen).await?;
+            let identity = load_or_mint(
+                &storage,
+                &config.cluster.name,
+                NodeId(config.node.id),
+                platform.feature_levels(),
+                u32::try_from(config.cluster.partitions).expect("it is validated"),
+            )?;
+            if config.tls.mode_in_force() != TlsMode::Off {
+                identity.end_exemption()?;
+            }
+            Ok((storage, Arc::new(identity)))
+        };
+        let (storage, identity) = match opened.await {
+            Ok(opened) => opened,
+            Err(error) => {
+                // If the tasks were only dropped, the admin port would stay bound for a while after
+                // this function returns.
+                tasks.shutdown().await;
+                return Err(error);
+            }
+        };
+        metrics
+            .node
+            .feature_level_max
+            .set(platform.feature_levels().max.into());
+        // Serve clients and peers. Partitions start in the background.
+        let dialer = secure_dialer(platform.dialer(), security.clone());
+        let peers = Arc::new(Peers::new(identity.local(), dialer));
+        let partitions = Arc::new(Partitions::new(identity.local().partitions));
+        let context = Arc::new(NodeContext::new(
+            peers.clone(),
+            partitions.clone(),
+            metrics,
+            health.clone(),
+        ));
+        let cluster = Arc::new(ClusterState::new(identity, peers, partitions));
+        let changer = Arc::new(MemberChanger::new(cluster.clone()));
+        let coordinators = Arc::new(Coordinators::new(platform.look_ahead_bytes()));
+        let servers = GrpcServers::start(
+            [client_port, peer_port],
+            &security,
+            capacity,
+            context.clone(),
+            (changer.clone(), coordinators.clone()),
+            stop.clone(),
+            &mut tasks,
+        )?;
+        security::spawn_tasks(&mut tasks, &security, audit_queue, &context);
+        let bring_up = BringUp {
+            platform,
+            config,
+            storage: storage.clone(),
+            context: context.clone(),
+            changer,
+            coordinators,
+        };
+        tasks.spawn(bring_up.run());
+        Ok(Self {
+            health,
+            context,
+            cluster,
+            security,
+            storage,
+            tasks,
+            fatal,
+            stop: stop.drop_guard(),
+            servers,
+        })
+    }
+
+    /// Reloads the certificates and the access file in the background.
+    pub fn reload_files(&mut self) {
+        let security = self.security.clone();
+        self.tasks
+            .spawn(async move { drop(security.reload_files(true).await) });
+    }
+
+    /// Waits until the node fails, and returns the error. Never returns otherwise.
+    pub async fn failed(&mut self) -> NodeError {
+        let fatal = async { self.fatal.wait_for(Option::is_some).await.ok()?.clone() };
+        let error = tokio::select! {
+            biased;
+            Some(fatal) = fatal => NodeError::Storage(fatal),
+            error = self.tasks.failed() => error,
+        };
+        self.health.fail(error.to_string());
+        error
+    }
+
+    /// Shuts down gracefully: refuses new requests, hands leadership over, answers requests in
+    /// flight, and closes the storage. Gives up after [`limits::STOP_TIMEOUT`].
+    pub async fn shutdown(self) {
+        if tokio::time::timeout(limits::STOP_TIMEOUT, self.stop_in_order())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "the node ends before everything has stopped; what was acknowledged is on disk"
+            );
+        }
+    }
+
+    async fn stop_in_order(mut self) {
+        self.context.stop();
+        self.cluster.partitions().stop().await;
+        drop(self.stop);
+        self.servers.drained().await;
+        self.security.audit.flush_queue().await;
+        self.tasks.shutdown().await;
+        let storage = self.storage;
+        match huntlog_raft::blocking::spawn_blocking(move || storage.close()).await {
+            Ok(Ok(())) => tracing::info!("stopped"),
+            Ok(Err(error)) => tracing::error!(%error, "the storage did not close cleanly"),
+            Err(error) => tracing::error!(%error, "closing the storage panicked"),
+        }
+    }
+}
+
+/// Exposes the limits and the numeric settings as metrics, so that alert rules need not
+/// hard-code them.
+fn expose_limits(metrics: &Metrics, config: &Config, machine: &Limits, capacity: Capacity) {
+    metrics.set_limit("sessions", machine.max_sessions.into());
+    metrics.set_limit("hunts", machine.hunts_max.into());
+    metrics.set_limit("subscribers", limits::SUBSCRIBERS_MAX as u64);
+    metrics.set_limit("reads", limits::READS_MAX as u64);
+    metrics.set_limit("client_connections", capacity.clients as u64);
+    let subscribing = limits::subscribing_connections_max(capacity.clients);
+    metrics.set_limit("subscribing_connections", subscribing as u64);
+    metrics.set_limit("in_flight_bytes", limits::IN_FLIGHT_BYTES_MAX as u64);
+    for (key, value) in config.values() {
+        if let Some(number) = value.as_u64() {
+            metrics.set_setting(key, number);
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! The reports of groups ride in entries that are proposed anyway.
+
+use super::*;
+
+#[tokio::test]
+async fn a_patient_command_rides_with_the_next_one_or_goes_alone_in_the_end() {
+    let nodes = Nodes::start(1).await;
+    let partition = nodes.partition(nodes.leader());
+    let write = async |name, patience| {
+        let written =
+            tokio::time::timeout(PATIENCE, partition.write_patiently(opening(name), patience));
+        written.await.expect("in time").expect("applied").log_index
+    };
+
+    let alone = write("alone", limits::PROGRESS_INTERVAL).await;
+    let carrier = async {
+        // By now the proposer would have taken a command that had woken it.
+        tokio::time::sleep(limits::PROGRESS_INTERVAL).await;
+        write("carrier", Duration::ZERO).await
+    };
+    let indexes = tokio::join!(write("rider", 2 * PATIENCE), carrier);
+    assert_eq!(indexes, (alone + 1, alone + 1));
+    nodes.stop_all().await;
+}

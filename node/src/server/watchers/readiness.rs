@@ -1,0 +1,86 @@
+//! Tasks that decide whether the node is ready.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::cluster::NodeIdentity;
+use crate::limits;
+use crate::partition::Partition;
+use crate::server::error::NodeError;
+use crate::telemetry::{Condition, Health};
+
+/// Waits until the node is ready: the leader has confirmed a read index after the start, and
+/// this node has applied up to it. In a new cluster, also waits a limited time for the initial
+/// feature level to take effect.
+pub(in crate::server) async fn become_ready(
+    partition: Arc<Partition>,
+    identity: Arc<NodeIdentity>,
+    health: Health,
+) -> Result<(), NodeError> {
+    loop {
+        let deadline = Instant::now() + limits::READ_INDEX_TIMEOUT;
+        match partition.linearizable(deadline).await {
+            Ok(_) if !partition.is_founded() => {
+                tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await
+            }
+            Ok(mark) => {
+                let founding = identity.founding_level()?;
+                let deadline = Instant::now() + limits::MEMBER_CHANGE_TIMEOUT;
+                if !partition.replica().wait_level(founding, deadline).await {
+                    tracing::warn!(
+                        founding,
+                        "the feature level at which the cluster was formed is not in force yet"
+                    );
+                }
+                tracing::info!(
+                    partition = partition.id().0,
+                    end_offset = mark.end_offset,
+                    "ready"
+                );
+                health.resolve(Condition::CatchingUp, Some(partition.id()));
+                return Ok(());
+            }
+            Err(error) => {
+                health.report(
+                    Condition::CatchingUp,
+                    Some(partition.id()),
+                    error.to_string(),
+                );
+                tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
+            }
+        }
+    }
+}
+
+/// Keeps a starting node unready until all its partitions serve. After
+/// [`limits::PARTITIONS_READY_WAIT_MAX`], the node goes into service even if a partition has no
+/// leader.
+pub(in crate::server) async fn await_partitions(health: Health) {
+    let mut states = health.watch();
+    let all_serve = states.wait_for(|state| state.unready.keys().all(|it| it.partition.is_none()));
+    drop(tokio::time::timeout(limits::PARTITIONS_READY_WAIT_MAX, all_serve).await);
+    health.resolve(Condition::CatchingUp, None);
+}
+
+/// Reports the node as not ready while its leader is silent. If this node leads, watches for a
+/// silent quorum instead.
+pub(in crate::server) async fn watch_leader(partition: Arc<Partition>, health: Health) {
+    let mut rounds = tokio::time::interval(limits::LEADER_CHECK_INTERVAL);
+    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        rounds.tick().await;
+        match partition.lead().silence_changed().await {
+            Some(true) => {
+                let message = match partition.lead().quorum().is_lost() {
+                    true => "this node leads, and no quorum answers it",
+                    false => {
+                        "the leader has not been heard of for a while, and no other is elected"
+                    }
+                };
+                health.report(Condition::LeaderSilent, Some(partition.id()), message);
+            }
+            Some(false) => health.resolve(Condition::LeaderSilent, Some(partition.id())),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Tasks that raise and clear the node's health conditions.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use huntlog_raft::blocking::spawn_blocking;
+use huntlog_storage::Storage;
+
+use super::METRICS_INTERVAL;
+use crate::cluster::ClusterState;
+use crate::limits;
+use crate::partition::{LogClock, Partitions};
+use crate::platform::Platform;
+use crate::telemetry::{Condition, Health, Job, Metrics};
+
+/// Interval at which the free disk space is checked.
+const DISK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Warns while partitions are slow to adopt a membership change.
+pub(in crate::server) async fn watch_members(cluster: Arc<ClusterState>, health: Health) {
+    let mut followed = Instant::now();
+    loop {
+        tokio::time::sleep(METRICS_INTERVAL).await;
+        let behind = cluster.partitions_behind();
+        if behind.is_empty() {
+            followed = Instant::now();
+        }
+        let late = behind
+            .first_key_value()
+            .filter(|_| followed.elapsed() > limits::PARTITIONS_BEHIND_WARNING);
+        let message = late.map(|(node, partitions)| {
+            let partitions: Vec<_> = partitions.iter().map(|id| id.0).collect();
+            format!("partitions {partitions:?} have not followed the last change of node {node}; see `huntctl member list`")
+        });
+        health.set_warning(Condition::PartitionsBehind, message);
+    }
+}
+
+/// Warns while this node's clock is far from the others', or all clocks are far from the
+/// log's time.
+pub(in crate::server) async fn watch_clock(clock: Arc<LogClock>, health: Health) {
+    let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
+    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        rounds.tick().await;
+        let skew = clock.skew();
+        if u128::from(skew.ahead_ms.unsigned_abs()) > limits::CLOCK_SKEW_MAX.as_millis() {
+            health.warn(
+                Condition::ClockSkew,
+                format!(
+                    "this node's clock is {} ms ahead of the voters' median; set it right",
+                    skew.ahead_ms
+                ),
+            );
+        } else {
+            health.calm(Condition::ClockSkew);
+        }
+        match clock.too_far_ahead() {
+            None => health.calm(Condition::TimeJump),
+            Some((partition, jump)) => health.warn(
+                Condition::TimeJump,
+                format!(
+                    "{jump}, so that nothing is written to partition {partition}: set the clocks right, or accept the time with `huntctl cluster accept-time`"
+                ),
+            ),
+        }
+    }
+}
+
+/// Warns while the last attempt of a background job has failed.
+pub(in crate::server) async fn watch_jobs(
+    partitions: Arc<Partitions>,
+    health: Health,
+    metrics: Arc<Metrics>,
+) {
+    let mut rounds = tokio::time::interval(METRICS_INTERVAL);
+    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        rounds.tick().await;
+        let all = partitions.all();
+        let mut failures = all.values().map(|partition| {
+            let failure = partition.replica().snapshot_failure();
+            let reason = failure.borrow().clone();
+            reason.map(|reason| (partition.id(), reason))
+        });
+        match failures.find_map(|failure| failure) {
+            Some((partition, reason)) => health.warn(
+                Condition::SnapshotFailed,
+                format!(
+                    "no snapshot of partition {partition} could be written: {reason}; the last one stays, and it is tried again"
+                ),
+            ),
+            None => health.calm(Condition::SnapshotFailed),
+        }
+        let mut others = Job::ALL.iter().filter(|job| **job != Job::Snapshot);
+        match others.find(|job| metrics.is_failing(**job)) {
+            Some(job) => health.warn(
+                Condition::JobFailed,
+                format!(
+                    "the background job `{}` has failed, and is tried again; the log has the cause",
+                    job.name()
+                ),
+            ),
+            None => health.calm(Condition::JobFailed),
+        }
+    }
+}
+
+/// Warns while the disk hangs, and hands leadership over. No election would replace a leader
+/// whose disk hangs, because the other voters can commit without that disk.
+pub(in crate::server) async fn watch_writes(
+    storage: Storage,
+    partitions: Arc<Partitions>,
+    health: Health,
+    metrics: Arc<Metrics>,
+) {
+    let mut rounds = tokio::time::interval(limits::WRITE_CHECK_INTERVAL);
+    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut hung = false;
+    loop {
+        rounds.tick().await;
+        let age = storage.write_age();
+        metrics
+            .storage
+            .oldest_unsynced_seconds
+            .set(age.as_secs_f64());
+        let hangs = age > limits::WRITE_AGE_MAX;
+        match (std::mem::replace(&mut hung, hangs), hangs) {
+            (false, true) => {
+                let message = "the data directory's disk does not take what the log writes; nothing is lost, but this node falls behind: check the disk";
+                tracing::warn!("{message}");
+                health.warn(Condition::DiskHangs, message);
+            }
+            (true, false) => {
+                tracing::info!("the data directory's disk takes writes again");
+                health.calm(Condition::DiskHangs);
+            }
+            _ => {}
+        }
+        let all = partitions.all();
+        let handed = all.values().filter(|_| hangs).map(async |partition| {
+            if partition.lead().others_are_ahead() {
+                let id = partition.id();
+                tracing::warn!(
+                    partition = id.0,
+                    "leadership goes to a node whose disk works"
+                );
+                // This node may not see the next leader yet: Raft's core waits for the disk
+                // to store its next vote.
+                if let Err(error) = partition.lead().give_up().await {
+                    tracing::debug!(partition = id.0, %error, "no other leader is seen yet");
+                }
+            }
+        });
+        futures::future::join_all(handed).await;
+    }
+}
+
+/// Measures the disk and the memory limit. Warns while the data directory cannot be used or the
+/// disk is nearly full. A full disk stops the node.
+pub(in crate::server) async fn watch_platform(
+    platform: Arc<dyn Platform>,
+    data_dir: PathBuf,
+    storage: Storage,
+    health: Health,
+    metrics: Arc<Metrics>,
+) {
+    let (asked, dir) = (platform.clone(), data_dir.clone());
+    let file_system = spawn_blocking(move || asked.file_system(&dir)).await;
+    let file_system = file_system.ok().flatten().unwrap_or_default();
+    let look = move || {
+        (
+            platform.memory_bytes(),
+            platform.data_dir_fault(&data_dir),
+            storage.disk_space(),
+        )
+    };
+    let mut rounds = tokio::time::interval(DISK_INTERVAL);
+    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut low = false;
+    loop {
+        rounds.tick().await;
+        let Ok((memory_bytes, fault, space)) = spawn_blocking(look.clone()).await else {
+            continue;
+        };
+        if let Some(bytes) = memory_bytes {
+            metrics.set_limit("memory_bytes", bytes);
+        }
+        match fault {
+            Some(fault) => health.warn(Condition::DataDirUnusable, fault),
+            None => health.calm(Condition::DataDirUnusable),
+        }
+        let Ok(space) = space else { continue };
+        let gauges = metrics.disk(&file_system);
+        gauges.free_bytes.set(space.free_bytes);
+        gauges.size_bytes.set(space.total_bytes);
+        let was_low = low;
+        low = space.free_bytes < limits::DISK_FREE_BYTES_WARNING;
+        if low {
+            let message = format!(
+                "{} MiB are free on the data directory's disk; when it is full the node stops: free space or add some",
+                space.free_bytes >> 20
+            );
+            if !was_low {
+                tracing::warn!("{message}");
+            }
+            health.warn(Condition::DiskNearlyFull, message);
+        } else {
+            health.calm(Condition::DiskNearlyFull);
+        }
+    }
+}

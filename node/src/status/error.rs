@@ -1,0 +1,373 @@
+//! The failures of requests.
+
+use std::time::Duration;
+
+use huntlog_access::{Forbidden, Quota};
+use huntlog_machine::groups::GroupRefusal;
+use huntlog_machine::past::PastError;
+use huntlog_machine::{Refusal, SessionRefusal};
+use huntlog_raft::{NodeId, PartitionId};
+
+use crate::cluster::{InitError, MemberError};
+use crate::limits;
+use crate::partition::{AdminError, ReadEventsError, ReadIndexError, WriteError};
+use crate::wire::InvalidRequest;
+
+/// The reason why a request failed. `table.rs` defines the answer that the caller gets for
+/// each.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApiError {
+    /// The partitions have not started.
+    #[error("this node is starting")]
+    Starting,
+    /// The node belongs to no cluster yet.
+    #[error("this node does not serve yet: {0}")]
+    Waiting(String),
+    /// The node is stopping.
+    #[error("this node is stopping")]
+    Stopping,
+    /// An operator has taken the node out of service.
+    #[error("an operator has drained this node, taken it out of service")]
+    Drained,
+    /// There is no such partition.
+    #[error("there is no partition {partition}: the cluster has {partitions}, numbered from 0")]
+    UnknownPartition {
+        partition: PartitionId,
+        partitions: u32,
+    },
+    /// This node has stopped its replica of the partition.
+    #[error(
+        "this node has stopped partition {0}, whose state would differ from that of other nodes"
+    )]
+    Quarantined(PartitionId),
+    /// A filter names hunts of other partitions. `hunt` is the first of them.
+    #[error(
+        "the filter names a hunt of another partition: `{hunt}` belongs to partition {partition} of {partitions}"
+    )]
+    NotHere {
+        hunt: String,
+        partition: PartitionId,
+        partitions: u32,
+    },
+    /// The request is not valid.
+    #[error(transparent)]
+    Invalid(#[from] InvalidRequest),
+    /// No leader is known.
+    #[error("no leader is known")]
+    NoLeader,
+    /// Another node leads, and the request has already been forwarded once.
+    #[error("node {leader} leads, not this node")]
+    NotLeader {
+        /// The current leader.
+        leader: NodeId,
+        /// The leader's client address, when known.
+        address: Option<String>,
+    },
+    /// The partition refused the write, or does not know its outcome.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    /// The state machine refuses the batch.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The state machine refuses the session.
+    #[error(transparent)]
+    SessionRefused(#[from] SessionRefusal),
+    /// The leader could not be reached, or its answer did not arrive.
+    #[error("the leader, node {leader} at {address}, was not reached: {cause}")]
+    Unreachable {
+        /// The current leader.
+        leader: NodeId,
+        /// The leader's client address.
+        address: String,
+        /// Whether any part of the request may have been sent.
+        sent: bool,
+        /// The cause.
+        cause: String,
+    },
+    /// This node no longer has the requested events, but another node may still have them.
+    #[error(
+        "this node keeps the events from offset {earliest} on, not those from {asked}; another member keeps them, or has not said yet"
+    )]
+    KeptElsewhere {
+        /// The offset asked for.
+        asked: u64,
+        /// The first offset kept here.
+        earliest: u64,
+    },
+    /// The node that has the requested events cannot be reached, or its stream broke off.
+    #[error("node {holder}, which keeps the events asked for, was not reached: {cause}")]
+    HolderLost {
+        /// The node that has the events.
+        holder: NodeId,
+        /// The cause.
+        cause: String,
+    },
+    /// The deadline has passed.
+    #[error("the deadline has passed")]
+    Deadline,
+    /// A linearizable read is not possible now.
+    #[error(transparent)]
+    ReadIndex(#[from] ReadIndexError),
+    /// This node has not applied as much as the read asks for.
+    #[error("this node has applied everything below offset {end}, and the read asks for {asked}")]
+    Behind {
+        /// The offset asked for.
+        asked: u64,
+        /// The end offset here.
+        end: u64,
+    },
+    /// The log could not be read.
+    #[error(transparent)]
+    ReadEvents(#[from] ReadEventsError),
+    /// The offset is beyond the end of the log.
+    #[error("offset {asked} is beyond the end of the log, {end}")]
+    BeyondEnd {
+        /// The offset asked for.
+        asked: u64,
+        /// One past the last event.
+        end: u64,
+    },
+    /// There is no such hunt.
+    #[error("there is no hunt `{0}`")]
+    HuntUnknown(String),
+    /// The hunt has no such player.
+    #[error("hunt `{hunt}` has no player `{player}`")]
+    PlayerUnknown {
+        /// The hunt.
+        hunt: String,
+        /// The player.
+        player: String,
+    },
+    /// The past of a hunt cannot be told.
+    #[error(transparent)]
+    Past(#[from] PastError<ReadEventsError>),
+    /// This node lacks the history that a question about the past needs, but another may have it.
+    #[error("this node does not keep that part of the hunt's history; another member may")]
+    PastElsewhere,
+    /// A moment names an offset of another partition than the hunt's.
+    #[error(
+        "the moment is one of another partition: `{hunt}` belongs to partition {partition} of {partitions}"
+    )]
+    MomentNotHere {
+        hunt: String,
+        partition: PartitionId,
+        partitions: u32,
+    },
+    /// The state machine refuses a change of a group.
+    #[error("group `{group}`: {refusal}")]
+    Group {
+        group: String,
+        refusal: GroupRefusal,
+    },
+    /// Another process has taken a worker's name.
+    #[error("another process has taken the name `{worker}` in group `{group}`")]
+    WorkerFenced { group: String, worker: String },
+    /// A worker's stream has lost its host.
+    #[error(
+        "the stream is detached: the leader has changed, the group was reset, the lease has ended, or the worker has a newer stream"
+    )]
+    WorkerDetached,
+    /// A resource of the node is used up.
+    #[error("{}", resource.shortage())]
+    TooMuch {
+        /// The resource that has run out.
+        resource: Resource,
+    },
+    /// The client has stopped reading its stream.
+    #[error(
+        "nothing was taken from this stream for {} s", limits::READER_STALL_MAX.as_secs()
+    )]
+    Stalled {
+        /// The offset to resume from. Every matching event below it has been handed to the
+        /// transport.
+        next_offset: u64,
+    },
+    /// An operator's request failed.
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+    /// A change of the members was refused, or its outcome is unknown.
+    #[error(transparent)]
+    Member(#[from] MemberError),
+    /// No cluster was formed.
+    #[error(transparent)]
+    Init(#[from] InitError),
+    /// Another node forwarded the request here, but it is meant for a third node.
+    #[error(
+        "the request was forwarded to another node than this one (node {node} of cluster {cluster})"
+    )]
+    ForwardedElsewhere {
+        /// This node.
+        node: NodeId,
+        /// This node's cluster.
+        cluster: String,
+    },
+    /// A node that is not a member has sent or forwarded the request.
+    #[error("the request comes from node {0}, which is not a member here")]
+    NotAMember(NodeId),
+    /// The caller has proved no identity.
+    #[error(transparent)]
+    Unauthenticated(#[from] Unauthenticated),
+    /// The caller lacks a right.
+    #[error("identity `{identity}` {lack}{}", field.as_ref().map_or(String::new(), |it| format!(" ({it})")))]
+    Forbidden {
+        identity: String,
+        lack: Forbidden,
+        /// The path of the field that needs the right.
+        field: Option<String>,
+    },
+    /// The caller has used up a limit of its quota.
+    #[error("identity `{identity}` has used up its quota of {limit}")]
+    Quota {
+        identity: String,
+        /// The key of the limit.
+        limit: &'static str,
+        quota: Quota,
+        retry_after: Duration,
+    },
+    /// The audit log cannot be written or read.
+    #[error("the audit log is unavailable: {0}")]
+    AuditUnavailable(String),
+    /// The request is meant for a node of another cluster.
+    #[error("the request is meant for cluster {wanted}, and this is node {node} of cluster {own}")]
+    WrongCluster {
+        /// The cluster that the request names.
+        wanted: String,
+        /// This node.
+        node: NodeId,
+        /// This node's cluster.
+        own: String,
+    },
+    /// The cluster exists already, with other members than those listed.
+    #[error("the cluster is there already, and its members are {present}, not {listed}")]
+    MembersDiffer {
+        /// The members that were listed.
+        listed: String,
+        /// The members that the cluster has.
+        present: String,
+    },
+    /// The node belongs to no cluster, and the request lists no members to form one.
+    #[error("this node belongs to no cluster, and none is being formed")]
+    NotFormed,
+    /// A task of this node ended before its work was done.
+    #[error("this node dropped the request")]
+    Dropped,
+}
+
+impl ApiError {
+    pub(crate) fn unknown_group(group: &str) -> Self {
+        Self::Group {
+            group: group.to_owned(),
+            refusal: GroupRefusal::Unknown,
+        }
+    }
+}
+
+/// The reason why a caller is not authenticated. Each message says what to do next.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unauthenticated {
+    #[error(
+        "this node wants an identity: present a certificate (--tls-cert) or a token (--token-file)"
+    )]
+    NoProof,
+    #[error("the header `authorization` must be given once, as `Bearer` and a token")]
+    MalformedToken,
+    #[error(
+        "a token was sent without TLS, where others can read it: use TLS (--tls-ca), and replace the token"
+    )]
+    TokenInTheClear,
+    #[error(
+        "this node takes no tokens (security.clients): present only a certificate (--tls-cert)"
+    )]
+    TokensOff,
+    #[error("no identity has this token: add its hash to the node's access file")]
+    UnknownToken,
+    #[error(
+        "the certificate names no identity: issue one with the single URI huntlog:client/NAME, or a SPIFFE ID"
+    )]
+    Nameless,
+    #[error("the certificate's identity `{0}` is unknown: add it to the node's access file")]
+    UnknownName(String),
+    #[error(
+        "no identity can have the certificate's name `{0}`: issue one with the URI huntlog:client/NAME"
+    )]
+    InvalidName(String),
+    #[error(
+        "identity `{0}` is unknown to the node that serves this request: give all nodes the same access file"
+    )]
+    UnknownToLeader(String),
+    #[error("identity `{name}` expired on {time}: change `expires` in the node's access file")]
+    Expired { name: String, time: String },
+    #[error("the certificate is that of node {0}, and the request speaks for another node")]
+    OtherNode(NodeId),
+}
+
+/// A resource that a node has a limited amount of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resource {
+    /// Bytes of appends in flight.
+    AppendBytes,
+    /// Bytes of appends in flight on one connection.
+    ConnectionBytes,
+    /// One partition's part of the appends in flight on a connection or a stream.
+    PartitionAppends,
+    /// `WatchCluster` streams.
+    Watchers,
+    /// `Read` streams.
+    Reads,
+    /// Streams that this node relays from another one.
+    ForwardedReads,
+    /// `Subscribe` streams.
+    Subscribers,
+    /// Connections that carry `Subscribe` streams.
+    SubscribingConnections,
+    /// Bytes of answers that clients have not received yet.
+    Responses,
+    /// The workers of one group.
+    GroupWorkers,
+    /// Requests about the past that wait for a fold.
+    Folds,
+    /// `GetScoreboardHistory` streams.
+    PeerHistory,
+}
+
+impl Resource {
+    fn shortage(self) -> String {
+        match self {
+            Self::AppendBytes => format!(
+                "this node has {} MiB of appends in flight, its limit",
+                limits::IN_FLIGHT_BYTES_MAX >> 20
+            ),
+            Self::ConnectionBytes => format!(
+                "this connection has {} MiB of appends in flight, its limit",
+                limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX >> 20
+            ),
+            Self::PartitionAppends => "one partition's appends may hold no more of a connection or a stream than they leave free".to_owned(),
+            Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
+            Self::Folds => format!("{} questions about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
+Self::PeerHistory => format!("this node is sending {} histories of scoreboards, its limit", limits::HISTORIES_MAX),
+Self::Watchers => format!(
+                "this node takes {} watchers of the cluster, and {} on one connection",
+                limits::CLUSTER_WATCHERS_MAX,
+                limits::CLUSTER_WATCHERS_PER_CONNECTION_MAX
+            ),
+            Self::ForwardedReads => format!(
+                "this node passes on {} reads of what only others keep, its limit",
+                limits::FORWARDED_READS_MAX
+            ),
+            Self::Reads => format!(
+                "this node has {} reads under way, its limit",
+                limits::READS_MAX
+            ),
+            Self::Subscribers => format!(
+                "this node has {} subscribers, its limit",
+                limits::SUBSCRIBERS_MAX
+            ),
+            Self::SubscribingConnections => "subscribers hold half of the connections that this node can have, their limit; one connection can carry many subscriptions, and a higher limit of open files allows more connections".to_owned(),
+            Self::Responses => format!(
+                "clients have not read their answers, of which this connection may hold {} MiB and this node {} MiB",
+                limits::UNSENT_BYTES_PER_CONNECTION_MAX >> 20,
+                limits::UNSENT_BYTES_MAX >> 20
+            ),
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! The failures of requests, and the response that the caller gets for each.
+
+mod error;
+mod mapping;
+mod response;
+mod table;
+
+pub(crate) use error::{ApiError, Resource, Unauthenticated};
+pub(crate) use response::{Operation, partly_done};

@@ -1,0 +1,215 @@
+//! The one place that maps a failure to the caller's response: a [`tonic::Status`] with
+//! `google.rpc` details, or a `Failure` within a stream.
+//!
+//! A message says what happened, whether a write was applied, and what to do next. Programs
+//! read the stable reason and the metadata instead.
+
+use huntlog_machine::past::PastError;
+use huntlog_proto::v1::Disposition;
+use huntlog_proto::{ERROR_DOMAIN, v1};
+use tonic::Status;
+use tonic_types::{ErrorDetails, FieldViolation, StatusExt as _};
+
+use super::error::ApiError;
+use super::mapping::{ErrorMapping, precise_time};
+use super::table::Row;
+use crate::limits;
+use crate::partition::AdminError;
+use crate::wire::FieldFault;
+
+/// The metadata key that says whether a write was applied (its disposition).
+const DISPOSITION: &str = "disposition";
+
+/// The kind of a request. Only the response to a write says whether it was applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Operation {
+    /// The request only reads.
+    Read,
+    /// The request changes something.
+    Write,
+}
+
+impl ApiError {
+    /// Converts the error to the status of a failed call.
+    pub(crate) fn into_status(self, operation: Operation) -> Status {
+        let ErrorMapping { row, mut metadata } = ErrorMapping::of(&self);
+        let message = self.message(&row, operation);
+        if operation == Operation::Write {
+            let disposition = row.disposition.as_str_name();
+            let disposition = disposition.trim_start_matches("DISPOSITION_");
+            metadata.insert(DISPOSITION.to_owned(), disposition.to_owned());
+        }
+        let mut details = ErrorDetails::new();
+        details.set_error_info(row.reason.name(), ERROR_DOMAIN, metadata);
+        if row.retry_after.is_some() {
+            details.set_retry_info(row.retry_after);
+        }
+        let faults = self.faults();
+        if !faults.is_empty() {
+            details.set_bad_request(violations(faults));
+        }
+        Status::with_error_details(row.code, message, details)
+    }
+
+    /// Converts the error to the failure of a write within a stream.
+    pub(crate) fn into_failure(self) -> v1::Failure {
+        let ErrorMapping { row, metadata } = ErrorMapping::of(&self);
+        v1::Failure {
+            code: row.code.into(),
+            message: self.message(&row, Operation::Write),
+            reason: row.reason.name().to_owned(),
+            disposition: row.disposition.into(),
+            retry_after: row.retry_after.map(|delay| {
+                prost_types::Duration::try_from(delay).expect("retry delays are short")
+            }),
+            metadata,
+            field_violations: violations(self.faults())
+                .into_iter()
+                .map(|violation| v1::FieldViolation {
+                    field: violation.field,
+                    description: violation.description,
+                })
+                .collect(),
+        }
+    }
+
+    /// Returns the stable name of the error's reason.
+    pub(crate) fn reason(&self) -> &'static str {
+        ErrorMapping::of(self).row.reason.name()
+    }
+
+    fn message(&self, row: &Row, operation: Operation) -> String {
+        let mut message = self.to_string();
+        // The machine has no calendar.
+        if let Self::Past(
+            PastError::Future { present: point }
+            | PastError::BeforeCreation { earliest: point }
+            | PastError::NotKept { earliest: point },
+        ) = self
+        {
+            message = format!("{message} ({})", precise_time(point.time_ms));
+        }
+        if self.is_self_contained() {
+            return message;
+        }
+        let (disposition, next) = match (operation, row.disposition) {
+            (Operation::Write, Disposition::NotApplied) => ("; nothing was applied", row.next),
+            (Operation::Write, _) => ("; it may or may not be applied", row.next),
+            (Operation::Read, Disposition::Unknown) if row.retry_after.is_some() => ("", "retry"),
+            (Operation::Read, _) => ("", row.next),
+        };
+        message.push_str(disposition);
+        if !next.is_empty() {
+            message.push_str("; ");
+            message.push_str(next);
+        }
+        message
+    }
+
+    /// Returns whether the error's own message already says if anything was applied and
+    /// what to do next.
+    fn is_self_contained(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused(_) | Self::SessionRefused(_) | Self::Admin(AdminError::OtherLeads { .. })
+        )
+    }
+
+    fn faults(self) -> Vec<FieldFault> {
+        match self {
+            Self::Invalid(request) => request.0,
+            Self::Admin(error @ AdminError::NoVoter(_)) => vec![FieldFault {
+                path: "to_node_id".to_owned(),
+                message: error.to_string(),
+            }],
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// Joins the results of a change in several partitions. If any has failed, the error is the first
+/// one's, and names the partitions that are done and those that are not.
+pub(crate) fn partly_done<T>(
+    results: impl Iterator<Item = (u32, Result<T, Status>)>,
+) -> Result<Vec<T>, Status> {
+    let (mut values, mut done, mut not_done, mut failures) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for (partition, result) in results {
+        if result.is_ok() {
+            &mut done
+        } else {
+            &mut not_done
+        }
+        .push(partition.to_string());
+        match result {
+            Ok(value) => values.push(value),
+            Err(status) => failures.push(status),
+        }
+    }
+    let Some(first) = failures.first() else {
+        return Ok(values);
+    };
+    let mut details = first.get_error_details();
+    let Some(mut info) = details
+        .error_info()
+        .cloned()
+        .filter(|_| done.len() + not_done.len() > 1)
+    else {
+        return Err(first.clone());
+    };
+    let is_untouched = |status: &Status| {
+        let info = status.get_details_error_info();
+        info.is_some_and(|info| {
+            info.metadata
+                .get(DISPOSITION)
+                .is_some_and(|it| it == "NOT_APPLIED")
+        })
+    };
+    if !done.is_empty() || !failures.iter().all(is_untouched) {
+        info.metadata
+            .insert(DISPOSITION.to_owned(), "UNKNOWN".to_owned());
+    }
+    let can_finish = |status: &Status| status.get_details_retry_info().is_some();
+    let advice = match failures.iter().all(can_finish) {
+        true => "; the same request finishes the rest",
+        false => "",
+    };
+    let message = format!(
+        "done in partitions [{}], not in [{}]{advice}. In partition {}: {}",
+        done.join(","),
+        not_done.join(","),
+        not_done[0],
+        first.message()
+    );
+    info.metadata
+        .insert("partitions_done".to_owned(), done.join(","));
+    info.metadata
+        .insert("partitions_not_done".to_owned(), not_done.join(","));
+    details.set_error_info(info.reason, info.domain, info.metadata);
+    Err(Status::with_error_details(first.code(), message, details))
+}
+
+/// Returns the faults that fit into a response's headers. If some do not fit, the last item
+/// says how many.
+fn violations(faults: Vec<FieldFault>) -> Vec<FieldViolation> {
+    let mut bytes = 0;
+    let mut violations = Vec::new();
+    let count = faults.len();
+    for fault in faults {
+        bytes += fault.path.len() + fault.message.len();
+        if bytes > limits::FAULT_DETAILS_BYTES_MAX && !violations.is_empty() {
+            let more = count - violations.len();
+            violations.push(FieldViolation::new(
+                "...",
+                format!("{more} further faults are left out; correct these first"),
+            ));
+            break;
+        }
+        violations.push(FieldViolation::new(fault.path, fault.message));
+    }
+    violations
+}
+
+#[cfg(test)]
+#[path = "response_tests.rs"]
+mod tests;

@@ -1,0 +1,164 @@
+//! The table of responses: the reason, the code and the advice for each failure.
+//!
+//! The reasons are defined by `huntlog.v1.ErrorReason` in the public API, which also
+//! documents their metadata.
+
+use std::time::Duration;
+
+use huntlog_proto::v1::{Disposition, ErrorReason as Reason};
+use tonic::Code;
+
+use crate::limits;
+
+/// A row of the table.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Row {
+    pub(super) reason: Reason,
+    pub(super) code: Code,
+    /// Whether a write was applied.
+    pub(super) disposition: Disposition,
+    /// The delay before a retry; `None` if a retry cannot help.
+    pub(super) retry_after: Option<Duration>,
+    /// The advice to the caller; empty if the error's own message has it.
+    pub(super) next: &'static str,
+}
+
+const NOT: Disposition = Disposition::NotApplied;
+const UNKNOWN: Disposition = Disposition::Unknown;
+
+/// The retry delay during an election, or after a connection broke.
+const SOON: Option<Duration> = Some(limits::RETRY_DELAY_NO_LEADER);
+/// The retry delay while a node starts, stops, or is away.
+const LATER: Option<Duration> = Some(limits::RETRY_DELAY_UNAVAILABLE);
+const OVERLOAD: Option<Duration> = Some(limits::RETRY_DELAY_OVERLOADED);
+const SESSIONS: Option<Duration> = Some(limits::RETRY_DELAY_SESSIONS_FULL);
+const NEVER: Option<Duration> = None;
+
+const RETRY: &str = "retry, here or on another node";
+const SEND_AGAIN: &str = "sending the same sequence again is safe, and finds out";
+
+macro_rules! table {
+    ($($name:ident: $reason:ident, $code:ident, $disposition:ident, $retry:ident, $next:expr;)*) => {
+        $(pub(super) const $name: Row = Row {
+            reason: Reason::$reason,
+            code: Code::$code,
+            disposition: $disposition,
+            retry_after: $retry,
+            next: $next,
+        };)*
+    };
+}
+
+table! {
+    // Any request.
+    STARTING: Starting, Unavailable, NOT, LATER, RETRY;
+    DRAINING: Draining, Unavailable, NOT, LATER, "use another node";
+    NO_LEADER: NoLeader, Unavailable, NOT, SOON, RETRY;
+    NOT_LEADER: NotLeader, Unavailable, NOT, SOON, RETRY;
+    NOT_REACHED: Unreachable, Unavailable, NOT, SOON, RETRY;
+    ANSWER_LOST: Unreachable, Unavailable, UNKNOWN, SOON, SEND_AGAIN;
+    FORWARDED_ELSEWHERE: WrongNode, Unavailable, NOT, LATER, "retry";
+    NODE_FAILED: NodeFailed, Unavailable, UNKNOWN, LATER, SEND_AGAIN;
+    DEADLINE: Deadline, DeadlineExceeded, UNKNOWN, SOON, SEND_AGAIN;
+    OVERLOADED: Overloaded, ResourceExhausted, NOT, OVERLOAD, RETRY;
+    INVALID: Invalid, InvalidArgument, NOT, NEVER, "correct the request";
+    UNKNOWN_PARTITION: UnknownPartition, NotFound, NOT, NEVER, "AdminService.GetStatus lists the partitions";
+    NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "ask that partition";
+    QUARANTINED: Quarantined, Unavailable, NOT, LATER, "use another node";
+    NOT_FOUND: NotFound, NotFound, NOT, NEVER, "";
+    WRONG_CLUSTER: WrongCluster, FailedPrecondition, NOT, NEVER, "use a node of the cluster meant";
+
+    // Access.
+    UNAUTHENTICATED: Unauthenticated, Unauthenticated, NOT, NEVER, "";
+    FORBIDDEN: Forbidden, PermissionDenied, NOT, NEVER, "use another identity, or have the nodes' access file changed";
+    QUOTA: Quota, ResourceExhausted, NOT, OVERLOAD, "retry after the delay, or have the quota raised";
+    AUDIT_UNAVAILABLE: AuditUnavailable, FailedPrecondition, NOT, NEVER, "make that file writable, then repeat the request";
+
+    // Appends.
+    LEADERSHIP_LOST: LeadershipLost, Unavailable, UNKNOWN, SOON, SEND_AGAIN;
+    LEVEL_TOO_LOW: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade every node, then put the level in force with `huntctl cluster finalize`";
+    TIME_JUMP: TimeJump, Unavailable, NOT, LATER, "set the clocks right, or, if they are, run `huntctl cluster accept-time --until T` with a time T after theirs";
+    SESSIONS_FULL: SessionsFull, ResourceExhausted, NOT, SESSIONS, "";
+    SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "";
+    FENCED: Fenced, FailedPrecondition, NOT, NEVER, "";
+    SEQUENCE_GAP: SequenceGap, FailedPrecondition, NOT, NEVER, "";
+    PAYLOAD_MISMATCH: PayloadMismatch, FailedPrecondition, NOT, NEVER, "";
+    SESSION_UNKNOWN: SessionUnknown, FailedPrecondition, NOT, NEVER, "";
+    REVISION_MISMATCH: RevisionMismatch, FailedPrecondition, NOT, NEVER, "";
+
+    // Groups.
+    GROUP_UNKNOWN: GroupUnknown, NotFound, NOT, NEVER, "create it, or look at the list of groups";
+    GROUP_EXISTS: GroupExists, AlreadyExists, NOT, NEVER, "update it, or choose another name";
+    GROUPS_FULL: GroupsFull, FailedPrecondition, NOT, NEVER, "delete a group, or deal with its held keys, first";
+    GROUP_FIXED: Invalid, InvalidArgument, NOT, NEVER, "create another group";
+    GROUP_BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "name an offset of the log";
+    ACK_STALE: AckStale, FailedPrecondition, NOT, NEVER, "";
+    WORKER_FENCED: WorkerFenced, FailedPrecondition, NOT, NEVER, "stop this process, or give it another name";
+    WORKER_DETACHED: WorkerDetached, Unavailable, UNKNOWN, SOON, "attach again, with what is in hand and what is not confirmed";
+
+    // Reads.
+    NO_READ_INDEX: Unreachable, Unavailable, NOT, SOON, "retry, or ask for a stale read (--stale)";
+    NO_LEADER_TO_READ: NoLeader, Unavailable, NOT, SOON, "retry, or ask for a stale read (--stale)";
+    BEHIND: Deadline, DeadlineExceeded, NOT, LATER, RETRY;
+    KEPT_ELSEWHERE: NotReadableHere, Unavailable, NOT, LATER, "retry here, or use another node";
+    NOT_READABLE: NotReadableHere, Unavailable, NOT, LATER, "use another node";
+    HOLDER_LOST: Unreachable, Unavailable, NOT, LATER, "resume from the last offset seen, on any node";
+    BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "ask for an offset up to the end";
+    BEFORE_HISTORY: OutOfRange, OutOfRange, NOT, NEVER, "ask from the earliest offset on, or another node, which may keep more";
+    DAMAGED: Damaged, DataLoss, NOT, NEVER, "use another node, and replace this one's data";
+    STALLED: Stalled, ResourceExhausted, NOT, OVERLOAD, "resume at `next_offset`, and take messages faster";
+
+    // The past of a hunt.
+    MOMENT_IN_FUTURE: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or an earlier one";
+    MOMENT_TOO_EARLY: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or a later one; a what-if needs the history from the creation on";
+    MOMENT_NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "name an offset of that partition, a revision or a time";
+    HUNT_TOO_LARGE: HuntTooLarge, ResourceExhausted, NOT, NEVER, "name an earlier moment, or read the hunt's events and fold them yourself";
+
+    // An operator's requests about leadership, snapshots and time.
+    NO_VOTER: Invalid, InvalidArgument, NOT, NEVER, "name a voter, or none";
+    NODE_DRAINED: NodeDrained, FailedPrecondition, NOT, NEVER, "name another, or take that node back into service first";
+    SUCCESSOR_SILENT: NodeSilent, FailedPrecondition, NOT, NEVER, "name another, or start that node first";
+    NO_SUCCESSOR: NoSuccessor, FailedPrecondition, NOT, NEVER, "start another voter, or take it back into service, first";
+    NO_QUORUM: NoQuorum, FailedPrecondition, NOT, NEVER, "bring silent nodes back first";
+    LAST_IN_SERVICE: LastInService, FailedPrecondition, NOT, NEVER, "start another voter, or take it back into service, before you drain this one";
+    OTHER_LEADS: OtherLeads, FailedPrecondition, UNKNOWN, NEVER, "";
+    NO_OTHER_VOTER: NoOtherVoter, FailedPrecondition, NOT, NEVER, "add a voter first";
+    NOT_DONE_YET: Deadline, DeadlineExceeded, UNKNOWN, LATER, "look at the status before you retry";
+    CLOCKS_PAST: TimeJump, FailedPrecondition, NOT, NEVER, "set the clocks right, or accept a time after theirs";
+    LOG_EMPTY: LogEmpty, FailedPrecondition, NOT, NEVER, "append something first";
+
+    // Forming a cluster.
+    NOT_LISTED: Invalid, InvalidArgument, NOT, NEVER, "ask a node that is on the list, or put this one on it";
+    NOT_COORDINATOR: NotCoordinator, Unavailable, NOT, LATER, "ask that node";
+    INITIAL_SILENT: NodeUnreachable, Unavailable, NOT, LATER, "start them, or correct their addresses, and repeat the request";
+    WRONG_CLIENT_ADDRESS: WrongNode, FailedPrecondition, NOT, NEVER, "correct the list";
+    WRONG_INITIAL: WrongNode, FailedPrecondition, NOT, NEVER, "correct the list, or those nodes' configurations";
+    MEMBERS_DIFFER: MembersDiffer, AlreadyExists, NOT, NEVER, "list the members there are, or add and remove members instead";
+    NOT_FORMED: NotFormed, FailedPrecondition, NOT, NEVER, "name the members of a new cluster, or add this node to one that exists";
+
+    // Changing a cluster's members.
+    CHANGE_NOT_LEADER: NotLeader, Unavailable, NOT, LATER, RETRY;
+    NOT_HANDED_OVER: NotHandedOver, Unavailable, NOT, LATER, RETRY;
+    IN_PROGRESS: ChangeInProgress, FailedPrecondition, NOT, NEVER, "wait until the list of members shows it done, then repeat the request";
+    MEMBER_EXISTS: MemberExists, AlreadyExists, NOT, NEVER, "name the addresses that it has, or choose an id never used before";
+    ID_RETIRED: IdRetired, AlreadyExists, NOT, NEVER, "choose an id never used before";
+    ADDRESS_TAKEN: AddressTaken, AlreadyExists, NOT, NEVER, "choose another, or remove that node first";
+    DIRECTORY_TAKEN: WrongNode, FailedPrecondition, NOT, NEVER, "give the new node an empty data directory of its own";
+    EMPTIED: NodeEmptied, FailedPrecondition, NOT, NEVER, "restore its directory, or remove it and add it again, emptied, under an id never used before";
+    NO_MEMBER: NotFound, NotFound, NOT, NEVER, "the list of members names those there are";
+    LAST_VOTER: LastVoter, FailedPrecondition, NOT, NEVER, "add and promote another one first";
+    TOO_MANY_MEMBERS: TooManyMembers, FailedPrecondition, NOT, NEVER, "remove one first";
+    NEWCOMER_UNREACHABLE: NodeUnreachable, FailedPrecondition, NOT, NEVER, "start the node without cluster.initial_members, or correct the address, and repeat the request";
+    CLIENTS_FIND_NOBODY: NodeSilent, FailedPrecondition, NOT, NEVER, "correct the address, and repeat the request; if clients reach that one although this node does not, force adds the node all the same";
+    WRONG_NEWCOMER: WrongNode, FailedPrecondition, NOT, NEVER, "correct the address or that node's configuration; a node of another cluster needs an empty data directory";
+    MEMBER_SILENT: NodeSilent, FailedPrecondition, NOT, NEVER, "start it, and repeat the request; a silent voter is one failure the cluster does not survive any more, force makes it one all the same";
+    CATCHING_UP: CatchingUp, Unavailable, NOT, LATER, "repeat the request until it has caught up";
+    QUORUM_AT_RISK: QuorumAtRisk, FailedPrecondition, NOT, NEVER, "bring silent nodes back, or remove them first; force does it all the same, at that price";
+    UNFINISHED: ChangeUnfinished, DeadlineExceeded, UNKNOWN, NEVER, "it goes on once enough voters answer: look at the list of members, or at the level in force, before you repeat it";
+
+    // Raising the feature level.
+    NEWCOMER_LEVEL: FeatureLevel, FailedPrecondition, NOT, NEVER, "run a release on it that reads that level, and repeat the request";
+    LEVELS_DIFFER: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade these nodes, and repeat the request";
+    LEVEL_IN_PROGRESS: ChangeInProgress, FailedPrecondition, NOT, NEVER, "wait until it is done, then repeat the request";
+    LEVEL_SILENT: NodeSilent, FailedPrecondition, NOT, NEVER, "start them, or remove them from the cluster, and repeat the request";
+}

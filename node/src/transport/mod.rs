@@ -1,0 +1,18 @@
+//! The path from a socket to a handler: accepting connections, TLS, and the layers around the
+//! gRPC services.
+
+mod accept;
+mod access_layer;
+mod handshake;
+mod info;
+mod requests;
+mod rpc_layer;
+mod sniff;
+
+pub(crate) use accept::{Acceptor, Connection};
+pub(crate) use access_layer::AccessLayer;
+pub(crate) use handshake::secure_dialer;
+pub(crate) use info::ConnectionInfo;
+pub(crate) use requests::RequestsLayer;
+pub(crate) use rpc_layer::{RpcLayer, named_fault};
+pub(crate) use sniff::connections;

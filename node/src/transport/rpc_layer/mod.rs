@@ -1,0 +1,152 @@
+//! A layer around the services of the client port. It counts the bytes of large responses that
+//! clients have not received, adds details to the transport's refusals, and refuses requests
+//! for another cluster.
+
+mod counted_body;
+mod errors;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use http::{HeaderMap, HeaderValue, Request, Response};
+use huntlog_proto::CLUSTER_ID_HEADER;
+use pin_project_lite::pin_project;
+use tonic::body::Body;
+use tower::{Layer, Service};
+
+use super::ConnectionInfo;
+use crate::admission::UnsentBytes;
+use crate::routing::NodeContext;
+use crate::status::{ApiError, Operation};
+use crate::telemetry::Method;
+use huntlog_raft::{LocalIdentity, Peers};
+
+use counted_body::{CountedBody, ResponsePath};
+use errors::{named_faults, shorten_message};
+
+pub(crate) use errors::named_fault;
+
+/// The layer that guards the requests and responses of clients.
+#[derive(Clone)]
+pub(crate) struct RpcLayer {
+    peers: Arc<Peers>,
+    unsent: UnsentBytes,
+}
+
+impl RpcLayer {
+    /// Creates the layer for the node of `context`.
+    pub(crate) fn new(context: Arc<NodeContext>) -> Self {
+        Self {
+            peers: context.peers().clone(),
+            unsent: context.budgets().unsent().clone(),
+        }
+    }
+}
+
+impl<S> Layer<S> for RpcLayer {
+    type Service = GuardedService<S>;
+
+    fn layer(&self, inner: S) -> GuardedService<S> {
+        GuardedService {
+            inner,
+            peers: self.peers.clone(),
+            unsent: self.unsent.clone(),
+        }
+    }
+}
+
+/// A service behind an [`RpcLayer`].
+#[derive(Clone)]
+pub(crate) struct GuardedService<S> {
+    inner: S,
+    peers: Arc<Peers>,
+    unsent: UnsentBytes,
+}
+
+impl<S> Service<Request<Body>> for GuardedService<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>>,
+{
+    type Response = Response<CountedBody>;
+    type Error = S::Error;
+    type Future = GuardedCall<S::Future>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let way = ConnectionInfo::usage_in(request.extensions()).map(|connection| ResponsePath {
+            connection,
+            unsent: self.unsent.clone(),
+            appends: Method::from_path(request.uri().path()).appends(),
+            pages: None,
+        });
+        let own = self.peers.identity();
+        let refused = wrong_cluster(&own, request.headers());
+        GuardedCall {
+            // A refused request goes no further.
+            inner: match refused {
+                Some(_) => None,
+                None => Some(self.inner.call(request)),
+            },
+            refused,
+            cluster: HeaderValue::try_from(own.cluster_id).ok(),
+            way,
+        }
+    }
+}
+
+/// Returns the error for a request that names a cluster other than this node's. A node that
+/// is not in a cluster yet accepts every request.
+fn wrong_cluster(own: &LocalIdentity, headers: &HeaderMap) -> Option<ApiError> {
+    let wanted = headers.get(CLUSTER_ID_HEADER)?.as_bytes();
+    let elsewhere = !own.cluster_id.is_empty() && wanted != own.cluster_id.as_bytes();
+    elsewhere.then(|| ApiError::WrongCluster {
+        wanted: String::from_utf8_lossy(wanted).into_owned(),
+        node: own.node_id,
+        own: own.cluster_id.clone(),
+    })
+}
+
+pin_project! {
+    /// A request being answered.
+    pub(crate) struct GuardedCall<F> {
+        #[pin]
+        inner: Option<F>,
+        refused: Option<ApiError>,
+        cluster: Option<HeaderValue>,
+        way: Option<ResponsePath>,
+    }
+}
+
+impl<F, E> Future for GuardedCall<F>
+where
+    F: Future<Output = Result<Response<Body>, E>>,
+{
+    type Output = Result<Response<CountedBody>, E>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        let mut response = match this.inner.as_pin_mut() {
+            Some(inner) => named_faults(ready!(inner.poll(cx))?),
+            None => {
+                let refused = this.refused.take().unwrap_or(ApiError::Dropped);
+                refused.into_status(Operation::Write).into_http()
+            }
+        };
+        if let Some(cluster) = this.cluster.take().filter(|id| !id.is_empty()) {
+            response.headers_mut().insert(CLUSTER_ID_HEADER, cluster);
+        }
+        shorten_message(response.headers_mut());
+        let mut way = this.way.take();
+        if let Some(way) = &mut way {
+            way.pages = response.extensions_mut().remove();
+        }
+        Poll::Ready(Ok(response.map(|inner| CountedBody { inner, way })))
+    }
+}
+
+#[cfg(test)]
+mod tests;

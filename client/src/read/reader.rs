@@ -114,7 +114,5 @@ impl Reader {
 
 /// Returns whether the filter leaves anything out.
 pub(crate) fn is_filter(filter: Option<&v1::Filter>) -> bool {
-    filter.is_some_and(|filter| {
-        !(filter.hunts.is_empty() && filter.players.is_empty() && filter.types.is_empty())
-    })
+    filter.is_some_and(|filter| *filter != v1::Filter::default())
 }

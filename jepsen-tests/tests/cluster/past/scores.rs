@@ -110,6 +110,8 @@ async fn players_are_disqualified_after_the_finish_reinstated_and_listed() {
     let adjusted = played.ask("player adjust h bob -5").await.done();
     let cut = json!([{"deduction_cut": {"requested": 5, "applied": 2}}]);
     assert_eq!(adjusted["outcomes"][0]["accepted"]["effects"], cut);
+    let read = played.ask("event read --effect deduction_cut").await.done();
+    assert_eq!(read["effects"], cut);
     played
         .ask("player credit h ann a --attempt 0")
         .await

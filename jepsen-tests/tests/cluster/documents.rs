@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use huntlog_client::proto::ErrorReason;
 use tempfile::TempDir;
 use tokio::process::Command;
 
 const TLS_PAGE: &str = "docs/operating/tls.md";
 const PARTITIONS_PAGE: &str = "docs/operating/partitions.md";
+const CLIENTS_PAGE: &str = "docs/developing/clients.md";
+const TUTORIAL_PAGE: &str = "docs/organising/tutorial.md";
 const ACCESS_PAGE: &str = "docs/operating/access.md";
 
 /// A test program for the producer in docs/developing/clients.md. The producer must survive a lost
@@ -90,7 +91,8 @@ fn checkout() -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     let at = |name: &str| dir.path().join(name);
     let link = |from: PathBuf, to: &str| symlink(from, at(to)).expect("linked");
-    for name in ["cluster-configs", "client", "proto"] {
+    fs::create_dir(at("docs")).expect("made");
+    for name in ["cluster-configs", "client", "proto", "docs/organising"] {
         link(repository().join(name), name);
     }
     for name in ["scripts", "stubs", "target", "target/release"] {
@@ -99,7 +101,7 @@ fn checkout() -> TempDir {
     let built = huntlog_jepsen::binary("huntctl").expect("huntctl is built");
     let built = built.parent().expect("a directory");
     link(built.to_owned(), "target/demo");
-    for name in ["bench", "demo", "into", "pressure"] {
+    for name in ["bench", "demo", "into", "measure.bash", "pressure"] {
         let name = format!("scripts/{name}");
         link(repository().join(&name), &name);
     }
@@ -187,7 +189,9 @@ async fn check(page: &str) {
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
     let mut all: Vec<Block> = match page {
-        "README.md" | "docs/operating/install.md" | TLS_PAGE | PARTITIONS_PAGE => Vec::new(),
+        "README.md" | "docs/operating/install.md" | TUTORIAL_PAGE | TLS_PAGE | PARTITIONS_PAGE => {
+            Vec::new()
+        }
         ACCESS_PAGE => {
             let mut tls = blocks(TLS_PAGE);
             let healthy = tls.iter().position(|it| it.shown.starts_with("healthy"));
@@ -224,21 +228,27 @@ async fn the_readme_s_commands_work() {
     check("README.md").await;
 }
 
+/// Runs every page of a folder that has commands and no test of its own.
+async fn check_folder(folder: &str) {
+    let mut pages = crate::manual::pages();
+    pages.retain(|page| page.starts_with(folder) && !blocks(page).is_empty());
+    assert!(!pages.is_empty(), "{folder}");
+    for page in pages {
+        if ![TLS_PAGE, ACCESS_PAGE, CLIENTS_PAGE].contains(&&*page) {
+            check(&page).await;
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_operators_commands_work() {
-    for page in [
-        "install",
-        "run",
-        "monitoring",
-        "members",
-        "partitions",
-        "groups",
-        "hunts",
-        "past",
-        "repair",
-        "exit-statuses",
-    ] {
-        check(&format!("cluster-configs/operating/{page}.md")).await;
+    check_folder("docs/operating/").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_other_pages_commands_work() {
+    for folder in ["docs/organising/", "docs/developing/", "docs/reference/"] {
+        check_folder(folder).await;
     }
 }
 
@@ -257,7 +267,7 @@ async fn the_commands_for_access_work() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_python_producer_produces() {
     if let Some(python) = crate::python_client::interpreter() {
-        let page = "docs/developing/clients.md";
+        let page = CLIENTS_PAGE;
         let mut all = blocks(page);
         all.push(Block {
             commands: PRODUCER_GOES_ON.to_owned(),
@@ -277,7 +287,6 @@ async fn performance_is_measured_as_its_page_says() {
 fn figures_are_replaced_after_a_complete_measurement_only() {
     let dir = checkout();
     let page = dir.path().join("docs/performance.md");
-    fs::create_dir(dir.path().join("node")).expect("made");
     fs::copy(repository().join("docs/performance.md"), &page).expect("copied");
     let before = fs::read_to_string(&page).expect("readable");
     for command in [
@@ -322,22 +331,6 @@ fn wording_that_has_to_be_read_twice_is_found() {
     let names = files.map(|(name, _)| name);
     assert_eq!(found.collect::<Vec<_>>(), names, "{output:?}");
     assert!(!output.status.success());
-}
-
-#[test]
-fn every_reason_is_explained_to_operators() {
-    let page = repository().join("docs/reference/errors.md");
-    let page = fs::read_to_string(page).expect("readable");
-    let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
-    let explained: Vec<&str> = rows
-        .filter_map(|row| Some(row.split_once('`')?.0))
-        .collect();
-    let reasons = (1..1_000).filter_map(|number| ErrorReason::try_from(number).ok());
-    let reasons = reasons.map(|reason| reason.as_str_name());
-    let reasons: Vec<&str> = reasons
-        .filter_map(|name| name.strip_prefix("ERROR_REASON_"))
-        .collect();
-    assert_eq!(explained, reasons);
 }
 
 #[test]

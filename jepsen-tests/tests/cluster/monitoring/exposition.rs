@@ -94,18 +94,6 @@ async fn promtool_accepts_the_shipped_files() {
     promtool(["check", "config"], &shipped("prometheus/prometheus.yml")).await;
 }
 
-#[tokio::test]
-#[ignore = "scripts/test --all conditions"]
-async fn the_shipped_rules_pass_their_tests() {
-    for name in ["minutes", "hours", "stories"] {
-        promtool(
-            ["test", "rules"],
-            &shipped(&format!("prometheus/tests/{name}.yml")),
-        )
-        .await;
-    }
-}
-
 /// Returns the expressions of all panels, as Grafana sends them.
 fn panel_expressions(instance: &str) -> Vec<String> {
     let mut expressions = Vec::new();

@@ -1,6 +1,7 @@
 //! Metrics, alerts, dashboards, the doctor and bundles, on real nodes beside a real Prometheus.
 
 mod access;
+mod alert_cases;
 mod bundle;
 mod computers;
 mod exposition;

@@ -47,8 +47,8 @@ fn the_dashboards_are_the_table_s() {
 fn the_runbooks_are_the_table_s() {
     let mut page = "<!-- Generated from node/conditions; do not edit. -->\n# Runbooks\n\n\
         One entry for each condition that `huntctl doctor`, an alert or `/readyz` can name.\n\
-        [Monitoring](../../docs/operating/monitoring.md) says how to set them up. Commands that name no address of\n\
-        a node and do not ask the cluster are meant for the machine concerned.\n"
+        [Monitoring](../../docs/operating/monitoring.md) explains how to set them up. Run commands\n\
+        that do not contact a node on the affected machine.\n"
         .to_owned();
     for severity in Severity::ALL.into_iter().rev() {
         page += &format!("\n## Severity: {}\n", severity.name());
@@ -90,16 +90,16 @@ fn runbook(condition: Condition) -> String {
 
 #[test]
 fn each_alert_has_a_series_that_fires_it_and_one_that_must_not() {
-    let read = |name| fs::read_to_string(shipped(name)).expect("readable");
-    let tests = read("prometheus/tests/minutes.yml") + &read("prometheus/tests/hours.yml");
+    let table = fs::read_to_string(shipped("prometheus/tests/alerts.txt")).expect("readable");
     for condition in Condition::ALL {
         let has_alert = alerts::alert(*condition).is_some();
         assert_ne!(has_alert, condition.ends_node(), "{condition:?}");
-        let asked = format!("alertname=\"{}\"", condition.row().alert);
-        for expected in ["exp_samples: [{value: 1}]", "exp_samples: []"] {
-            let mut cases = tests.split("- name:");
-            let tested = cases.any(|case| case.contains(&asked) && case.contains(expected));
-            assert_eq!(tested, has_alert, "{asked}, {expected}");
+        let id = condition.row().id;
+        let cases = table.lines().filter_map(|line| line.split_once(' '));
+        let cases = cases.filter(|(alert, _)| alert.split('{').next() == Some(id));
+        for expected in ["fires", "is quiet"] {
+            let tested = cases.clone().any(|(_, rest)| rest.starts_with(expected));
+            assert_eq!(tested, has_alert, "{id} {expected}");
         }
     }
 }

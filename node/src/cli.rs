@@ -368,8 +368,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let faulty = directory.path().join("node.toml");
         let text = std::fs::read_to_string(&sound).expect("readable");
-        let text = text.replace("heartbeat_ms = 30", "hartbeat_ms = 30");
-        let text = text.replace("every_seconds = 600", "every_seconds = \"ten\"");
+        let text = text + "[raft]\nhartbeat_ms = 30\n[snapshot]\nevery_seconds = \"ten\"\n";
         std::fs::write(&faulty, text).expect("writes");
         let (status, report) = check(&[&faulty, &sound]);
         assert_eq!(status, ExitStatus::Configuration);

@@ -27,7 +27,7 @@ pub enum AddressError {
     #[error("the host is neither a name nor an IP address; IPv6 goes in brackets")]
     Host,
     /// The host is 0.0.0.0 or [::].
-    #[error("a wildcard is where a node listens, not where it is reached")]
+    #[error("a wildcard address is only valid for listening")]
     Wildcard,
 }
 

@@ -39,13 +39,13 @@ pub fn disagreements(files: &[(PathBuf, Config)]) -> Vec<Fault> {
         let both = [first, config].map(sorted_members);
         if both.iter().all(|members| !members.is_empty()) && both[0] != both[1] {
             let text = format!(
-                "cluster.initial_members differs from {other}, of the same cluster; all nodes must form it with the same list"
+                "cluster.initial_members differs from {other}; all nodes of a cluster need the same list"
             );
             fault(Severity::Error, text);
         }
         if first.raft != config.raft {
             let text = format!(
-                "the timers of [raft] differ from {other}, of the same cluster; use the same on all nodes"
+                "the timers of [raft] differ from {other}; use the same on all nodes of a cluster"
             );
             fault(Severity::Warning, text);
         }

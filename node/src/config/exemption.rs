@@ -28,13 +28,13 @@ pub(super) fn apply(raw: &RawConfig<'_>, settings: &mut Settings, findings: &mut
         && let Some((key, address, at)) = exposed_listener(settings)
         && let Some((data_dir, _)) = &settings.node.data_dir
         && is_exempt(data_dir).unwrap_or_else(|error| {
-            let text = format!("whether this node may run without TLS is unknown: {error}");
+            let text = format!("cannot determine whether this node may run without TLS: {error}");
             findings.warn(at, text);
             false
         })
     {
         let text = format!(
-            "listen.{key} is {address}, where other machines can enter without TLS; that is \
+            "listen.{key} is {address}, so other machines can connect without TLS; this is \
              allowed because this cluster was formed before release 0.3.0; turn on TLS, or set \
              security.insecure = true on a private network"
         );

@@ -102,7 +102,7 @@ pub(super) fn hint(unknown: &str, known: impl IntoIterator<Item = String>) -> St
     let here = known.iter().filter(|path| parts(path).0 == section);
     match &here.map(String::as_str).collect::<Vec<_>>()[..] {
         [] => "remove it".to_owned(),
-        names => format!("there are {}", names.join(", ")),
+        names => format!("expected one of {}", names.join(", ")),
     }
 }
 
@@ -118,7 +118,7 @@ mod tests {
         };
         assert_eq!(hint("raft.hartbeat_ms"), "did you mean raft.heartbeat_ms?");
         assert_eq!(hint("heartbeat"), "did you mean raft.heartbeat_ms?");
-        assert_eq!(hint("log.colour"), "there are log.level, log.format");
+        assert_eq!(hint("log.colour"), "expected one of log.level, log.format");
         assert_eq!(hint("colour"), "remove it");
     }
 }

@@ -8,7 +8,7 @@ use proptest::sample::Index;
 
 use super::*;
 
-const SAMPLE: &str = include_str!("../../../cluster-configs/three-node/node1.toml");
+const SAMPLE: &str = include_str!("../../../cluster-configs/reference.toml");
 
 fn check(bytes: &[u8]) -> Result<(), TestCaseError> {
     let directory = tempfile::tempdir().expect("a temporary directory");

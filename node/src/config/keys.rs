@@ -1,6 +1,7 @@
 //! The keys of the configuration: the values that the file, the environment and the command
 //! line can set. The table in this file is the only list of keys. The configuration's structs,
-//! flags, variables, help, hints and the test of the sample files are derived from it.
+//! flags, variables, help and hints are derived from it, as are `cluster-configs/reference.toml`
+//! and `docs/reference/configuration.md`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -19,7 +20,7 @@ use crate::limits::{RAFT_TIMER_MIN_MS, RETENTION_BYTES_MIN};
 pub struct Key {
     /// The key's path, `section.name`.
     pub path: &'static str,
-    /// A sentence for `--help`.
+    /// The description for `--help` and the references.
     pub help: &'static str,
     /// The default value, as TOML spells it; `None` when the key must be set.
     pub default: fn() -> Option<String>,
@@ -38,7 +39,7 @@ pub fn flag(path: &str) -> String {
 pub(super) const VARIABLE_PREFIX: &str = "HUNTLOG_";
 
 /// Returns the environment variable that sets the key `path`.
-pub(super) fn variable(path: &str) -> String {
+pub fn variable(path: &str) -> String {
     VARIABLE_PREFIX.to_owned() + &path.replace('.', "__").to_uppercase()
 }
 
@@ -54,7 +55,7 @@ macro_rules! keys {
             $key:ident: $type:ty = $default:expr, $read:expr;
         )+}
     )+) => {
-        /// Every key, in the order of the sample files.
+        /// Every key, grouped by section.
         pub static KEYS: &[Key] = &[$($(Key {
             path: concat!(stringify!($section), ".", stringify!($key)),
             help: concat!($($help),+),
@@ -123,120 +124,144 @@ macro_rules! keys {
 keys! {
     /// The node itself.
     node: NodeConfig {
-        /// This node's number, never used for another node of the cluster.
-        id: u64 = Err("write this node's number, never used for another node of the cluster"),
+        /// This node's ID. It is tied to the node's data: a node that has lost its data must rejoin
+        /// under a new ID.
+        id: u64 = Err("choose an ID that no other node of the cluster has ever used"),
             number(1, i64::MAX as u64);
-        /// The directory for the log, its index and the snapshots; a relative path starts
-        /// at the working directory.
-        data_dir: PathBuf = Err("write the directory this node alone keeps its data in"),
-            text("the directory this node alone keeps its data in", data_dir);
+        /// The directory for the log, its index and the snapshots, used by this node only. It is
+        /// created if missing. Relative paths, in all keys, start at the working directory.
+        data_dir: PathBuf = Err("choose a directory that only this node uses"),
+            text("the path of a directory", data_dir);
     }
     /// The cluster that the node belongs to.
     cluster: ClusterConfig {
-        /// The cluster's name, the same on all its nodes.
-        name: String = Err("write the name that all nodes of the cluster share"),
+        /// The cluster's name, the same on all its nodes; nodes with another name are rejected. 1
+        /// to 64 letters, digits, '.', '_' or '-'.
+        name: String = Err("use the same name on all nodes of the cluster"),
             text("1 to 64 letters, digits, '.', '_' or '-', starting with a letter or digit", cluster_name);
-        /// The nodes that form the cluster; without it the node waits for `huntctl cluster
-        /// init` or `huntctl member add`.
+        /// The nodes that form the cluster, including this one; use the same list on all of them.
+        /// Each has an `id`, and a `peer_address` and a `client_address` (host:port) at which other
+        /// nodes and clients reach it. Three nodes tolerate one failure, five tolerate two. The
+        /// list is used only with a new data directory; after that, membership is stored in the
+        /// log. Without it, the node waits for `huntctl cluster init` or `huntctl member add`.
         initial_members: Vec<Member> = Ok(Vec::new()), members;
-        /// The number of partitions, each with a leader of its own. It is the same on all nodes,
-        /// and cannot be changed once the cluster is formed.
+        /// The number of partitions, 1 to 64, each with its own leader. It must be the same on all
+        /// nodes, and cannot be changed once the cluster is formed. One is fastest for single
+        /// events and for nodes that share cores; several help with large batches over many hunts,
+        /// once the leader's CPU is the limit.
         partitions: u64 = Ok(1), number(1, huntlog_ids::PARTITIONS_MAX.into());
-        /// Seconds for which a node has to be ready before it is given leaderships, and for which
-        /// a new leader keeps its partition; 0 leaves the leaders where they are.
+        /// Leader balancing across partitions: the seconds that a node must be ready before it is
+        /// given leaderships, and that a new leader keeps its partition. 0 disables balancing.
         balance_after_seconds: u64 = Ok(10), number(0, 24 * 3600);
     }
     /// The node's listening addresses. Port 0 is any port that the system finds free.
     listen: ListenConfig {
-        /// IP address and port for clients (gRPC).
+        /// The IP address and port for clients (gRPC). 0.0.0.0 listens on all addresses, and port 0
+        /// picks a free port. Clients and peers are given the member's addresses, not these.
         client: SocketAddr = Ok(local(7650)), listen_address;
-        /// IP address and port for the cluster's other nodes (gRPC).
+        /// The IP address and port for other nodes (gRPC). Unless TLS is required, anyone who can
+        /// connect to it can act as a node.
         peer: SocketAddr = Ok(local(7651)), listen_address;
-        /// IP address and port for /metrics, /livez and /readyz (HTTP).
+        /// The IP address and port for /metrics, /livez and /readyz (HTTP).
         admin: SocketAddr = Ok(local(7652)), listen_address;
-        /// Whether other machines can read /metrics without an identity.
+        /// Whether other machines can read /metrics without authenticating.
         metrics_open: bool = Ok(false), boolean;
     }
     /// The certificates, as PEM files. An empty path is not set.
     tls: TlsConfig {
-        /// off, permissive (TLS and plain), required, or auto: required if any file of this
-        /// section is set, otherwise off.
+        /// off, permissive (accept TLS and plaintext), required, or auto: required if any file in
+        /// this section is set, otherwise off. An empty path counts as not set.
         mode: TlsMode = Ok(TlsMode::Auto), text("one of auto, off, permissive, required", TlsMode::named);
-        /// This node's certificate, followed by any intermediates.
+        /// The PEM file with this node's certificate, followed by any intermediates.
         cert: PathBuf = Ok(PathBuf::new()), parsed("a path");
-        /// The private key of tls.cert.
+        /// The PEM file with the private key of `tls.cert`.
         key: PathBuf = Ok(PathBuf::new()), parsed("a path");
-        /// The certificates of the CAs that this node trusts.
+        /// The PEM file with the CA certificates that this node trusts.
         ca: PathBuf = Ok(PathBuf::new()), parsed("a path");
-        /// The certificate for connections between nodes, if it is not tls.cert.
+        /// The certificate for connections between nodes, if it differs from `tls.cert`.
         peer_cert: PathBuf = Ok(PathBuf::new()), parsed("a path");
-        /// The private key of tls.peer_cert.
+        /// The private key of `tls.peer_cert`.
         peer_key: PathBuf = Ok(PathBuf::new()), parsed("a path");
-        /// The CAs of the other nodes, if they are not those of tls.ca.
+        /// The CA certificates for other nodes, if they differ from `tls.ca`.
         peer_ca: PathBuf = Ok(PathBuf::new()), parsed("a path");
     }
     /// The callers that the node admits.
     security: SecurityConfig {
-        /// Whether to take plain connections from other machines, whose callers can do anything.
+        /// Whether the node may listen beyond loopback without requiring TLS. Anyone who can
+        /// connect to its ports then has full access.
         insecure: bool = Ok(false), boolean;
-        /// The file of identities and their rights; TLS needs it.
+        /// The file that lists identities and their permissions. Required with TLS.
         access_file: PathBuf = Ok(PathBuf::new()), parsed("a path");
-        /// The proof that clients give: certificate_or_token, or certificate.
+        /// How clients authenticate: `certificate_or_token`, or `certificate`.
         clients: ClientProof = Ok(ClientProof::CertificateOrToken),
             text("one of certificate_or_token, certificate", ClientProof::named);
     }
     /// The log of administrative calls and refused callers.
     audit: AuditConfig {
-        /// The file of the audit log, if it is not audit.log in the data directory.
+        /// The audit log, which records administrative calls and denied requests. If empty, it is
+        /// audit.log in the data directory.
         path: PathBuf = Ok(PathBuf::new()), parsed("a path");
     }
     /// The admin port.
     admin: AdminConfig {
-        /// The DNS names by which the admin port is reached, besides localhost.
+        /// The host names that the admin port accepts, besides localhost. Separate them by commas
+        /// in a flag or a variable.
         hosts: Vec<String> = Ok(Vec::new()), host_names;
     }
     /// Raft's timers, and the digests to ignore.
     raft: RaftConfig {
-        /// Milliseconds between the leader's heartbeats.
+        /// Milliseconds between the leader's heartbeats. If a response takes longer, the next
+        /// heartbeat waits for it. Use the same Raft timers on all nodes.
         heartbeat_ms: u64 = Ok(30), number(RAFT_TIMER_MIN_MS, RAFT_TIMER_MAX_MS);
-        /// The shortest time, in milliseconds, from the end of the leader's lease until a
-        /// follower stands for election; the actual time is random.
+        /// The lower bound of the election timeout. A follower that hears nothing from its leader
+        /// waits for the leader's lease to end, then for a random time between this value and
+        /// `raft.election_max_ms`, and starts an election. Lower values detect a dead leader
+        /// sooner, but may depose a slow one. Must be at least twice `raft.heartbeat_ms`, and below
+        /// `raft.election_max_ms`.
         election_min_ms: u64 = Ok(100), number(RAFT_TIMER_MIN_MS, RAFT_TIMER_MAX_MS);
-        /// The longest time, in milliseconds, from the end of the leader's lease until a
-        /// follower stands for election; this is also the lease's length, and should be at
-        /// least twice the longest round trip between nodes.
+        /// The upper bound of the election timeout, and the length of the leader's lease, during
+        /// which followers grant no votes. A failover takes slightly longer than this if the
+        /// leader's process dies, and up to twice as long if the leader is cut off. Use at least
+        /// twice the longest round trip between nodes.
         election_max_ms: u64 = Ok(200), number(RAFT_TIMER_MIN_MS, RAFT_TIMER_MAX_MS);
-        /// Apply entries up to this log index even if the leader's digest in them differs
-        /// from this node's; 0 compares all digests.
+        /// For recovery from a digest mismatch. Log entries carry the leader's digest of its state,
+        /// and a replica whose state differs stops. If the leader was wrong, this skips the check
+        /// up to and including the given log index. Set it on every node, only after comparing
+        /// their reports, and only to the index that they name. 0 checks all digests.
         ignore_digests_through: u64 = Ok(0), number(0, i64::MAX as u64);
-        /// The partition to which raft.ignore_digests_through applies.
+        /// The partition to which `raft.ignore_digests_through` applies.
         ignore_digests_partition: u64 = Ok(0), number(0, (huntlog_ids::PARTITIONS_MAX - 1).into());
     }
     /// The triggers of a snapshot. A snapshot is taken when the first of them is reached.
     snapshot: SnapshotConfig {
-        /// A snapshot is taken after this many bytes of log, of all partitions together.
+        /// Take a snapshot after this many bytes of log, summed over all partitions. Higher values
+        /// slow down restarts, lower values cause more writes. Taking a snapshot deletes no events.
         every_bytes: u64 = Ok(256 << 20), number(1 << 20, 1 << 40);
-        /// A snapshot is also taken after this many seconds, if there are new entries.
+        /// Also take a snapshot after this many seconds, if there are new entries.
         every_seconds: u64 = Ok(600), number(1, 7 * 24 * 3600);
     }
     /// The limits of the history. Events beyond either of them may be deleted.
     retention: RetentionConfig {
-        /// Events older than this many seconds may be deleted; 0 keeps them for ever.
+        /// Events older than this many seconds, by the cluster's time, may be deleted, but only up
+        /// to the second-newest snapshot. Each node applies its own retention; events that one node
+        /// lacks can be read from another that still has them. 0 keeps events forever.
         max_age_seconds: u64 = Ok(0), number(0, 100 * 366 * 24 * 3600);
-        /// The oldest events may be deleted while the log has more bytes than this (at
-        /// least 134217728); 0 sets no limit.
+        /// Delete the oldest events while the log is larger than this, at least 134217728 (128
+        /// MiB). The log can exceed the limit temporarily by about two segments of 64 MiB. 0 sets
+        /// no limit.
         max_bytes: u64 = Ok(0), retention_bytes;
     }
     /// The filter and the format of log lines.
     log: LogConfig {
-        /// error, warn, info, debug or trace, or a filter such as info,openraft=debug;
-        /// RUST_LOG overrides it.
+        /// error, warn, info, debug or trace for huntlog's own messages, while libraries log only
+        /// warnings and errors; or a filter such as `info,openraft=debug`. `RUST_LOG` overrides it.
         level: LogLevel = Ok(LogLevel("info".to_owned())),
             parsed("error, warn, info, debug, trace, or a filter such as info,openraft=debug");
-        /// human, json, or auto: human when standard error is a terminal, otherwise json.
+        /// human, json (one object per line), or auto: human if standard error is a terminal,
+        /// otherwise json.
         format: LogFormat = Ok(LogFormat::Auto), text("one of auto, human, json", log_format);
-        /// A request that takes this many milliseconds is logged as a warning, with the time of
-        /// each stage; 0 logs none.
+        /// Log a warning, with the time spent in each stage, for a request that takes at least this
+        /// many milliseconds. `huntctl debug slow` shows the latest ones. 0 disables this.
         slow_request_ms: u64 = Ok(500), number(0, 3_600_000);
     }
 }

@@ -26,7 +26,7 @@ pub struct LogLevel(pub(super) String);
 pub enum InvalidLogLevel {
     /// A bare word that is not a level. `tracing` would take it for the name of a module,
     /// and silence all other modules.
-    #[error("{0} is no level")]
+    #[error("{0} is not a log level")]
     NotALevel(String),
     /// The error of the filter's parser.
     #[error(transparent)]

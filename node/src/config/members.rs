@@ -10,7 +10,7 @@ use super::fault::Findings;
 use super::raw::{RawValue, number, parsed};
 use crate::limits;
 
-pub(super) const FIELDS: [&str; 3] = ["id", "peer_address", "client_address"];
+const FIELDS: [&str; 3] = ["id", "peer_address", "client_address"];
 
 /// One of the nodes that form the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -58,16 +58,16 @@ fn check_count(raw: &RawValue<'_>, members: usize, findings: &mut Findings) {
         0 => "is empty; list every node that forms the cluster, this one included, or leave \
               the key out to wait for a cluster"
             .to_owned(),
-        1 => "has a single node: nothing survives the loss of its disk; use 3 or 5 for more \
-              than a trial"
+        1 => "has a single node, so a disk failure loses all data; use 3 or 5 nodes in \
+              production"
             .to_owned(),
         _ if members > max => format!(
-            "has {members} nodes, at most {max} are taken: every further one makes each write \
-             wait for more disks; 3 or 5 are usual"
+            "has {members} nodes, but at most {max} are allowed; use 3 or 5, since more voters \
+             slow down writes"
         ),
         _ if members.is_multiple_of(2) => format!(
-            "has {members} nodes: that survives no more failures than {}, and costs more; use \
-             an odd number, 3 or 5",
+            "has {members} nodes, which tolerate no more failures than {}; use an odd number, \
+             such as 3 or 5",
             members - 1
         ),
         _ => return,
@@ -96,7 +96,7 @@ fn member(
             findings.unknown(raw.place_of(name), "key", &path, known);
         }
     }
-    let address = parsed("host:port, where other machines reach the node");
+    let address = parsed("a host:port that other machines can connect to");
     let id = field(raw, "id", number(1, i64::MAX as u64), taken, findings);
     let peer_address = field(raw, "peer_address", &address, taken, findings);
     let client_address = field(raw, "client_address", &address, taken, findings);
@@ -128,7 +128,7 @@ fn field<T: ToString>(
     let value = read(&raw, findings)?;
     let shown = value.to_string();
     if let Some(other) = taken.get(&shown) {
-        let text = format!("{path} is {shown}, as is {other}; each needs its own");
+        let text = format!("{path} is {shown}, the same as {other}; it must be unique");
         findings.error(raw.place, text);
     } else {
         taken.insert(shown, path);

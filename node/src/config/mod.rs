@@ -32,6 +32,7 @@ pub use fault::{Fault, Faults, Severity};
 pub use keys::{
     AdminConfig, AuditConfig, ClusterConfig, Config, KEYS, Key, ListenConfig, LogConfig,
     NodeConfig, RaftConfig, RetentionConfig, SecurityConfig, SnapshotConfig, TlsConfig, flag,
+    variable,
 };
 pub(crate) use log::parse_filter;
 pub use log::{InvalidLogLevel, LogFormat, LogLevel};

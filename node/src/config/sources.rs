@@ -44,8 +44,7 @@ impl Sources {
             let text = format!("cannot be read ({error}); check the path and its permissions");
             findings.error(Location::WholeFile, text);
         } else if bytes.len() > max {
-            let text =
-                format!("is larger than {max} bytes, which no configuration is; check the path");
+            let text = format!("is larger than {max} bytes; check that it is a configuration file");
             findings.error(Location::WholeFile, text);
         } else if let Err(error) = str::from_utf8(&bytes) {
             let place = Location::File(error.valid_up_to());

@@ -134,7 +134,7 @@ fn an_unknown_key_is_shown_with_what_is_meant() {
     assert_eq!(
         plus("[log]\ncolour = true\n").faults(),
         [
-            "node.toml:13:1: error: there is no key log.colour; there are log.level, log.format, log.slow_request_ms"
+            "node.toml:13:1: error: there is no key log.colour; expected one of log.level, log.format, log.slow_request_ms"
         ]
     );
     assert_eq!(
@@ -156,7 +156,7 @@ fn an_unknown_section_is_shown_with_what_is_meant() {
     assert_eq!(
         plus("[encryption]\n").faults(),
         [
-            "node.toml:12:2: error: there is no section [encryption]; there are [node], [cluster], [listen], [tls], [security], [audit], [admin], [raft], [snapshot], [retention], [log]"
+            "node.toml:12:2: error: there is no section [encryption]; expected one of [node], [cluster], [listen], [tls], [security], [audit], [admin], [raft], [snapshot], [retention], [log]"
         ]
     );
 }
@@ -216,19 +216,19 @@ format = "jsn"
         Setting::new(text).faults(),
         [
             "node.toml:3:6: error: node.id must be a whole number from 1 to 9223372036854775807, not 0",
-            "node.toml:4:12: error: node.data_dir must be the directory this node alone keeps its data in, not \"\"",
+            "node.toml:4:12: error: node.data_dir must be the path of a directory, not \"\"",
             "node.toml:7:8: error: cluster.name must be 1 to 64 letters, digits, '.', '_' or '-', starting with a letter or digit, not \"the harbour\"",
             "node.toml:9:5: error: cluster.initial_members[0].client_address is not set; every member needs an id, a peer_address and a client_address",
-            "node.toml:9:30: error: cluster.initial_members[0].peer_address must be host:port, where other machines reach the node, not \"node1\" (the port is missing)",
+            "node.toml:9:30: error: cluster.initial_members[0].peer_address must be a host:port that other machines can connect to, not \"node1\" (the port is missing)",
             "node.toml:9:39: error: there is no key cluster.initial_members[0].client_adress; did you mean cluster.initial_members[0].client_address?",
-            "node.toml:10:12: error: cluster.initial_members[1].id is 1, as is cluster.initial_members[0].id; each needs its own",
-            "node.toml:10:30: error: cluster.initial_members[1].peer_address must be host:port, where other machines reach the node, not \"0.0.0.0:7661\" (a wildcard is where a node listens, not where it is reached)",
-            "node.toml:11:61: error: cluster.initial_members[2].client_address is node2:7651, as is cluster.initial_members[2].peer_address; each needs its own",
+            "node.toml:10:12: error: cluster.initial_members[1].id is 1, the same as cluster.initial_members[0].id; it must be unique",
+            "node.toml:10:30: error: cluster.initial_members[1].peer_address must be a host:port that other machines can connect to, not \"0.0.0.0:7661\" (a wildcard address is only valid for listening)",
+            "node.toml:11:61: error: cluster.initial_members[2].client_address is node2:7651, the same as cluster.initial_members[2].peer_address; it must be unique",
             "node.toml:15:10: error: listen.client must be an IP address and a port such as 127.0.0.1:7650, 0.0.0.0:7650 or [::1]:7650, not \"localhost:7650\"",
             "node.toml:16:9: error: listen.admin and listen.peer are both 127.0.0.1:7651; give each its own port",
             "node.toml:19:16: error: raft.election_min_ms (100) must be at least twice raft.heartbeat_ms (200), or one late heartbeat starts an election; use 400 or more",
-            "node.toml:20:19: error: raft.election_min_ms (100) must be below raft.election_max_ms (100): the draw between them keeps candidates apart",
-            "node.toml:23:9: error: log.level must be error, warn, info, debug, trace, or a filter such as info,openraft=debug, not \"verbose\" (\"verbose\" is no level)",
+            "node.toml:20:19: error: raft.election_min_ms (100) must be below raft.election_max_ms (100), because a random timeout between them avoids split votes",
+            "node.toml:23:9: error: log.level must be error, warn, info, debug, trace, or a filter such as info,openraft=debug, not \"verbose\" (\"verbose\" is not a log level)",
             "node.toml:24:10: error: log.format must be one of auto, human, json, not \"jsn\"",
         ]
     );
@@ -239,8 +239,8 @@ fn what_must_be_set_is_missed_where_it_would_stand() {
     assert_eq!(
         Setting::new("[node]\n[cluster]\nname = \"harbour\"\n").faults(),
         [
-            "node.toml:1:2: error: node.id is not set; write this node's number, never used for another node of the cluster",
-            "node.toml:1:2: error: node.data_dir is not set; write the directory this node alone keeps its data in",
+            "node.toml:1:2: error: node.id is not set; choose an ID that no other node of the cluster has ever used",
+            "node.toml:1:2: error: node.data_dir is not set; choose a directory that only this node uses",
         ]
     );
     let faults = Setting::new("# nothing\n").faults();
@@ -380,7 +380,7 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
     let mut by_flag = Setting::new("");
     assert_eq!(KEYS.len(), values.len());
     for (key, value) in KEYS.iter().zip(values) {
-        by_variable = by_variable.variable(&keys::variable(key.path), value);
+        by_variable = by_variable.variable(&variable(key.path), value);
         by_flag = by_flag.flag(key.path, value);
     }
     let config = by_variable.config();
@@ -469,7 +469,7 @@ fn a_node_outside_its_own_cluster_is_refused() {
     assert_eq!(
         with("id = 1", "id = 4").faults(),
         [
-            "node.toml:2:6: error: node.id is 4, but cluster.initial_members has 1, 2, 3; set node.id to one of them, add the node to a cluster that is still to be formed, or leave cluster.initial_members out for a node that `huntctl member add` adds"
+            "node.toml:2:6: error: node.id is 4, but cluster.initial_members has 1, 2, 3; set node.id to one of them, add this node to the list if the cluster is not formed yet, or remove the list and join with `huntctl member add`"
         ]
     );
 }
@@ -515,8 +515,8 @@ fn an_address_nobody_can_reach_is_a_warning() {
             .flag("security.insecure", "true")
             .warnings(),
         [
-            "node.toml:12:2: warning: listen.peer is 127.0.0.1:7651, which only this machine reaches, but other machines are told 10.0.0.1:7651: listen on that address, or on 0.0.0.0",
-            "node.toml:13:10: warning: listen.client is 0.0.0.0:9000, but other machines are told 10.0.0.1:7650: right only if something forwards that port",
+            "node.toml:12:2: warning: listen.peer is 127.0.0.1:7651, a loopback address, but the advertised address is 10.0.0.1:7651; listen on that address, or on 0.0.0.0",
+            "node.toml:13:10: warning: listen.client is 0.0.0.0:9000, but the advertised address is 10.0.0.1:7650; use the same port unless it is forwarded",
         ]
     );
 }
@@ -651,64 +651,13 @@ fn the_samples_are_sound_and_agree() {
     }
 }
 
-/// Every sample file lists every key in the right section. The comment above the key ends with
-/// its default, or says that it is required.
+/// The reference spells out every default, and takes the other values from the first sample.
 #[test]
-fn the_samples_comment_every_key_with_its_default() {
-    for file in sample_files() {
-        let text = fs::read_to_string(&file).expect("readable");
-        let mut section = String::new();
-        let mut comment = Vec::new();
-        let mut seen = Vec::new();
-        for line in text.lines() {
-            if let Some(name) = line.strip_prefix('[').and_then(|l| l.strip_suffix(']')) {
-                name.clone_into(&mut section);
-            } else if let Some(words) = line.strip_prefix("# ") {
-                comment.push(words.to_owned());
-            } else if let Some((name, _)) =
-                line.split_once(" = ").filter(|(n, _)| !n.starts_with(' '))
-            {
-                let path = format!("{section}.{name}");
-                let key = KEYS.iter().find(|key| key.path == path);
-                let key = key.expect("a key of the table");
-                let is_members = key.path == "cluster.initial_members";
-                let last = match (key.default)() {
-                    Some(_) if is_members => {
-                        "Default: none, the node waits to be given a cluster.".to_owned()
-                    }
-                    Some(default) => format!("Default: {default}"),
-                    None => "Required.".to_owned(),
-                };
-                assert_eq!(
-                    comment.last(),
-                    Some(&last),
-                    "{}: {}",
-                    file.display(),
-                    key.path
-                );
-                assert!(
-                    comment.len() > 1,
-                    "{}: {} is not explained",
-                    file.display(),
-                    key.path
-                );
-                if is_members {
-                    for field in members::FIELDS {
-                        assert!(
-                            comment.iter().any(|line| line.trim().starts_with(field)),
-                            "{field}"
-                        );
-                    }
-                }
-                seen.push(key.path);
-                comment.clear();
-            } else {
-                comment.clear();
-            }
-        }
-        let keys: Vec<_> = KEYS.iter().map(|key| key.path).collect();
-        assert_eq!(seen, keys, "{}", file.display());
-    }
+fn the_reference_is_equivalent_to_the_first_sample() {
+    let sample = &sample_files()[0];
+    let reference = load_file(&sample.with_file_name("../reference.toml")).expect("sound");
+    assert_eq!(reference.warnings, []);
+    assert_eq!(reference.config, load_file(sample).expect("sound").config);
 }
 
 #[test]
@@ -735,8 +684,8 @@ fn files_of_one_cluster_are_compared() {
     assert_eq!(
         faults,
         [
-            "c.toml: error: cluster.initial_members differs from a.toml, of the same cluster; all nodes must form it with the same list",
-            "c.toml: warning: the timers of [raft] differ from a.toml, of the same cluster; use the same on all nodes",
+            "c.toml: error: cluster.initial_members differs from a.toml; all nodes of a cluster need the same list",
+            "c.toml: warning: the timers of [raft] differ from a.toml; use the same on all nodes of a cluster",
             "d.toml: error: node.id is 1, as in a.toml; each node of a cluster needs its own id",
         ]
     );

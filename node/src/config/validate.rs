@@ -34,8 +34,8 @@ pub(super) fn check_timers(settings: &Settings, findings: &mut Findings) {
         && min >= max
     {
         let text = format!(
-            "raft.election_min_ms ({min}) must be below raft.election_max_ms ({max}): the draw \
-             between them keeps candidates apart"
+            "raft.election_min_ms ({min}) must be below raft.election_max_ms ({max}), because \
+             a random timeout between them avoids split votes"
         );
         findings.error(min_at.max(max_at), text);
     }
@@ -66,8 +66,8 @@ pub(super) fn check_membership(settings: &Settings, findings: &mut Findings) {
             let ids: Vec<_> = members.iter().map(|member| member.id.to_string()).collect();
             let text = format!(
                 "node.id is {id}, but cluster.initial_members has {}; set node.id to one of \
-                 them, add the node to a cluster that is still to be formed, or leave \
-                 cluster.initial_members out for a node that `huntctl member add` adds",
+                 them, add this node to the list if the cluster is not formed yet, or remove \
+                 the list and join with `huntctl member add`",
                 ids.join(", ")
             );
             findings.error(id_at, text);
@@ -87,14 +87,14 @@ pub(super) fn check_membership(settings: &Settings, findings: &mut Findings) {
         };
         if address.ip().is_loopback() && !told.is_loopback() {
             let text = format!(
-                "{key} is {address}, which only this machine reaches, but other machines are \
-                 told {told}: listen on that address, or on 0.0.0.0"
+                "{key} is {address}, a loopback address, but the advertised address is \
+                 {told}; listen on that address, or on 0.0.0.0"
             );
             findings.warn(at, text);
         } else if address.port() != 0 && address.port() != told.port() {
             let text = format!(
-                "{key} is {address}, but other machines are told {told}: right only if \
-                 something forwards that port"
+                "{key} is {address}, but the advertised address is {told}; use the same \
+                 port unless it is forwarded"
             );
             findings.warn(at, text);
         }
@@ -119,7 +119,7 @@ pub(super) fn check_security(settings: &Settings, findings: &mut Findings) {
     ] {
         if mode != TlsMode::Off && needed && !has(file) {
             let text = format!(
-                "{key} is not set, and TLS needs it; name the file, which `huntctl cert init` can make"
+                "{key} is not set, but TLS needs it; set it to a file, which `huntctl cert init` can create"
             );
             findings.error(mode_at, text);
         }
@@ -127,7 +127,7 @@ pub(super) fn check_security(settings: &Settings, findings: &mut Findings) {
     if let Some((ClientProof::Certificate, at)) = security.clients
         && mode != TlsMode::Required
     {
-        let text = "security.clients keeps nobody out while plain connections are taken; set tls.mode = \"required\"";
+        let text = "security.clients is not enforced on plaintext connections; set tls.mode = \"required\"";
         findings.warn(at, text);
     }
     if mode == TlsMode::Required || insecure {
@@ -135,7 +135,7 @@ pub(super) fn check_security(settings: &Settings, findings: &mut Findings) {
     }
     if let Some((key, address, at)) = exposed_listener(settings) {
         let text = format!(
-            "listen.{key} is {address}, where other machines could enter without TLS; either make \
+            "listen.{key} is {address}, so other machines could connect without TLS; either create \
              certificates with `huntctl cert init` and set tls.mode = \"required\", or set \
              security.insecure = true on a private network"
         );

@@ -248,8 +248,8 @@ async fn held_by(cluster: &Cluster, id: u64, ranges: &[Range<u64>]) -> Held {
     held
 }
 
-/// The path of the recorded hunt, if this computer has the file.
+/// The path of the recorded hunt, if one is given. `scripts/test` passes it under the second name.
 pub(crate) fn recorded_hunt() -> Option<PathBuf> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/gph2018-guesses.csv");
-    path.is_file().then_some(path)
+    let names = ["HUNTLOG_RECORDED_HUNT", "TEST_RECORDED_HUNT"];
+    names.into_iter().find_map(std::env::var_os).map(Into::into)
 }

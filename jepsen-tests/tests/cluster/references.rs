@@ -126,6 +126,10 @@ fn next_list<'a>(help: &mut &'a str) -> Option<(&'a str, Vec<(&'a str, String)>)
     }
     for (_, text) in &mut entries {
         *text = Vec::from_iter(text.split_whitespace()).join(" ");
+        if let Some((about, values)) = text.split_once(" Possible values: - ") {
+            let (about, values) = (about.trim_end_matches('.'), values.replace(" - ", "; "));
+            *text = format!("{about}. Possible values: {values}");
+        }
     }
     *help = rest;
     Some((title, entries))

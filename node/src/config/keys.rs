@@ -143,7 +143,8 @@ keys! {
         /// Each has an `id`, and a `peer_address` and a `client_address` (host:port) at which other
         /// nodes and clients reach it. Three nodes tolerate one failure, five tolerate two. The
         /// list is used only with a new data directory; after that, membership is stored in the
-        /// log. Without it, the node waits for `huntctl cluster init` or `huntctl member add`.
+        /// log. Omit the key (an explicit `[]` is an error) to make the node wait for `huntctl
+        /// cluster init` or `huntctl member add`.
         initial_members: Vec<Member> = Ok(Vec::new()), members;
         /// The number of partitions, 1 to 64, each with its own leader. It must be the same on all
         /// nodes, and cannot be changed once the cluster is formed. One is fastest for single

@@ -88,7 +88,13 @@ fn describe(command: &str, root_help: Option<&str>) -> String {
                 rows += &row(&[&format!("[`{name}`](#{})", path.replace(' ', "-")), &text]);
                 subcommands += &describe(&path, root_help.or(Some(&help)));
             } else if !is_global && !["help", "-h, --help"].contains(&name) {
-                rows += &row(&[&format!("`{name}`"), &text.replace("=]", "]")]);
+                let text = match text.split_once(" Possible values: - ") {
+                    Some((about, values)) => {
+                        format!("{about}<br>{}", values.replace(" - ", "<br>"))
+                    }
+                    None => text.replace("=]", "]"),
+                };
+                rows += &row(&[&format!("`{name}`"), &text]).replace("\\<br>", "<br>");
             }
         }
         // The node's settings have their own page.
@@ -126,10 +132,6 @@ fn next_list<'a>(help: &mut &'a str) -> Option<(&'a str, Vec<(&'a str, String)>)
     }
     for (_, text) in &mut entries {
         *text = Vec::from_iter(text.split_whitespace()).join(" ");
-        if let Some((about, values)) = text.split_once(" Possible values: - ") {
-            let (about, values) = (about.trim_end_matches('.'), values.replace(" - ", "; "));
-            *text = format!("{about}. Possible values: {values}");
-        }
     }
     *help = rest;
     Some((title, entries))

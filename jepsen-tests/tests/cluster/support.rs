@@ -248,8 +248,7 @@ async fn held_by(cluster: &Cluster, id: u64, ranges: &[Range<u64>]) -> Held {
     held
 }
 
-/// The path of the recorded hunt, if one is given. `scripts/test` passes it under the second name.
+/// The path of the recorded hunt, if one is given.
 pub(crate) fn recorded_hunt() -> Option<PathBuf> {
-    let names = ["HUNTLOG_RECORDED_HUNT", "TEST_RECORDED_HUNT"];
-    names.into_iter().find_map(std::env::var_os).map(Into::into)
+    std::env::var_os("TEST_RECORDED_HUNT").map(Into::into)
 }

@@ -9,8 +9,6 @@ use huntlog_machine::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The variables that may hold the recording's path. `scripts/test` sets the second.
-const RECORDING: [&str; 2] = ["HUNTLOG_RECORDED_HUNT", "TEST_RECORDED_HUNT"];
 const HUNT: &str = "gph2018";
 
 struct Guess {
@@ -115,11 +113,11 @@ fn check_what_ifs(replica: &Replica, guesses: &[Guess]) {
 
 #[test]
 fn a_recorded_hunt_has_its_published_results() {
-    let Some(path) = RECORDING.into_iter().find_map(std::env::var_os) else {
-        println!("skipped: HUNTLOG_RECORDED_HUNT is not set");
+    let Some(path) = std::env::var_os("TEST_RECORDED_HUNT") else {
+        println!("skipped: TEST_RECORDED_HUNT is not set");
         return;
     };
-    let recording = std::fs::read_to_string(path).expect("HUNTLOG_RECORDED_HUNT is readable");
+    let recording = std::fs::read_to_string(path).expect("TEST_RECORDED_HUNT is readable");
     let guesses = guesses(&recording);
     let mut replica = Replica::new();
     let epoch = replica.epoch("replay", "nonce");

@@ -439,7 +439,7 @@ impl Upgrade {
     /// Finalizes the upgrade. Checks that [`newest_event`] is accepted afterwards, and that it is
     /// refused beforehand unless the old release already supported it.
     async fn finalize(&mut self) -> Result<(), UpgradeError> {
-        let in_force = |level: u32| format!("feature level {level} is in force");
+        let in_force = |level: u32| format!("feature level {level} is active");
         let before = self.ask_patiently(&["cluster", "status"]).await?;
         if !(RELEASE_0_3..LATEST_LEVEL).any(|level| before.contains(&in_force(level))) {
             let early = newest_event("early");

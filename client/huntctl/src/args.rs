@@ -8,22 +8,23 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use huntlog_client::ClientOptions;
+use huntlog_json::time::parse_duration;
+use huntlog_load::args::{PlayArguments, ReplayArguments};
+use huntlog_load::bench::args::{BenchCommand, ClusterCommand::Connect};
 
 use crate::command::args::{
     ClusterCommand, EventCommand, HuntCommand, LeaderCommand, MemberCommand, NodeCommand,
     PlayerCommand, SessionCommand,
 };
+use crate::context::Context;
 use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
 use crate::group::args::GroupCommand;
-use crate::load::args::{PlayArguments, ReplayArguments};
-use crate::load::bench::args::{BenchCommand, ClusterCommand::Connect};
+use crate::group::handler::VARIABLES;
 use crate::output::Format;
-use crate::security::Context;
 use crate::security::args::{
     AccessCommand, AuditCommand, CertCommand, ContextCommand, TokenCommand,
 };
-use crate::time::parse_duration;
 
 /// The default time limit of a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,21 +47,14 @@ const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The default time limit of `bench connect`: long enough to measure a slow storm to its end.
 const STORM_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Returns the option --stale, which every command that reads from a cluster has.
-pub(crate) fn stale() -> clap::Arg {
-    clap::Arg::new("stale")
-        .long("stale")
-        .action(clap::ArgAction::SetTrue)
-        .help("Read a node's own copy, which can be out of date, without asking the leader")
-}
-
 /// Operates a huntlog cluster: hunts, events, nodes.
 #[derive(Debug, Parser)]
 #[command(name = "huntctl", version, after_help = EXIT_CODES, max_term_width = 100)]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub flags: Context,
-    /// The context that supplies what the flags above leave out [default: the current one,
+    /// The context that supplies defaults for the options above [default: the current one,
     /// unless endpoints are given].
     #[arg(long, global = true, env = "HUNTLOG_CONTEXT", value_name = "NAME")]
     pub context: Option<String>,
@@ -74,7 +68,7 @@ pub(crate) struct Arguments {
     pub output: Format,
     #[command(subcommand)]
     pub command: Command,
-    /// Whether the command has [`stale`], and it is given.
+    /// Whether the command has --stale, and it is given.
     #[arg(skip)]
     pub is_stale: bool,
 }
@@ -145,7 +139,7 @@ pub(crate) enum Command {
     /// Register, remove and show players.
     #[command(subcommand)]
     Player(PlayerCommand),
-    /// Manage durable groups of handlers, and work for one.
+    /// Manage consumer groups, and run a worker.
     #[command(subcommand)]
     Group(GroupCommand),
     /// Show the producers' sessions.
@@ -242,10 +236,14 @@ pub(crate) fn stray_variables(
         name.starts_with("HUNTLOG_")
             && !name.contains("__")
             && !known.contains(&name.as_str())
-            && !crate::group::VARIABLES.contains(&name.as_str())
+            && !VARIABLES.contains(&name.as_str())
     });
     stray
-        .map(|name| format!("nothing reads {name}; did you mean HUNTLOG_ENDPOINTS or HUNTLOG_LOG?"))
+        .map(|name| {
+            format!(
+                "unknown variable {name} is ignored; did you mean HUNTLOG_ENDPOINTS or HUNTLOG_LOG?"
+            )
+        })
         .collect()
 }
 
@@ -266,6 +264,28 @@ mod tests {
     #[test]
     fn the_definition_is_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn help_lists_own_options_before_global_ones() {
+        fn check(command: &mut clap::Command) {
+            let help = command.render_long_help().to_string();
+            let (own, global) = help.split_once("\nGlobal options:\n").expect(&help);
+            for option in command.get_arguments() {
+                let Some(long) = option.get_long() else {
+                    continue;
+                };
+                let section = if option.is_global_set() { global } else { own };
+                assert!(section.contains(&format!(" --{long}")), "--{long}: {help}");
+            }
+            let subcommands = command.get_subcommands_mut();
+            subcommands
+                .filter(|it| it.get_name() != "help")
+                .for_each(check);
+        }
+        let mut command = Arguments::command();
+        command.build();
+        check(&mut command);
     }
 
     #[test]

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use huntlog_client::{
     AppendError, CallError, Cause, ConfigError, Disposition, TimelineError, proto::ErrorReason,
 };
+use huntlog_json::ParseError;
+use huntlog_load::LoadError;
 use huntlog_tls::{FileError, issue::IssueError};
 
 /// The exit codes, as `--help` documents them.
@@ -140,6 +142,28 @@ impl From<TimelineError> for Failure {
             TimelineError::Call(error) => error.into(),
             error => Self::Refused(format!("--clock occurred: {error}")),
         }
+    }
+}
+
+impl From<LoadError> for Failure {
+    fn from(error: LoadError) -> Self {
+        match error {
+            LoadError::Usage(why) => Self::Usage(why),
+            LoadError::Failed(why) => Self::Refused(why),
+            LoadError::Unavailable(why) => Self::Unavailable(why),
+            LoadError::Io(context, source) => Self::Io { context, source },
+            LoadError::Task(..) => Self::Other(error.to_string()),
+            LoadError::Config(error) => error.into(),
+            LoadError::Call(error) => error.into(),
+            LoadError::Append(error) => error.into(),
+            LoadError::During(context, error) => Self::from(*error).during(&context),
+        }
+    }
+}
+
+impl From<ParseError> for Failure {
+    fn from(error: ParseError) -> Self {
+        Self::Usage(error.to_string())
     }
 }
 

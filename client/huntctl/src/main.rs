@@ -1,49 +1,44 @@
 //! huntctl: the command line tool of huntlog.
 
+mod append;
 mod args;
 mod command;
+mod context;
+mod definition_file;
+mod destination;
 mod diagnose;
-mod document;
-mod exposition;
 mod failure;
+mod flags;
 mod group;
-mod input;
+mod interrupt;
 mod load;
 mod output;
 mod past;
 mod progress;
 mod security;
 mod stderr;
-mod time;
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::CommandFactory as _;
-use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use args::{Arguments, Command};
 use command::args::HuntCommand;
 use command::{cluster, event, hunt, leader, member, node, player, session, snapshot};
+use destination::Destination;
 use diagnose::{Sampler, debug, doctor, top};
 use failure::Failure;
-use load::{bench, play, replay, verify};
-use security::{Destination, access, audit, cert, contexts, token};
+use interrupt::interruptible;
+use security::{access, audit, cert, contexts, token};
 
 /// The allocator that nodes use. It suits huntctl as well, because a load of many sessions
 /// has a similar allocation pattern.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-}
 
 fn main() -> anyhow::Result<ExitCode> {
     if group::watchdog::is_this_process() {
@@ -52,7 +47,9 @@ fn main() -> anyhow::Result<ExitCode> {
     let (arguments, endpoints_given) = Arguments::parse_with_endpoints_given();
     log_to_stderr();
     output::warn(&args::stray_variables(std::env::vars_os()));
-    let runtime = runtime().context("starting the runtime")?;
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let runtime = builder.worker_threads(2).enable_all().build();
+    let runtime = runtime.context("starting the runtime")?;
     let result = runtime.block_on(run(arguments, endpoints_given));
     // Tasks that still run in the background no longer matter.
     runtime.shutdown_background();
@@ -117,28 +114,15 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Doctor(doctor) => doctor::run(sampler()?, format, doctor).await,
         Command::Top(top) => top::run(sampler()?, format, top).await,
         Command::Debug(command) => interruptible(debug::run(sampler()?, format, command)).await,
-        Command::Replay(replay) => interruptible(replay::run(&client()?, format, replay)).await,
-        Command::Play(play) => interruptible(play::run(&client()?, format, play)).await,
+        Command::Replay(replay) => interruptible(load::replay(&client()?, format, replay)).await,
+        Command::Play(play) => interruptible(load::play(&client()?, format, play)).await,
         Command::Bench(bench) => {
-            let work = bench::run(destination, endpoints_given, &options, format, bench);
+            let work = load::bench::run(destination, endpoints_given, &options, format, bench);
             interruptible(work).await
         }
-        Command::Verify { ledger } => verify::run(&destination()?, format, &ledger).await,
+        Command::Verify { ledger } => load::verify(&destination()?, format, &ledger).await,
         Command::Completions { shell } => output::write(args::completions(shell).trim_end()),
         Command::Manual { dir } => clap_mangen::generate_to(Arguments::command(), dir)
             .map_err(Failure::io("writing the manual pages")),
-    }
-}
-
-/// Runs `work` until it ends, or until Ctrl-C or SIGTERM. A signal drops `work`, which runs its
-/// cleanup, and gives an error. An interrupted replay continues when the same command runs
-/// again.
-async fn interruptible(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let mut terminate =
-        signal(SignalKind::terminate()).map_err(Failure::io("listening for SIGTERM"))?;
-    tokio::select! {
-        result = work => result,
-        _ = tokio::signal::ctrl_c() => Err(Failure::Other("interrupted".to_owned())),
-        _ = terminate.recv() => Err(Failure::Other("terminated".to_owned())),
     }
 }

@@ -321,7 +321,7 @@ async fn a_change_that_loses_the_quorum_is_refused_unless_forced() {
     assert!(
         forced
             .error
-            .contains("forced in spite of this: QUORUM_AT_RISK"),
+            .contains("--force overrides this check: QUORUM_AT_RISK"),
         "{}",
         forced.error
     );

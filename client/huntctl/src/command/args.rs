@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use huntlog_client::VectorCursor;
+use huntlog_json::time::{parse_duration, parse_time};
 
-use crate::args::stale;
-use crate::past::args::{AmendArguments, AtArgument, ChangeArguments, HistoryArguments};
-use crate::time::{parse_duration, parse_time};
+use crate::flags::{FilterArguments, stale};
+use crate::past::args::{AmendArguments, ChangeArguments, HistoryArguments};
+use crate::past::moment::AtArgument;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum EventCommand {
@@ -62,25 +63,6 @@ pub(crate) enum Position {
     Cursor(VectorCursor),
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct FilterArguments {
-    /// Only events of this partition.
-    #[arg(long)]
-    pub partition: Option<u32>,
-    /// Only events of these hunts.
-    #[arg(long)]
-    pub hunt: Vec<String>,
-    /// Only events of these players.
-    #[arg(long)]
-    pub player: Vec<String>,
-    /// Only events of these kinds, such as clue_attempted.
-    #[arg(long = "type", value_name = "KIND")]
-    pub kind: Vec<String>,
-    /// Only events with these effects, such as clue_solved. With --type: either.
-    #[arg(long)]
-    pub effect: Vec<String>,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum HuntCommand {
     /// Create a hunt from its definition, in state draft.
@@ -90,7 +72,7 @@ pub(crate) enum HuntCommand {
         #[arg(long)]
         file: PathBuf,
     },
-    /// Check a definition without a cluster, and list its faults.
+    /// Check a definition without a cluster, and list its errors.
     Check {
         /// The definition, in TOML or JSON; - is standard input.
         file: PathBuf,
@@ -130,12 +112,12 @@ pub(crate) enum HuntCommand {
         #[command(flatten)]
         at: AtArgument,
     },
-    /// Show a what-if, ask, and append the corrections that bring it about. For a draft, --file
+    /// Show a what-if, ask, and append the corrections that apply it. For a draft, --file
     /// replaces the definition.
     Amend(AmendArguments),
-    /// Keep the public's view of the hunt as it is now.
+    /// Freeze the public's view of the hunt, including the scoreboard.
     Freeze { hunt: String },
-    /// Show the public the present again.
+    /// End a freeze: the public sees the current state again.
     Thaw { hunt: String },
     /// Unlock a clue for every player.
     Release { hunt: String, clue: String },
@@ -222,7 +204,7 @@ pub(crate) enum PlayerCommand {
         #[arg(long, default_value = "")]
         reason: String,
     },
-    /// Add points to a player's, or take some with a negative number.
+    /// Add points to a player's score, or deduct them with a negative number.
     Adjust {
         hunt: String,
         player: String,
@@ -233,7 +215,7 @@ pub(crate) enum PlayerCommand {
     },
     /// Withdraw a player.
     Withdraw { hunt: String, player: String },
-    /// Take back a disqualification or a withdrawal.
+    /// Undo a disqualification or a withdrawal.
     Reinstate {
         hunt: String,
         player: String,
@@ -292,7 +274,7 @@ pub(crate) enum ClusterCommand {
         until: prost_types::Timestamp,
     },
     /// End an upgrade: activate the highest feature level that any node supports. Refused while
-    /// a node does not support that level, or does not answer. Earlier releases can no longer
+    /// a node does not support that level, or does not respond. Earlier releases can no longer
     /// run afterwards. Safe to repeat.
     Finalize,
 }
@@ -320,7 +302,7 @@ pub(crate) enum MemberCommand {
     Add {
         #[command(flatten)]
         node: NewNode,
-        /// Add the node even if the leader gets no answer at the node's client address:
+        /// Add the node even if the leader cannot connect to the node's client address:
         /// clients may reach an address that the nodes cannot.
         #[arg(long)]
         force: bool,
@@ -328,15 +310,15 @@ pub(crate) enum MemberCommand {
     /// Make a learner a voter, once it has caught up.
     Promote {
         id: u64,
-        /// Promote the learner even if it does not answer, or if the voters that answer
+        /// Promote the learner even if it does not respond, or if the reachable voters
         /// would no longer be a quorum.
         #[arg(long)]
         force: bool,
     },
-    /// Remove a member for ever: its id cannot be used again.
+    /// Remove a member permanently: its id cannot be used again.
     Remove {
         id: u64,
-        /// Remove the member even if the voters that answer would no longer be a quorum.
+        /// Remove the member even if the reachable voters would no longer be a quorum.
         #[arg(long)]
         force: bool,
     },
@@ -346,7 +328,7 @@ pub(crate) enum MemberCommand {
         old: u64,
         #[command(flatten)]
         node: NewNode,
-        /// Add the new node even if the leader gets no answer at the node's client address,
+        /// Add the new node even if the leader cannot connect to the node's client address,
         /// as for `add`.
         #[arg(long)]
         force: bool,
@@ -369,8 +351,8 @@ pub(crate) enum NodeCommand {
         #[arg(long)]
         node: Option<String>,
     },
-    /// Make a node read its certificates and its access file now. Exits with 3 if a file has
-    /// faults; the node then keeps what it had.
+    /// Make a node read its certificates and its access file now. Exits with 3 if a file is
+    /// invalid; the node then keeps its previous version.
     Reload {
         /// The node, as host:port; by default the first endpoint.
         #[arg(long)]
@@ -380,8 +362,8 @@ pub(crate) enum NodeCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaderCommand {
-    /// Transfer leadership to another node. A cluster with several partitions evens its leaders
-    /// out again, unless `cluster.balance_after_seconds` is 0.
+    /// Transfer leadership to another node. A cluster with several partitions rebalances its
+    /// leaders afterwards, unless `cluster.balance_after_seconds` is 0.
     Transfer {
         /// The id of the new leader; 0 means the most up-to-date follower.
         #[arg(long, default_value_t = 0)]

@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use huntlog_client::{Client, proto};
+use huntlog_json::short_name;
+use huntlog_json::time::format_time_if;
+use huntlog_load::nodes::{NodeReport, check_admitted, survey};
 use serde_json::{Value, json};
 
 use super::args::{ClusterCommand, NewNode};
 use super::member::member_json;
-use super::nodes::{NodeReport, check_admitted, survey};
-use super::{partitions, upgrade};
-use crate::document::short_name;
+use super::partitions;
+use super::upgrade::{self, levels};
+use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::security::Destination;
-use crate::time::format_time_if;
 
 /// The number of columns in the table of nodes.
 const COLUMNS: usize = 16;
@@ -146,7 +147,7 @@ fn status(format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
         output::table(&columns, rows)?;
     }
     if reports.iter().any(|report| report.status.is_ok()) {
-        output::line(&upgrade::Levels::of(reports).line())?;
+        output::line(&levels::Levels::of(reports).line())?;
     }
     Ok(())
 }
@@ -158,7 +159,7 @@ fn check_answered(reports: &[NodeReport]) -> Result<(), Failure> {
         reports.iter().filter_map(NodeReport::refusal),
     ));
     if reports.iter().all(|report| report.status.is_err()) {
-        return Err(Failure::Unavailable("no node answers".to_owned()));
+        return Err(Failure::Unavailable("no node responds".to_owned()));
     }
     Ok(())
 }
@@ -187,7 +188,7 @@ fn totals_row(report: &NodeReport) -> Vec<String> {
         output::yes_or_no(node.draining),
         sum(|p| p.end_offset),
         sum(|p| p.sessions),
-        upgrade::in_words(upgrade::range(node)),
+        levels::in_words(levels::range(node)),
         node.version.clone(),
     ]
 }
@@ -223,8 +224,8 @@ fn status_row(report: &NodeReport) -> Vec<String> {
         p.snapshot_log_index.to_string(),
         p.end_offset.to_string(),
         p.sessions.to_string(),
-        upgrade::level(p).to_string(),
-        upgrade::in_words(upgrade::range(node)),
+        levels::level(p).to_string(),
+        levels::in_words(levels::range(node)),
         node.version.clone(),
     ]
 }
@@ -257,7 +258,7 @@ pub(crate) fn node_json(report: &NodeReport) -> Value {
             "end_offset": p.end_offset,
             "log_time": format_time_if(p.log_time.as_ref()),
             "sessions": p.sessions,
-            "feature_level": upgrade::level(p),
+            "feature_level": levels::level(p),
             "hunts": p.hunts,
             "digest": hex::encode(&p.digest),
             "digest_log_index": p.digest_log_index,
@@ -272,8 +273,8 @@ pub(crate) fn node_json(report: &NodeReport) -> Value {
         "cluster_name": node.cluster_name,
         "cluster_id": node.cluster_id,
         "version": node.version,
-        "feature_level_min": upgrade::range(node).0,
-        "feature_level_max": upgrade::range(node).1,
+        "feature_level_min": levels::range(node).0,
+        "feature_level_max": levels::range(node).1,
         "draining": node.draining,
         "partition_count": node.partition_count.max(1),
         "quarantined": quarantined.collect::<Vec<_>>(),

@@ -6,16 +6,19 @@ use std::path::Path;
 use huntlog_client::{
     CallError, Client, Start, StartAll, VectorCursor, narrow_filter, partition_of, proto,
 };
+use huntlog_json::time::format_time;
+use huntlog_json::{input, parse_events};
+use huntlog_load::nodes::choose_partitions;
 use serde_json::json;
 
-use super::args::{EventCommand, FilterArguments, Position};
-use super::{check_none_rejected, describe_effect, open, partitions, print_outcomes};
-use crate::document;
+use super::args::{EventCommand, Position};
+use super::partitions;
+use crate::append::{check_none_rejected, describe_effect, open, print_outcomes};
+use crate::destination::Destination;
 use crate::failure::Failure;
-use crate::input;
+use crate::flags::{FilterArguments, parse_filter};
+use crate::interrupt::interruptible;
 use crate::output::{self, Format};
-use crate::security::Destination;
-use crate::time::format_time;
 
 pub(crate) async fn run(
     destination: &Destination,
@@ -96,7 +99,7 @@ impl Selection {
         let filter = parse_filter(arguments)?;
         let count = client.partitions().await?;
         let homes = BTreeSet::from_iter(filter.hunts.iter().map(|it| partition_of(it, count)));
-        let mut partitions = Vec::from_iter(partitions::choose(count, chosen)?);
+        let mut partitions = Vec::from_iter(choose_partitions(count, chosen)?);
         partitions.retain(|partition| homes.is_empty() || homes.contains(partition));
         let fault = match &from {
             _ if partitions.is_empty() => format!(
@@ -172,7 +175,7 @@ async fn tail(
         }
         Ok(())
     };
-    let ended = crate::interruptible(following).await;
+    let ended = interruptible(following).await;
     // If writing the output failed, the cursor is already past an event that was not printed.
     if !matches!(ended, Err(Failure::Io { .. })) {
         output::print_message(&format!("continue with --from {}", subscription.cursor()));
@@ -266,7 +269,7 @@ fn skip_to_earliest<T>(
         .filter(|earliest| *earliest > from)?;
     output::print_message(&format!(
         "{}reading from offset {earliest}, the earliest that is kept",
-        partitions::label(client.partition(), partitions)
+        output::partition_label(client.partition(), partitions)
     ));
     Some(earliest)
 }
@@ -299,7 +302,7 @@ async fn append(
             Err(error) => {
                 let number = tickets.len() + 1;
                 first_failure = Some(Failure::Refused(format!(
-                    "event {number} of {total} was not sent, nor what follows it: {error}"
+                    "event {number} of {total} and all after it were not sent: {error}"
                 )));
                 break;
             }
@@ -320,36 +323,7 @@ async fn append(
 /// Reads the events of a file, one per line.
 fn read_events(path: &Path) -> Result<Vec<proto::Event>, Failure> {
     let bytes = input::read(path).map_err(Failure::input(path.display()))?;
-    parse_events(&bytes)
-}
-
-/// Parses a text of events, as [`document::parse_events`] does.
-pub(crate) fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, Failure> {
-    let text = input::text(bytes).map_err(|fault| Failure::Usage(fault.to_string()))?;
-    document::parse_events(text).map_err(Failure::Usage)
-}
-
-pub(crate) fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, Failure> {
-    let numbers = |names: Vec<String>, what: &str, number_of: fn(&str) -> Option<i32>| {
-        let number = |name: String| {
-            let wire = format!("{what}_TYPE_{name}")
-                .to_ascii_uppercase()
-                .replace('-', "_");
-            let number = number_of(&wire).filter(|number| *number != 0);
-            number.ok_or_else(|| Failure::Usage(format!("{name:?} is no kind of {what}")))
-        };
-        names.into_iter().map(number).collect::<Result<Vec<_>, _>>()
-    };
-    Ok(proto::Filter {
-        types: numbers(arguments.kind, "event", |name| {
-            Some(proto::EventType::from_str_name(name)?.into())
-        })?,
-        effects: numbers(arguments.effect, "effect", |name| {
-            Some(proto::EffectType::from_str_name(name)?.into())
-        })?,
-        hunts: arguments.hunt,
-        players: arguments.player,
-    })
+    Ok(parse_events(&bytes)?)
 }
 
 fn print(
@@ -364,11 +338,11 @@ fn print(
         ));
     }
     if format == Format::Json {
-        return output::json_line(&document::committed(committed));
+        return output::json_line(&huntlog_json::committed(committed));
     }
     let event = committed.event.clone().unwrap_or_default();
-    let document = json!(document::Event::from(&event));
-    let kind = document::kind_name(&event);
+    let document = json!(huntlog_json::Event::from(&event));
+    let kind = huntlog_json::kind_name(&event);
     let detail = document
         .get(kind)
         .map_or_else(String::new, ToString::to_string);

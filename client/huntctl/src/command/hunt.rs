@@ -4,16 +4,18 @@ use std::path::Path;
 
 use huntlog_client::proto::event::Kind;
 use huntlog_client::{Client, event, proto};
+use huntlog_json::time::format_time_if;
+use huntlog_json::{Definition, as_of, clue_stats};
 use serde_json::{Value, json};
 
 use super::args::HuntCommand;
-use super::{append_one, scoreboard};
-use crate::document::{self, Definition, DefinitionFile};
+use super::scoreboard::{self, note_moment};
+use crate::append::append_one;
+use crate::definition_file::{DefinitionFile, submit_definition};
+use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::past;
-use crate::security::Destination;
-use crate::time::{format_time, format_time_if};
 
 pub(crate) async fn run(
     destination: &Destination,
@@ -24,7 +26,7 @@ pub(crate) async fn run(
     let submitted = match command {
         HuntCommand::Create { hunt, file } => {
             let file = DefinitionFile::read(&file)?;
-            let created = event::hunt_created(&hunt, file.definition.clone());
+            let created = event::hunt_created(&hunt, file.definition().clone());
             let expected = vec![event::expect_no_event(&hunt)];
             let appended = append_one(client, format, session, vec![created], expected);
             return submit_definition(&file, appended).await.map_err(|failure| match failure {
@@ -74,29 +76,6 @@ pub(crate) async fn run(
     append_one(client, format, session, vec![submitted], Vec::new()).await
 }
 
-/// Runs `append`, which sends the definition of `file`. If that is refused, the faults are told with
-/// their lines. The node still decides, since its feature level may allow more.
-pub(crate) async fn submit_definition(
-    file: &DefinitionFile,
-    append: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
-    if let Some(fault) = file.passed_end() {
-        return Err(Failure::Usage(format!("{fault}; nothing was sent")));
-    }
-    output::warn(&file.warnings());
-    append
-        .await
-        .map_err(|failure| match (failure, file.faults()) {
-            (Failure::Refused(why), faults) if why.contains("INVALID") && !faults.is_empty() => {
-                Failure::Refused(format!(
-                    "the definition is not valid (INVALID):\n{}",
-                    faults.join("\n")
-                ))
-            }
-            (failure, _) => failure,
-        })
-}
-
 /// Checks a definition's file without a cluster.
 pub(crate) fn check(format: Format, path: &Path) -> Result<(), Failure> {
     let file = DefinitionFile::read(path)?;
@@ -106,7 +85,10 @@ pub(crate) fn check(format: Format, path: &Path) -> Result<(), Failure> {
     }
     let warnings = file.warnings();
     output::warn(&warnings);
-    let (clues, treasures) = (file.definition.clues.len(), file.definition.treasures.len());
+    let (clues, treasures) = (
+        file.definition().clues.len(),
+        file.definition().treasures.len(),
+    );
     let name = path.display().to_string();
     match format {
         Format::Json => output::json(
@@ -146,7 +128,7 @@ async fn get(
     };
     let answer = client.hunt(request).await?;
     let hunt = answer.hunt.unwrap_or_default();
-    let state = document::hunt_state(hunt.state);
+    let state = huntlog_json::hunt_state(hunt.state);
     if hunt.titles_cut {
         output::print_message("the hunt's titles are too long, and are cut");
     }
@@ -234,7 +216,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
                 "partition": hunt.partition,
                 "title": hunt.title,
                 "title_cut": hunt.title_cut,
-                "state": document::hunt_state(hunt.state),
+                "state": huntlog_json::hunt_state(hunt.state),
                 "revision": hunt.revision,
                 "players": hunt.players,
             })
@@ -244,7 +226,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
     let rows = hunts.into_iter().map(|hunt| {
         vec![
             hunt.id,
-            document::hunt_state(hunt.state),
+            huntlog_json::hunt_state(hunt.state),
             hunt.revision.to_string(),
             hunt.players.to_string(),
             match hunt.title_cut {
@@ -254,49 +236,4 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         ]
     });
     output::table(&["HUNT", "STATE", "REVISION#", "PLAYERS#", "TITLE"], rows)
-}
-
-pub(super) fn clue_stats(clues: &[proto::ClueStats]) -> Vec<Value> {
-    let clues = clues.iter();
-    clues
-        .map(|clue| json!({"clue": clue.clue, "attempts": clue.attempts, "solves": clue.solves}))
-        .collect()
-}
-
-/// Says on standard error if a table shows a past moment, or a frozen hunt.
-pub(super) fn note_moment(as_of: Option<proto::AsOf>) {
-    let as_of = as_of.unwrap_or_default();
-    if as_of.fold.is_some() {
-        let (time, offset, revision) = (
-            format_time(&as_of.time.unwrap_or_default()),
-            as_of.offset,
-            as_of.revision,
-        );
-        output::print_message(&format!("as of {time}, offset:{offset}, rev:{revision}"));
-    }
-    if as_of.frozen {
-        output::print_message("the public's view of this hunt is frozen");
-    }
-}
-
-/// Returns, as JSON, the log position that an answer reflects.
-pub(crate) fn as_of(as_of: Option<&proto::AsOf>) -> Value {
-    let fold = |fold: proto::Fold| {
-        json!({
-            "origin": document::short_name(fold.origin().as_str_name(), "FOLD_ORIGIN_"),
-            "first_log_index": fold.first_log_index,
-            "changes": fold.changes,
-        })
-    };
-    as_of.map_or(Value::Null, |as_of| {
-        json!({
-            "partition": as_of.partition,
-            "offset": as_of.offset,
-            "time": format_time_if(as_of.time.as_ref()),
-            "revision": as_of.revision,
-            "provisional": as_of.provisional,
-            "frozen": as_of.frozen,
-            "fold": as_of.fold.map(fold),
-        })
-    })
 }

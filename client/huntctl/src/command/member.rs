@@ -119,7 +119,7 @@ where
         Err(CallError::Refused(refusal))
             if force && FORCEABLE.iter().any(|reason| refusal.reason == *reason) =>
         {
-            output::print_message(&format!("forced in spite of this: {refusal}"));
+            output::print_message(&format!("--force overrides this check: {refusal}"));
             change(true).await.map_err(failure)
         }
         answer => answer.map_err(failure),
@@ -185,7 +185,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
     for behind in &list.behind {
         let (id, partitions) = (behind.node_id, partitions::in_words(&behind.partitions));
         output::line(&format!(
-            "the change of node {id} has yet to reach {partitions}"
+            "the change of node {id} is not yet applied in {partitions}"
         ))?;
     }
     if !list.retired_node_ids.is_empty() {

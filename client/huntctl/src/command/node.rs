@@ -1,14 +1,14 @@
 //! Commands that drain a node, put it back into service, or make it reload its files.
 
 use huntlog_client::Client;
+use huntlog_json::time::format_time_if;
+use huntlog_load::nodes::only;
 use serde_json::json;
 
 use super::args::NodeCommand;
-use super::nodes::only;
+use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::security::Destination;
-use crate::time::format_time_if;
 
 pub(crate) async fn run(
     destination: &Destination,
@@ -63,7 +63,7 @@ async fn reload_files(client: &Client, format: Format, node: &str) -> Result<(),
             "certificate_expires_at": expiry,
         }))?,
         Format::Table => output::line(&format!(
-            "{node}: node {} has read its files; in force: access rules {}, {}",
+            "{node}: node {} has reloaded its files; active: access rules {}, {}",
             answer.node_id,
             answer.access_hash,
             expiry.map_or("no TLS".to_owned(), |end| format!(
@@ -76,6 +76,6 @@ async fn reload_files(client: &Client, format: Format, node: &str) -> Result<(),
     }
     let faults = answer.faults.join("\n");
     Err(Failure::Refused(format!(
-        "the node keeps what it had in place of these files:\n{faults}"
+        "these files are invalid, so the node keeps their previous versions; fix them and reload:\n{faults}"
     )))
 }

@@ -1,33 +1,13 @@
 //! Selection of the partitions that a command acts on, and their state across all nodes.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use huntlog_client::{Client, proto};
+use huntlog_load::nodes::{NodeReport, choose_partitions};
 use serde_json::{Value, json};
 
-use super::nodes::NodeReport;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-
-/// Returns the partition that `--partition` has `chosen`, or else all.
-pub(crate) fn choose(count: u32, chosen: Option<u32>) -> Result<Range<u32>, Failure> {
-    match chosen {
-        None => Ok(0..count),
-        Some(partition) if partition < count => Ok(partition..partition + 1),
-        Some(partition) => Err(Failure::Usage(format!(
-            "there is no partition {partition}: the cluster has {count}, numbered from 0"
-        ))),
-    }
-}
-
-/// Returns the prefix of a line about a partition; empty if the cluster has only one partition.
-pub(super) fn label(partition: u32, count: u32) -> String {
-    match count {
-        1 => String::new(),
-        _ => format!("partition {partition}: "),
-    }
-}
 
 /// Names partitions for people, such as `partitions 1, 3`.
 pub(super) fn in_words(partitions: &[u32]) -> String {
@@ -46,7 +26,7 @@ pub(super) async fn call_each(
     call: impl AsyncFn(Client) -> Result<(Value, String), Failure>,
 ) -> Result<(), Failure> {
     let count = client.partitions().await?;
-    let partitions = choose(count, chosen)?;
+    let partitions = choose_partitions(count, chosen)?;
     let several = partitions.len() > 1;
     let (mut objects, mut failure) = (Vec::new(), None);
     for partition in partitions {
@@ -55,7 +35,10 @@ pub(super) async fn call_each(
                 object["partition"] = partition.into();
                 objects.push(object);
             }
-            Ok((_, line)) => output::line(&format!("{}{line}", label(partition, count)))?,
+            Ok((_, line)) => output::line(&format!(
+                "{}{line}",
+                output::partition_label(partition, count)
+            ))?,
             Err(error) if several => {
                 if let Some(earlier) = failure.replace(error.during(&in_words(&[partition]))) {
                     output::print_message(&earlier.to_string());

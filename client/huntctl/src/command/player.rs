@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 
 use huntlog_client::proto::event::Kind;
 use huntlog_client::{CallError, Client, event, proto};
+use huntlog_json::time::format_time_if;
+use huntlog_json::{as_of, points, short_name};
 use serde_json::{Value, json};
 
-use super::append_one;
 use super::args::PlayerCommand;
-use super::hunt::{as_of, note_moment};
-use super::scoreboard::{points, table_of_players};
-use crate::document::short_name;
+use super::scoreboard::{note_moment, table_of_players};
+use crate::append::append_one;
+use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::past;
-use crate::security::Destination;
-use crate::time::format_time_if;
 
 pub(crate) async fn run(
     destination: &Destination,
@@ -260,7 +259,7 @@ async fn read_attempt(
         }
         Err(error) => Err(error.into()),
         Ok(_) => Err(Failure::Usage(format!(
-            "offset {offset} is no attempt of {player} in {hunt}; `event read --hunt {hunt} --player {player}` lists them"
+            "offset {offset} is not an attempt of {player} in {hunt}; `event read --hunt {hunt} --player {player}` lists them"
         ))),
     }
 }

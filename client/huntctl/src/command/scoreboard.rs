@@ -1,32 +1,17 @@
 //! The scoreboard, and players' names in tables.
 
 use huntlog_client::{Client, proto};
-use serde_json::{Value, json};
+use huntlog_json::points;
+use huntlog_json::text::fitted;
+use huntlog_json::time::{format_time, format_time_if};
+use huntlog_load::scoreboard::fetch;
 
-use super::hunt::{as_of, clue_stats, note_moment};
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::past::args::{AtArgument, Clock};
-use crate::past::resolve;
-use crate::time::format_time_if;
+use crate::past::moment::{AtArgument, Clock, resolve};
 
-/// The maximum number of rows to request at once.
-const PAGE: u32 = 10_000;
 /// The widest id or name in a table, in columns.
 const NAME_WIDTH: usize = 28;
-
-/// Returns the points with their sign. A release before 0.8.0 sends only the unsigned ones.
-pub(crate) fn points(unsigned: u64, signed: i64) -> i128 {
-    i128::from(unsigned) + i128::from(signed.min(0))
-}
-
-/// Returns the name that people know a player by.
-pub(crate) fn name_of(row: &proto::ScoreboardRow) -> &str {
-    match row.display_name.trim() {
-        "" => &row.player,
-        name => name,
-    }
-}
 
 /// Prints a table whose second and third columns are the id and the name of a player. Long ones are
 /// cut, and names that would only repeat the ids are left out.
@@ -41,7 +26,7 @@ pub(super) fn table_of_players(
     let mut is_cut = false;
     for row in &mut rows {
         for cell in &mut row[1..2 + usize::from(has_names)] {
-            let fitted = output::fitted(cell, NAME_WIDTH);
+            let fitted = fitted(cell, NAME_WIDTH);
             is_cut |= fitted.contains('…') && fitted != *cell;
             *cell = fitted;
         }
@@ -65,22 +50,16 @@ pub(super) async fn show(
     limit: u64,
     at: AtArgument,
 ) -> Result<(), Failure> {
-    let (rows, last) = fetch(client, hunt, limit, resolve(client, hunt, at).await?).await?;
-    if (rows.len() as u64) < last.total {
-        let (shown, total) = (rows.len(), last.total);
+    let board = fetch(client, hunt, limit, resolve(client, hunt, at).await?).await?;
+    if (board.rows.len() as u64) < board.total {
+        let (shown, total) = (board.rows.len(), board.total);
         output::print_message(&format!("{shown} of {total} rows; show all with --limit 0"));
     }
     if format == Format::Json {
-        return output::json(&json!({
-            "hunt": hunt,
-            "total": last.total,
-            "rows": Vec::from_iter(rows.iter().map(row_to_json)),
-            "clues": clue_stats(&last.clues),
-            "as_of": as_of(last.as_of.as_ref()),
-        }));
+        return output::json(&huntlog_json::scoreboard(hunt, &board));
     }
-    note_moment(last.as_of);
-    let rows = rows.into_iter().map(|row| {
+    note_moment(board.as_of);
+    let rows = board.rows.into_iter().map(|row| {
         let time = match at.clock {
             Clock::Log => row.last_solve_at,
             Clock::Occurred => row.last_solve_occurred_at,
@@ -112,46 +91,18 @@ pub(super) async fn show(
     table_of_players(&columns, rows.collect())
 }
 
-/// Fetches the best `limit` rows (all when 0). Returns them and the last page.
-pub(crate) async fn fetch(
-    client: &Client,
-    hunt: &str,
-    limit: u64,
-    at: Option<proto::Moment>,
-) -> Result<(Vec<proto::ScoreboardRow>, proto::GetScoreboardResponse), Failure> {
-    let wanted = if limit == 0 { u64::MAX } else { limit };
-    let mut rows = Vec::new();
-    loop {
-        let left = wanted - rows.len() as u64;
-        let request = proto::GetScoreboardRequest {
-            partition: client.partition(),
-            hunt: hunt.to_owned(),
-            page_size: u32::try_from(left).unwrap_or(PAGE).min(PAGE),
-            skip: rows.len() as u64,
-            consistency: None,
-            at,
-        };
-        let mut page = client.scoreboard(request).await?;
-        let got = page.rows.len();
-        rows.append(&mut page.rows);
-        if got == 0 || rows.len() as u64 >= wanted.min(page.total) {
-            return Ok((rows, page));
-        }
+/// Says on standard error if a table shows a past moment, or a frozen hunt.
+pub(super) fn note_moment(as_of: Option<proto::AsOf>) {
+    let as_of = as_of.unwrap_or_default();
+    if as_of.fold.is_some() {
+        let (time, offset, revision) = (
+            format_time(&as_of.time.unwrap_or_default()),
+            as_of.offset,
+            as_of.revision,
+        );
+        output::print_message(&format!("as of {time}, offset:{offset}, rev:{revision}"));
     }
-}
-
-pub(crate) fn row_to_json(row: &proto::ScoreboardRow) -> Value {
-    json!({
-        "rank": row.rank,
-        "player": row.player,
-        "display_name": row.display_name,
-        "display_name_cut": row.display_name_cut,
-        "points": row.points,
-        "signed_points": points(row.points, row.signed_points),
-        "tie_break_offset": row.tie_break_offset,
-        "solved": row.solved,
-        "last_solve_offset": row.last_solve_offset,
-        "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
-        "last_solve_occurred_at": format_time_if(row.last_solve_occurred_at.as_ref()),
-    })
+    if as_of.frozen {
+        output::print_message("the public's view of this hunt is frozen");
+    }
 }

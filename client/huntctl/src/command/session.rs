@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use huntlog_client::{Client, proto};
+use huntlog_load::nodes::choose_partitions;
 use serde_json::{Value, json};
 
 use super::args::SessionCommand;
-use super::partitions;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
@@ -18,7 +18,7 @@ pub(crate) async fn run(
     let SessionCommand::List { partition } = command;
     let count = client.partitions().await?;
     let mut sessions = Vec::new();
-    for partition in partitions::choose(count, partition)? {
+    for partition in choose_partitions(count, partition)? {
         let mut page_token = String::new();
         loop {
             let request = proto::ListSessionsRequest {

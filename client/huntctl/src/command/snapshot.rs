@@ -1,12 +1,12 @@
 //! Snapshots.
 
+use huntlog_load::nodes::only;
 use serde_json::json;
 
-use super::nodes::only;
 use super::partitions::call_each;
+use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::Format;
-use crate::security::Destination;
 
 pub(crate) async fn run(
     destination: &Destination,

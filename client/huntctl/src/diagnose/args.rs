@@ -6,8 +6,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use huntlog_conditions::{Condition, Severity};
-
-use crate::time::parse_duration;
+use huntlog_json::time::parse_duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArguments {

@@ -10,6 +10,8 @@ use std::time::Duration;
 use flate2::{Compression, write::GzEncoder};
 use futures::future::join_all;
 use huntlog_client::{CallError, Client, proto};
+use huntlog_json::time::wall_ns;
+use huntlog_load::nodes::NodeReport;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -18,10 +20,8 @@ use super::finding::report_lines;
 use super::redact::Redactor;
 use super::sample::{NodeSample, Sample, Sampler};
 use crate::command::cluster::node_json;
-use crate::command::nodes::NodeReport;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::time::wall_ns;
 
 /// The pause before each sample.
 const PAUSES_SECONDS: [u64; 3] = [0, 1, 1];
@@ -98,7 +98,7 @@ impl Contents {
         }
         for NodeSample { address, .. } in &sample.strangers {
             self.errors.insert(format!(
-                "{address}: left out, since the first endpoint has another cluster"
+                "{address}: skipped, since it is not in the first endpoint's cluster"
             ));
         }
         for node in &sample.nodes {

@@ -5,7 +5,8 @@ use std::cmp::Reverse;
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::{GROUP_LAG_SECONDS, REFUSALS};
 
-use super::finding::{Evidence, Finding, about_partitions};
+use super::finding::{Evidence, Finding};
+use super::partitions::about_partitions;
 use super::sample::{NodeSample, Replicas, Sample};
 use super::{cluster_checks as cluster, node_checks as node};
 

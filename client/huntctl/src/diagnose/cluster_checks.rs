@@ -6,10 +6,11 @@ use huntlog_client::proto;
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::{PEER_SILENCE_SECONDS, SHARED_SETTINGS};
 
-use super::finding::{Evidence, name_partitions};
+use super::finding::Evidence;
 use super::node_checks::{LEADERLESS, partial_answer};
+use super::partitions::name_partitions;
 use super::sample::{NodeSample, Replicas, Sample, in_seconds};
-use crate::command::upgrade;
+use crate::command::upgrade::levels;
 
 /// A voter counts as up if its last heartbeat is more recent than this.
 const HEARD_SECONDS_MAX: f64 = 1.0;
@@ -126,7 +127,7 @@ pub(super) fn no_leader(partition: &Replicas<'_>) -> Option<String> {
         replica.ready || (replica.leader_id != 0 && node.missing.is_none() && !is_silent)
     });
     let (count, term) = (partition.all.len(), partition.newest.term);
-    (!led).then(|| format!("0 of {count} answering nodes have a working leader, in term {term}"))
+    (!led).then(|| format!("0 of {count} responding nodes have a working leader, in term {term}"))
 }
 
 /// Lists the nodes grouped by value, or returns `None` if all have the same value.
@@ -208,12 +209,12 @@ pub(super) fn upgrade_not_finalized(partition: &Replicas<'_>) -> Option<String> 
     let read = partition
         .all
         .iter()
-        .map(|(node, _)| upgrade::range(&node.status).1)
+        .map(|(node, _)| levels::range(&node.status).1)
         .min()?;
-    let in_force = upgrade::level(partition.newest);
+    let in_force = levels::level(partition.newest);
     let is_known = partition.newest.ready && partition.all.len() >= partition.newest.members.len();
     (is_known && read > in_force)
-        .then(|| format!("level {in_force} is in force, and all nodes read {read}"))
+        .then(|| format!("level {in_force} is active, and all nodes support {read}"))
 }
 
 pub(super) fn settings_differ(sample: &Sample) -> Vec<Evidence> {

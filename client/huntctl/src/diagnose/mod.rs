@@ -9,6 +9,7 @@ pub(crate) mod debug;
 pub(crate) mod doctor;
 mod finding;
 mod node_checks;
+mod partitions;
 mod redact;
 mod sample;
 #[cfg(test)]

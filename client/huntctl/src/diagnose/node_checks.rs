@@ -6,10 +6,10 @@
 
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::*;
+use huntlog_load::exposition::Exposition;
 
-use super::finding::about_partitions;
+use super::partitions::about_partitions;
 use super::sample::{NodeSample, Sample, in_seconds};
-use crate::exposition::Exposition;
 
 /// The typical latency above which appends count as slow. It is higher than [`APPEND_SECONDS`],
 /// which even a healthy cluster exceeds under full load.
@@ -128,7 +128,7 @@ pub(super) fn clock_skew(node: &NodeSample) -> Option<String> {
         beyond(
             node.clock_ahead_seconds?,
             OWN_CLOCK_SECONDS,
-            "the computer of this huntctl",
+            "the machine that runs huntctl",
         )
     })
 }
@@ -153,7 +153,7 @@ pub(super) fn peer_unreachable(node: &NodeSample, sample: &Sample) -> Option<Str
             .uptime_seconds()
             .unwrap_or(silence);
         (silence.min(running) > PEER_SILENCE_SECONDS)
-            .then(|| format!("node {peer} has not answered it for {silence:.0} s"))
+            .then(|| format!("node {peer} has not responded to it for {silence:.0} s"))
     }))
 }
 
@@ -193,7 +193,7 @@ pub(super) fn append_slow(node: &NodeSample) -> Option<String> {
     (typical > APPEND_TYPICAL_SECONDS).then(|| {
         format!(
             "{all:.0} ms on average: queue {queue:.0}, commit {commit:.0} \
-             (one own sync {sync:.0}), apply {apply:.0}"
+             (one local sync {sync:.0}), apply {apply:.0}"
         )
     })
 }
@@ -317,7 +317,9 @@ pub(super) fn disk_filling(node: &NodeSample) -> Option<String> {
     let goes_on = node.added.sum(gauge).is_none_or(|change| change < 0.0);
     (taken > 0.0 && goes_on && !fits && left_seconds < DISK_FULL_SECONDS).then(|| {
         let hours = left_seconds / 3_600.0;
-        format!("{taken:.0} MiB went in {seconds:.0} s, and {free:.0} MiB last {hours:.1} hours")
+        format!(
+            "{taken:.0} MiB used in {seconds:.0} s; the free {free:.0} MiB last {hours:.1} hours"
+        )
     })
 }
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use huntlog_client::{CallError, Client, ClientOptions, Reason, proto};
 use huntlog_conditions::Condition;
+use huntlog_json::time::wall_ns;
+use huntlog_load::exposition::Exposition;
+use huntlog_load::nodes::{NodeReport, only, survey_from};
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
-use super::finding::about_partitions;
-use crate::command::nodes::{NodeReport, only, survey_from};
-use crate::exposition::Exposition;
+use super::partitions::about_partitions;
 use crate::failure::Failure;
-use crate::time::wall_ns;
 
 /// A source of samples. It compares each sample with the previous one.
 pub(crate) struct Sampler {
@@ -105,7 +105,8 @@ impl Sampler {
         let silent = std::mem::replace(&mut self.last_silent, sample.silent.clone());
         for mut node in join_all(questions).await {
             let was_silent = silent.iter().find(|(address, _)| *address == node.address);
-            node.absence = was_silent.map(|(_, why)| format!("it answers again, after: {why}"));
+            node.absence =
+                was_silent.map(|(_, why)| format!("it responds again, after this error: {why}"));
             if let Some(uptime) = node.uptime_seconds() {
                 if let Some((earlier, metrics)) = before.get(&node.address) {
                     node.compare_with(metrics, uptime - earlier);
@@ -164,7 +165,7 @@ fn is_locked_out(error: &CallError) -> bool {
 
 fn why_silent(error: &CallError) -> String {
     match is_unimplemented(error) {
-        true => "a server answers there, but it is not the client port of a node".to_owned(),
+        true => "a server responds there, but it is not the client port of a node".to_owned(),
         false => error.to_string(),
     }
 }
@@ -263,7 +264,7 @@ impl Sample {
             )));
         }
         Err(Failure::Unavailable(format!(
-            "no node answers; check that the nodes run, and that --endpoints names their client \
+            "no node responds; check that the nodes are running, and that --endpoints names their client \
              ports (7650 by default){causes}"
         )))
     }

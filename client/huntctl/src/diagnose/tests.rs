@@ -3,13 +3,13 @@
 
 use huntlog_client::proto;
 use huntlog_conditions::Condition;
+use huntlog_load::exposition::Exposition;
 use serde_json::json;
 
 use super::checks::examine_sample;
-use super::finding::about_partitions;
+use super::partitions::about_partitions;
 use super::redact::Redactor;
 use super::sample::{NodeSample, Sample};
-use crate::exposition::Exposition;
 
 fn healthy_sample() -> Sample {
     let member = |node_id| proto::Member {

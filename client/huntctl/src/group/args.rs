@@ -4,29 +4,18 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
+use huntlog_client::proto::{self, control_group_request::Action};
+use huntlog_json::time::{parse_duration, parse_time};
 
-use crate::args::stale;
-use crate::command::args::FilterArguments;
-use crate::time::{parse_duration, parse_time};
+use crate::flags::{FilterArguments, stale};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
     /// Create a group in every partition. It starts at the end of the log by default. Safe to
     /// repeat.
-    #[command(mut_arg("partition", |it| it.help("Create it only there, for a start at an offset. Workers need it in every partition")))]
-    Create {
-        group: String,
-        #[command(flatten)]
-        filter: FilterArguments,
-        /// The events that stay in order.
-        #[arg(long, value_enum, default_value = "hunt")]
-        ordering: Ordering,
-        #[command(flatten)]
-        policy: PolicyArguments,
-        #[command(flatten)]
-        start: PositionArguments,
-    },
-    /// Change the settings that are named, and give every partition the same. Safe to repeat.
+    #[command(mut_arg("partition", |it| it.help("Create the group in this partition only, to start at an offset. Workers need the group in every partition")))]
+    Create(CreateArguments),
+    /// Change the given settings, in every partition. Safe to repeat.
     Update {
         group: String,
         #[command(flatten)]
@@ -61,25 +50,12 @@ pub(crate) enum GroupCommand {
     Resume { group: String },
     /// Deliver everything from another position on. Attempts and holds are forgotten.
     #[command(group = clap::ArgGroup::new("to").required(true).args(["beginning", "end", "to_offset", "to_time"]))]
-    Reset {
-        group: String,
-        #[command(flatten)]
-        to: PositionArguments,
-        /// Only this partition; by default all.
-        #[arg(long)]
-        partition: Option<u32>,
-        /// Change nothing, and count the events that would be delivered.
-        #[arg(long)]
-        dry_run: bool,
-        /// The id that a failed run has named, to finish that run.
-        #[arg(long, value_name = "ID")]
-        request_id: Option<u64>,
-    },
+    Reset(ResetArguments),
     /// List the keys that wait for a retry or are held.
     #[command(arg = stale())]
     Keys {
         group: String,
-        /// List the keys that are merely in work too.
+        /// Also list the keys with deliveries in flight.
         #[arg(long)]
         all: bool,
     },
@@ -92,22 +68,7 @@ pub(crate) enum GroupCommand {
     },
     /// End a key's hold or backoff, and forget its failed attempts; or do so for many held keys.
     #[command(group = clap::ArgGroup::new("which").required(true).multiple(true).args(["hunt", "all", "of_hunt", "reason_contains"]))]
-    Release {
-        group: String,
-        #[arg(conflicts_with_all = ["all", "of_hunt", "reason_contains"])]
-        hunt: Option<String>,
-        /// The player, if the group's ordering is by player.
-        player: Option<String>,
-        /// Every held key.
-        #[arg(long)]
-        all: bool,
-        /// The held keys of this hunt.
-        #[arg(long = "hunt", value_name = "HUNT", value_parser = NonEmptyStringValueParser::new())]
-        of_hunt: Option<String>,
-        /// The held keys whose reason contains this text.
-        #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
-        reason_contains: Option<String>,
-    },
+    Release(ReleaseArguments),
     /// Accept that retention has deleted events, so that it is no longer reported. The group's
     /// progress stays as it is. Safe to repeat.
     AcknowledgeLoss {
@@ -130,6 +91,54 @@ pub(crate) enum GroupCommand {
     /// Run a command for each delivery: a durable handler in any language.
     #[command(after_help = WORK_HELP)]
     Work(WorkArguments),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArguments {
+    pub group: String,
+    #[command(flatten)]
+    pub filter: FilterArguments,
+    /// Which events are delivered in order.
+    #[arg(long, value_enum, default_value = "hunt")]
+    pub ordering: Ordering,
+    #[command(flatten)]
+    pub policy: PolicyArguments,
+    #[command(flatten)]
+    pub start: PositionArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ResetArguments {
+    pub group: String,
+    #[command(flatten)]
+    pub to: PositionArguments,
+    /// Only this partition; by default all.
+    #[arg(long)]
+    pub partition: Option<u32>,
+    /// Change nothing, and count the events that would be delivered.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The request id that a failed run printed, to finish that run without repeating any of it.
+    #[arg(long, value_name = "ID")]
+    pub request_id: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReleaseArguments {
+    pub group: String,
+    #[arg(conflicts_with_all = ["all", "of_hunt", "reason_contains"])]
+    pub hunt: Option<String>,
+    /// The player, if the group's ordering is by player.
+    pub player: Option<String>,
+    /// Every held key.
+    #[arg(long)]
+    pub all: bool,
+    /// The held keys of this hunt.
+    #[arg(long = "hunt", value_name = "HUNT", value_parser = NonEmptyStringValueParser::new())]
+    pub of_hunt: Option<String>,
+    /// The held keys whose reason contains this text.
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    pub reason_contains: Option<String>,
 }
 
 const WORK_HELP: &str = "\
@@ -213,7 +222,7 @@ pub(crate) struct SelectionArguments {
     /// Only this partition; by default all.
     #[arg(long)]
     pub partition: Option<u32>,
-    /// The id that a failed run has named, to finish that run.
+    /// The request id that a failed run printed, to finish that run without repeating any of it.
     #[arg(long, value_name = "ID")]
     pub request_id: Option<u64>,
 }
@@ -245,7 +254,7 @@ pub(crate) struct PositionArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct PolicyArguments {
-    /// The time for which a silent worker keeps its keys, 2s to 5m [new groups: 10s].
+    /// How long an unresponsive worker keeps its keys, 2s to 5m [new groups: 10s].
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub lease: Option<Duration>,
     /// The most attempts at one event; 0 means no limit [new groups: 10].
@@ -263,13 +272,13 @@ pub(crate) struct PolicyArguments {
     /// The most that jitter takes off a delay [new groups: 20].
     #[arg(long, value_name = "PERCENT")]
     pub jitter: Option<u32>,
-    /// The fate of an event whose last attempt fails [new groups: hold].
+    /// The action when an event's last attempt fails [new groups: hold].
     #[arg(long, value_enum)]
     pub on_exhausted: Option<OnExhausted>,
-    /// The fate of a delivery if a hunt's rules reject one of its effects [new groups: done].
+    /// The action when a hunt's rules reject an effect of a delivery [new groups: done].
     #[arg(long, value_enum)]
     pub on_rejected: Option<OnRejected>,
-    /// The most deliveries that one worker has in hand [new groups: 256].
+    /// The most deliveries that one worker has in flight [new groups: 256].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub max_in_flight: Option<u32>,
     /// The most events in one delivery [new groups: 1].
@@ -301,4 +310,80 @@ pub(crate) enum OnRejected {
     Retry,
     /// No effect is appended, and the event is parked.
     Park,
+}
+
+impl PolicyArguments {
+    /// Returns `base` with the settings that were given.
+    pub(super) fn over(self, base: proto::GroupPolicy) -> proto::GroupPolicy {
+        let duration = |given: Option<Duration>| given.and_then(|it| it.try_into().ok());
+        let on_exhausted = self.on_exhausted.map(|given| match given {
+            OnExhausted::Hold => proto::OnExhausted::HoldKey.into(),
+            OnExhausted::Park => proto::OnExhausted::ParkEvent.into(),
+        });
+        let on_rejected = self.on_rejected.map(|given| match given {
+            OnRejected::Done => proto::OnRejected::Done.into(),
+            OnRejected::Retry => proto::OnRejected::Retry.into(),
+            OnRejected::Park => proto::OnRejected::Park.into(),
+        });
+        proto::GroupPolicy {
+            on_rejected: on_rejected.unwrap_or(base.on_rejected),
+            lease: duration(self.lease).or(base.lease),
+            max_deliveries: self.max_deliveries.or(base.max_deliveries),
+            backoff_initial: duration(self.backoff).or(base.backoff_initial),
+            backoff_max: duration(self.backoff_max).or(base.backoff_max),
+            backoff_factor_percent: self.backoff_factor.unwrap_or(base.backoff_factor_percent),
+            backoff_jitter_percent: self.jitter.or(base.backoff_jitter_percent),
+            on_exhausted: on_exhausted.unwrap_or(base.on_exhausted),
+            max_in_flight: self.max_in_flight.unwrap_or(base.max_in_flight),
+            key_batch: self.key_batch.unwrap_or(base.key_batch),
+            ..base
+        }
+    }
+}
+
+impl From<PositionArguments> for proto::LogPosition {
+    fn from(given: PositionArguments) -> Self {
+        use proto::log_position::Position;
+        let position = given
+            .to_offset
+            .map(Position::Offset)
+            .or(given.to_time.map(Position::Time));
+        let edge = given
+            .beginning
+            .then_some(Position::Beginning(()))
+            .or(given.end.then_some(Position::End(())));
+        Self {
+            position: position.or(edge),
+        }
+    }
+}
+
+impl From<KeyArguments> for proto::GroupKey {
+    fn from(given: KeyArguments) -> Self {
+        Self {
+            hunt: given.hunt,
+            player: given.player.unwrap_or_default(),
+        }
+    }
+}
+
+impl SelectionArguments {
+    pub(super) fn request(
+        self,
+        action: fn(proto::ParkedSelection) -> Action,
+    ) -> proto::ControlGroupRequest {
+        let selection = proto::ParkedSelection {
+            offsets: self.offset,
+            hunt: self.hunt.unwrap_or_default(),
+            reason_contains: self.reason_contains.unwrap_or_default(),
+            limit: self.limit.unwrap_or_default(),
+        };
+        proto::ControlGroupRequest {
+            group: self.group,
+            partitions: Vec::from_iter(self.partition),
+            action: Some(action(selection)),
+            request_id: self.request_id.unwrap_or_else(rand::random),
+            ..Default::default()
+        }
+    }
 }

@@ -8,150 +8,272 @@ use huntlog_client::proto::{self, ErrorReason};
 use huntlog_client::{CallError, Client, partition_of};
 use serde_json::{Value, json};
 
-use super::args::{Ordering, PolicyArguments, PositionArguments};
+use super::args::{
+    CreateArguments, KeyArguments, Ordering, PolicyArguments, PositionArguments, ReleaseArguments,
+    ResetArguments, SelectionArguments,
+};
 use super::show;
-use crate::command::args::FilterArguments;
-use crate::command::event::parse_filter;
 use crate::failure::Failure;
+use crate::flags::parse_filter;
 use crate::output::{self, Format};
 
 /// The words for a change: what its number counts, which is partitions if that ends in "in", and
 /// why nothing may have changed.
 #[derive(Clone, Copy)]
-pub(super) struct Report(pub(super) &'static str, pub(super) &'static str);
+struct Report(&'static str, &'static str);
 
-pub(super) async fn create(
-    client: &Client,
-    format: Format,
-    group: String,
-    filter: FilterArguments,
-    ordering: Ordering,
-    policy: PolicyArguments,
-    start: PositionArguments,
-) -> Result<(), Failure> {
-    let (count, chosen) = (client.partitions().await?, filter.partition);
-    let homes = BTreeSet::from_iter(filter.hunt.iter().map(|hunt| partition_of(hunt, count)));
-    warn_of_future(&start);
-    warn_of_unknown_hunts(client, &filter.hunt).await;
-    let ordering = match ordering {
-        Ordering::Hunt => proto::KeyOrdering::Hunt,
-        Ordering::Player => proto::KeyOrdering::Player,
-    };
-    let base = proto::GroupPolicy {
-        filter: Some(parse_filter(filter)?),
-        ordering: ordering.into(),
-        ..Default::default()
-    };
-    let is_at_offset = start.to_offset.is_some();
-    let mut request = proto::CreateGroupRequest {
-        group,
-        policy: Some(policy.over(base)),
-        start: Some(start.into()),
-        partitions: Vec::new(),
-    };
-
-    // An offset belongs to the partition of the filter's hunts. Workers need the group in the other
-    // partitions too, where it has no events.
-    let home = homes.first().copied().filter(|home| {
-        is_at_offset && homes.len() == 1 && count > 1 && chosen.is_none_or(|it| it == *home)
-    });
-    request.partitions = Vec::from_iter(home.or(chosen));
-    let mut changes = client.create_group(request.clone()).await?.partitions;
-    if home.is_some() {
-        request.start = None;
-        request.partitions = Vec::from_iter((0..count).filter(|it| Some(*it) != home));
-        changes.extend(client.create_group(request).await?.partitions);
-    }
-    let unchanged = "the group exists, and keeps its position; `group reset` moves that";
-    print_changes(format, Report("created in", unchanged), &changes)
+/// The commands that change a group.
+#[derive(Clone, Copy)]
+pub(super) struct Change<'a> {
+    pub client: &'a Client,
+    pub format: Format,
 }
 
-pub(super) async fn update(
-    client: &Client,
-    format: Format,
-    group: String,
-    policy: PolicyArguments,
-) -> Result<(), Failure> {
-    let base = show::fetch(client, &group).await?.policy;
-    let request = proto::UpdateGroupRequest {
-        group,
-        policy: Some(policy.over(base.unwrap_or_default())),
-        partitions: Vec::new(),
-    };
-    let changes = client.update_group(request).await?.partitions;
-    print_changes(
-        format,
-        Report("updated in", "the group has these settings"),
-        &changes,
-    )
-}
-
-pub(super) async fn delete(client: &Client, format: Format, group: String) -> Result<(), Failure> {
-    let request = proto::DeleteGroupRequest {
-        group,
-        partitions: Vec::new(),
-    };
-    let changes = client.delete_group(request).await?.partitions;
-    print_changes(
-        format,
-        Report("deleted in", "there is no such group"),
-        &changes,
-    )
-}
-
-/// Resets a group, and says how that has changed the number of events to deliver.
-pub(super) async fn reset(
-    client: &Client,
-    format: Format,
-    request: proto::ControlGroupRequest,
-) -> Result<(), Failure> {
-    if request.dry_run {
-        return control(client, format, request, Report("events to deliver", "")).await;
-    }
-    // The counts are only for information, so a failure to get them stops nothing.
-    let before = show::fetch(client, &request.group).await.ok().map(|group| {
-        let is_reset = |state: &&proto::GroupPartition| {
-            request
-                .partitions
-                .iter()
-                .all(|it| Some(*it) == state.as_of.map(|it| it.partition))
+impl Change<'_> {
+    pub(super) async fn create(self, arguments: CreateArguments) -> Result<(), Failure> {
+        let CreateArguments {
+            group,
+            filter,
+            ordering,
+            policy,
+            start,
+        } = arguments;
+        let (count, chosen) = (self.client.partitions().await?, filter.partition);
+        let homes = BTreeSet::from_iter(filter.hunt.iter().map(|hunt| partition_of(hunt, count)));
+        warn_of_future(&start);
+        warn_of_unknown_hunts(self.client, &filter.hunt).await;
+        let ordering = match ordering {
+            Ordering::Hunt => proto::KeyOrdering::Hunt,
+            Ordering::Player => proto::KeyOrdering::Player,
         };
-        let lags = group
-            .partitions
-            .iter()
-            .filter(is_reset)
-            .filter_map(|it| it.lag);
-        lags.map(|lag| lag.events).sum::<u64>()
-    });
-    let dry_run = proto::ControlGroupRequest {
-        dry_run: true,
-        ..request.clone()
-    };
-    let after = match before {
-        Some(_) => client.control_group(dry_run).await.ok(),
-        None => None,
-    };
-    control(
-        client,
-        format,
-        request,
-        Report("reset in", "this request was made before"),
-    )
-    .await?;
-    if let Some((before, after)) = before.zip(after) {
-        let after: u64 = after.partitions.iter().map(|it| it.changed).sum();
-        output::print_message(&format!(
-            "events to deliver: about {before} before, and {after} now"
-        ));
+        let base = proto::GroupPolicy {
+            filter: Some(parse_filter(filter)?),
+            ordering: ordering.into(),
+            ..Default::default()
+        };
+        let is_at_offset = start.to_offset.is_some();
+        let mut request = proto::CreateGroupRequest {
+            group,
+            policy: Some(policy.over(base)),
+            start: Some(start.into()),
+            partitions: Vec::new(),
+        };
+
+        // An offset belongs to the partition of the filter's hunts. Workers need the group in the other
+        // partitions too, where it has no events.
+        let home = homes.first().copied().filter(|home| {
+            is_at_offset && homes.len() == 1 && count > 1 && chosen.is_none_or(|it| it == *home)
+        });
+        request.partitions = Vec::from_iter(home.or(chosen));
+        let mut changes = self.client.create_group(request.clone()).await?.partitions;
+        if home.is_some() {
+            request.start = None;
+            request.partitions = Vec::from_iter((0..count).filter(|it| Some(*it) != home));
+            changes.extend(self.client.create_group(request).await?.partitions);
+        }
+        let unchanged = "the group exists, and keeps its position; `group reset` moves that";
+        print_changes(self.format, Report("created in", unchanged), &changes)
     }
-    Ok(())
+
+    pub(super) async fn update(
+        self,
+        group: String,
+        policy: PolicyArguments,
+    ) -> Result<(), Failure> {
+        let base = show::fetch(self.client, &group).await?.policy;
+        let request = proto::UpdateGroupRequest {
+            group,
+            policy: Some(policy.over(base.unwrap_or_default())),
+            partitions: Vec::new(),
+        };
+        let changes = self.client.update_group(request).await?.partitions;
+        print_changes(
+            self.format,
+            Report("updated in", "the group has these settings"),
+            &changes,
+        )
+    }
+
+    pub(super) async fn delete(self, group: String) -> Result<(), Failure> {
+        let request = proto::DeleteGroupRequest {
+            group,
+            partitions: Vec::new(),
+        };
+        let changes = self.client.delete_group(request).await?.partitions;
+        print_changes(
+            self.format,
+            Report("deleted in", "there is no such group"),
+            &changes,
+        )
+    }
+
+    /// Resets a group, and says how that has changed the number of events to deliver.
+    pub(super) async fn reset(self, arguments: ResetArguments) -> Result<(), Failure> {
+        warn_of_future(&arguments.to);
+        let request = proto::ControlGroupRequest {
+            partitions: Vec::from_iter(arguments.partition),
+            dry_run: arguments.dry_run,
+            request_id: arguments.request_id.unwrap_or_else(rand::random),
+            ..control_request(
+                arguments.group,
+                Action::Reset(arguments.to.into()),
+                String::new(),
+            )
+        };
+        if request.dry_run {
+            return self.control(request, Report("events to deliver", "")).await;
+        }
+        // The counts are only for information, so a failure to get them stops nothing.
+        let before = show::fetch(self.client, &request.group)
+            .await
+            .ok()
+            .map(|group| {
+                let is_reset = |state: &&proto::GroupPartition| {
+                    request
+                        .partitions
+                        .iter()
+                        .all(|it| Some(*it) == state.as_of.map(|it| it.partition))
+                };
+                let lags = group
+                    .partitions
+                    .iter()
+                    .filter(is_reset)
+                    .filter_map(|it| it.lag);
+                lags.map(|lag| lag.events).sum::<u64>()
+            });
+        let dry_run = proto::ControlGroupRequest {
+            dry_run: true,
+            ..request.clone()
+        };
+        let after = match before {
+            Some(_) => self.client.control_group(dry_run).await.ok(),
+            None => None,
+        };
+        self.control(
+            request,
+            Report("reset in", "a request with this id was already applied"),
+        )
+        .await?;
+        if let Some((before, after)) = before.zip(after) {
+            let after: u64 = after.partitions.iter().map(|it| it.changed).sum();
+            output::print_message(&format!(
+                "events to deliver: about {before} before, and {after} now"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn pause(self, group: String, reason: String) -> Result<(), Failure> {
+        let report = Report("paused in", "the group is paused already");
+        self.control(control_request(group, Action::Pause(()), reason), report)
+            .await
+    }
+
+    pub(super) async fn resume(self, group: String) -> Result<(), Failure> {
+        let request = control_request(group, Action::Resume(()), String::new());
+        let report = Report("resumed in", "the group is not paused");
+        self.control(request, report).await
+    }
+
+    pub(super) async fn hold(self, key: KeyArguments, reason: String) -> Result<(), Failure> {
+        if key.player.is_none() {
+            warn_of_player_keys(self.client, &key.group, "holds", "`pause` the group").await;
+        }
+        let request = control_request(key.group.clone(), Action::Hold(key.into()), reason);
+        let report = Report("keys held", "the key is held already");
+        self.control(request, report).await
+    }
+
+    pub(super) async fn release(self, given: ReleaseArguments) -> Result<(), Failure> {
+        let (action, unchanged) = if let Some(hunt) = given.hunt {
+            if given.player.is_none() {
+                warn_of_player_keys(self.client, &given.group, "releases", "give --hunt").await;
+            }
+            let player = given.player.unwrap_or_default();
+            let key = proto::GroupKey { hunt, player };
+            (Action::Release(key), "the key is neither held nor waiting")
+        } else {
+            let keys = proto::KeySelection {
+                hunt: given.of_hunt.unwrap_or_default(),
+                reason_contains: given.reason_contains.unwrap_or_default(),
+            };
+            (Action::ReleaseHeld(keys), "no held key matches")
+        };
+        let request = control_request(given.group, action, String::new());
+        self.control(request, Report("keys released", unchanged))
+            .await
+    }
+
+    pub(super) async fn skip(self, key: KeyArguments, through: Option<u64>) -> Result<(), Failure> {
+        let (group, key) = (key.group.clone(), key.into());
+        let through_offset = match through {
+            Some(offset) => offset,
+            None => show::failed_offset(self.client, &group, &key).await?,
+        };
+        let skip = proto::SkipEvents {
+            key: Some(key),
+            through_offset,
+        };
+        let request = control_request(group, Action::Skip(skip), String::new());
+        let unchanged = "those events are settled already, or none has failed";
+        self.control(request, Report("keys moved on", unchanged))
+            .await
+    }
+
+    pub(super) async fn accept_loss(self, group: String, reason: String) -> Result<(), Failure> {
+        let request = control_request(group, Action::AcknowledgeLoss(()), reason);
+        let what = "lost offsets and parked events acknowledged";
+        self.control(request, Report(what, "the group has no loss"))
+            .await
+    }
+
+    pub(super) async fn replay(self, selection: SelectionArguments) -> Result<(), Failure> {
+        let unchanged = "no parked event matches, or its replay is already requested";
+        let request = selection.request(Action::Replay);
+        self.control(request, Report("events to replay", unchanged))
+            .await
+    }
+
+    pub(super) async fn discard(
+        self,
+        selection: SelectionArguments,
+        reason: String,
+    ) -> Result<(), Failure> {
+        let mut request = selection.request(Action::Discard);
+        request.reason = reason;
+        let report = Report("events discarded", "no parked event matches");
+        self.control(request, report).await
+    }
+
+    async fn control(
+        self,
+        request: proto::ControlGroupRequest,
+        report: Report,
+    ) -> Result<(), Failure> {
+        let id = request.request_id;
+        let changed = self
+            .client
+            .control_group(request)
+            .await
+            .inspect_err(|error| {
+                let is_untouched = match error {
+                    CallError::Refused(it) => it
+                        .metadata
+                        .get("partitions_done")
+                        .is_none_or(String::is_empty),
+                    _ => false,
+                };
+                if id != 0 && !is_untouched {
+                    output::print_message(&format!(
+                        "this may be partly applied; to finish it safely, repeat the command with --request-id {id}"
+                    ));
+                }
+            });
+        print_changes(self.format, report, &changed?.partitions)
+    }
 }
 
-pub(super) fn control_request(
-    group: String,
-    action: Action,
-    reason: String,
-) -> proto::ControlGroupRequest {
+fn control_request(group: String, action: Action, reason: String) -> proto::ControlGroupRequest {
     proto::ControlGroupRequest {
         group,
         action: Some(action),
@@ -160,32 +282,8 @@ pub(super) fn control_request(
     }
 }
 
-pub(super) async fn control(
-    client: &Client,
-    format: Format,
-    request: proto::ControlGroupRequest,
-    report: Report,
-) -> Result<(), Failure> {
-    let id = request.request_id;
-    let changed = client.control_group(request).await.inspect_err(|error| {
-        let is_untouched = match error {
-            CallError::Refused(it) => it
-                .metadata
-                .get("partitions_done")
-                .is_none_or(String::is_empty),
-            _ => false,
-        };
-        if id != 0 && !is_untouched {
-            output::print_message(&format!(
-                "to finish this without repeating any of it, add --request-id {id}"
-            ));
-        }
-    });
-    print_changes(format, report, &changed?.partitions)
-}
-
 /// Warns that a command on a hunt reaches none of its players, if the group's keys are players.
-pub(super) async fn warn_of_player_keys(client: &Client, group: &str, verb: &str, remedy: &str) {
+async fn warn_of_player_keys(client: &Client, group: &str, verb: &str, remedy: &str) {
     let policy = show::fetch(client, group)
         .await
         .ok()
@@ -197,7 +295,7 @@ pub(super) async fn warn_of_player_keys(client: &Client, group: &str, verb: &str
     }
 }
 
-pub(super) fn warn_of_future(position: &PositionArguments) {
+fn warn_of_future(position: &PositionArguments) {
     let time = position
         .to_time
         .and_then(|time| SystemTime::try_from(time).ok());

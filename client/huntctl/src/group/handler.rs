@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::{FutureExt as _, maybe_done};
 use huntlog_client::{Delivery, Done, HandlerError, NotDone, limits};
+use huntlog_json::parse_events;
 use rustix::process::Signal;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
@@ -15,8 +16,6 @@ use tokio::time::timeout;
 
 use super::args::WorkArguments;
 use super::watchdog::{ProcessGroup, Watchdog};
-use crate::command::event::parse_events;
-use crate::document;
 use crate::failure::Failure;
 use crate::output;
 use crate::stderr::Stderr;
@@ -114,7 +113,7 @@ impl Handler {
         let input: String = delivery
             .events
             .iter()
-            .map(|event| format!("{}\n", document::committed(event)))
+            .map(|event| format!("{}\n", huntlog_json::committed(event)))
             .collect();
         let (stdin, stdout, stderr) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
@@ -199,7 +198,7 @@ impl Handler {
             }
             (0, Some(printed)) => parse_events(&printed)
                 .map(Done::appending)
-                .or_else(|fault| retry(&format!("its output is not events: {fault}"))),
+                .or_else(|fault| retry(&format!("its output is not valid event JSON: {fault}"))),
             (UNAVAILABLE, _) => Err(HandlerError::Unavailable {
                 reason: reason(&how),
                 delay: None,
@@ -242,7 +241,7 @@ fn find_program(name: &str) -> Result<PathBuf, Failure> {
     };
     let cannot = |what: &str| {
         Failure::Usage(format!(
-            "--exec: {what} is not found, or is not executable; nothing was taken"
+            "--exec: {what} is not found, or is not executable; no delivery was received"
         ))
     };
     let program = find(name).ok_or_else(|| cannot(name))?;

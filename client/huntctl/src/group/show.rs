@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use huntlog_client::{Client, Warning, proto};
+use huntlog_json::time::format_time_if;
+use huntlog_json::{as_of, short_name};
 use serde_json::{Value, json};
 
-use crate::command::hunt::as_of;
-use crate::document::{self, short_name};
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::time::format_time_if;
 
 const PAGE: u32 = 1_000;
 
@@ -483,6 +482,6 @@ pub(super) async fn parked_event(
         .next()
         .await?
         .filter(|event| event.offset == offset);
-    parked["event"] = event.as_ref().map(document::committed).into();
+    parked["event"] = event.as_ref().map(huntlog_json::committed).into();
     output::json(&parked)
 }

@@ -65,7 +65,7 @@ impl Watchdog {
         tokio::spawn(async move {
             let _ = watchdog.wait().await;
             output::warn(&[
-                "the watchdog has ended, so commands would outlive a `kill -9`".to_owned(),
+                "the watchdog process has exited, so commands would keep running if this worker were killed".to_owned(),
             ]);
         });
         Ok(Self {

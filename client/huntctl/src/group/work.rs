@@ -97,7 +97,7 @@ impl Drop for Running<'_> {
     fn drop(&mut self) {
         let receipt = &self.0.receipt;
         output::print_message(&format!(
-            "offset {} of {}: its command is killed, since the worker has lost the key or ends",
+            "offset {} of {}: its command is killed, since the worker has lost the key or is stopping",
             receipt.first_offset, receipt.hunt
         ));
     }

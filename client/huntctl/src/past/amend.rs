@@ -10,9 +10,8 @@ use serde_json::json;
 
 use super::args::AmendArguments;
 use super::what_if::{get_hunt, note_cuts, print, request_of, to_json};
-use crate::command::hunt::submit_definition;
-use crate::command::{check_none_rejected, count_rejected, open};
-use crate::document::DefinitionFile;
+use crate::append::{check_none_rejected, count_rejected, open};
+use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
@@ -34,7 +33,7 @@ pub(crate) async fn amend(
     } = arguments;
     if !yes && (format == Format::Json || !std::io::stdin().is_terminal()) {
         return Err(Failure::Usage(
-            "nobody can be asked here: look at `hunt whatif`, then give --yes".to_owned(),
+            "cannot ask for confirmation without a terminal, or with -o json; nothing was changed; review `hunt whatif`, then give --yes".to_owned(),
         ));
     }
     let file = change
@@ -71,7 +70,7 @@ pub(crate) async fn amend(
         if may_be_impossible && is_futile && !answer.caveats.is_empty() {
             let caveats = answer.caveats.join("\n");
             return Err(Failure::Refused(format!(
-                "no event makes this change: {caveats}"
+                "this change cannot be made by appending events: {caveats}"
             )));
         }
         if answer.events.is_empty() || answer.events != confirmed {
@@ -118,13 +117,15 @@ pub(crate) async fn amend(
                 (appended, conflicts) = (appended + answer.events.len(), 0);
             }
             Err(Failure::Conflict(_)) if conflicts + 1 < TRIES_MAX => {
-                output::print_message("the hunt has moved on; the amendment is computed again");
+                output::print_message(
+                    "the hunt has changed meanwhile; computing the amendment again",
+                );
                 conflicts += 1;
                 continue;
             }
             Err(Failure::Conflict(why)) => {
                 return Err(Failure::Conflict(format!(
-                    "the hunt moved on {TRIES_MAX} times; pause it, and amend it then: {why}"
+                    "the hunt changed {TRIES_MAX} times during the amendment; pause it, then amend it again: {why}"
                 )));
             }
             Err(failure) => return Err(failure),
@@ -143,7 +144,7 @@ pub(crate) async fn amend(
 fn check_no_new_clue(hunt: &proto::Hunt, file: &DefinitionFile) -> Result<(), Failure> {
     let known = hunt.definition.iter().flat_map(|it| &it.clues);
     let known = BTreeSet::from_iter(known.map(|it| &it.id));
-    match (file.definition.clues.iter()).find(|it| !known.contains(&it.id)) {
+    match (file.definition().clues.iter()).find(|it| !known.contains(&it.id)) {
         Some(new) => Err(Failure::Refused(format!(
             "the hunt has no clue `{}`, and clues can be added only to a draft; nothing was changed",
             new.id
@@ -165,7 +166,7 @@ async fn replace(
         return Err(Failure::Refused("not confirmed".to_owned()));
     }
     let before = get_hunt(client, hunt).await?.definition;
-    let definition = Some(file.definition.clone());
+    let definition = Some(file.definition().clone());
     let kind = Kind::DefinitionReplaced(proto::DefinitionReplaced { definition });
     let events = vec![event::of_kind(hunt, "", kind)];
     let producer = open(client, session, hunt).await?;

@@ -5,29 +5,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
+use huntlog_json::time::{parse_duration, parse_time};
 
-use super::At;
-use crate::time::{parse_duration, parse_time};
-
-/// The clock that times refer to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Clock {
-    /// The time at which the cluster logged an event.
-    Log,
-    /// The events' own `occurred_at`, such as the times of a replayed file. They must be in order.
-    Occurred,
-}
-
-#[derive(Debug, Clone, Copy, Args)]
-pub(crate) struct AtArgument {
-    /// A past moment: a time such as 2026-11-20T10:00Z, a time after the hunt's start such as
-    /// +90m (pauses count), offset:N (after the events below N), or rev:N.
-    #[arg(long, value_name = "MOMENT")]
-    pub at: Option<At>,
-    /// The clock that times refer to.
-    #[arg(long, value_enum, default_value_t = Clock::Log)]
-    pub clock: Clock,
-}
+use super::moment::{At, Clock};
 
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArguments {
@@ -56,7 +36,7 @@ pub(crate) struct HistoryArguments {
     /// Follow this player too; may be repeated.
     #[arg(long)]
     pub player: Vec<String>,
-    /// Draw the ranks over time of those who end at the top, as SVG.
+    /// Plot the ranks of the final top players over time, as SVG.
     #[arg(long, value_parser = parse_plot, value_name = "FILE")]
     pub plot: Option<PathBuf>,
 }
@@ -74,10 +54,10 @@ pub(crate) struct ChangeArguments {
     /// Give a clue these points.
     #[arg(long, value_parser = parse_pair::<u32>, value_name = "CLUE=N")]
     pub points: Vec<(String, u32)>,
-    /// Allow so many attempts at a clue; 0 means no limit.
+    /// Set the maximum number of attempts at a clue; 0 means no limit.
     #[arg(long, value_parser = parse_pair::<u32>, value_name = "CLUE=N")]
     pub attempts: Vec<(String, u32)>,
-    /// Allow a treasure so many winners.
+    /// Set the maximum number of winners of a treasure.
     #[arg(long, value_parser = parse_pair::<u32>, value_name = "TREASURE=N")]
     pub treasure_limit: Vec<(String, u32)>,
     /// Give a treasure these points.

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use huntlog_client::Timeline;
 use huntlog_client::proto::get_scoreboard_history_request::Frames;
 use huntlog_client::proto::{ScoreboardFrame, ScoreboardRow};
+use huntlog_json::time::{ns_of, timestamp_of_ns};
 use prost_types::Timestamp;
 
 use crate::failure::Failure;
-use crate::time::{ns_of, timestamp_of_ns};
 
 /// The most frames that an interval may make, as on a node.
 const FRAMES_MAX: i128 = 1_000;
@@ -72,8 +72,7 @@ pub(super) fn by_occurred_times(
             let count = (span + every - 1) / every;
             if count >= FRAMES_MAX {
                 let count = count + 1;
-                let why =
-                    format!("--every makes {count} frames, at most {FRAMES_MAX} are possible");
+                let why = format!("--every makes {count} frames, the limit is {FRAMES_MAX}");
                 return Err(Failure::Usage(why));
             }
             (0..count).map(|frame| frame * every).collect()

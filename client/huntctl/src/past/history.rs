@@ -3,19 +3,19 @@
 use huntlog_client::proto::get_scoreboard_history_request::Frames;
 use huntlog_client::proto::moment::Moment;
 use huntlog_client::{Client, proto};
+use huntlog_json::text::fitted;
+use huntlog_json::time::format_time_if;
+use huntlog_json::{as_of, event_type, player_name, points, scoreboard_row};
+use huntlog_load::scoreboard;
 use serde_json::json;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::args::{Clock, HistoryArguments};
+use super::args::HistoryArguments;
 use super::frames::{by_occurred_times, make_whole};
-use super::moment::resolve_by;
+use super::moment::{Clock, resolve_by};
 use super::plot;
-use crate::command::hunt::as_of;
-use crate::command::scoreboard::{self, name_of, points, row_to_json};
-use crate::document::event_type;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::time::format_time_if;
 
 /// The widths of a name and of a line of places in the table, in columns.
 const NAME_WIDTH: usize = 24;
@@ -86,7 +86,8 @@ pub(crate) async fn history(
     let room = 100_usize
         .saturating_sub(request.players.len())
         .clamp(1, *top as usize);
-    let (winners, _) = scoreboard::fetch(client, hunt, room as u64, request.last).await?;
+    let board = scoreboard::fetch(client, hunt, room as u64, request.last).await?;
+    let winners = board.rows;
     request
         .players
         .retain(|player| winners.iter().all(|row| row.player != *player));
@@ -128,7 +129,7 @@ fn print_frames(format: Format, frames: &[proto::ScoreboardFrame]) -> Result<(),
                 "time": format_time_if(frame.time.as_ref()),
                 "as_of": as_of(frame.as_of.as_ref()),
                 "total": frame.total,
-                "rows": Vec::from_iter(frame.rows.iter().map(row_to_json)),
+                "rows": Vec::from_iter(frame.rows.iter().map(scoreboard_row)),
                 "marks": Vec::from_iter(frame.marks.iter().map(mark)),
                 "marks_left_out": frame.marks_left_out,
             }))
@@ -143,7 +144,7 @@ fn print_frames(format: Format, frames: &[proto::ScoreboardFrame]) -> Result<(),
             String::new(),
         ];
         for row in &frame.rows {
-            let name = output::fitted(name_of(row), NAME_WIDTH);
+            let name = fitted(player_name(row), NAME_WIDTH);
             let points = points(row.points, row.signed_points);
             let place = format!("{}. {name} ({points})  ", row.rank);
             if cells[3].width() + place.width() > PLACES_WIDTH {

@@ -4,11 +4,11 @@ mod amend;
 pub(crate) mod args;
 mod frames;
 mod history;
-mod moment;
+pub(crate) mod moment;
 mod plot;
 mod what_if;
 
 pub(crate) use amend::amend;
 pub(crate) use history::history;
-pub(crate) use moment::{At, resolve};
+pub(crate) use moment::resolve;
 pub(crate) use what_if::what_if;

@@ -5,11 +5,30 @@ use std::time::{Duration, SystemTime};
 
 use huntlog_client::proto::moment::Moment;
 use huntlog_client::{Client, Timeline, proto};
+use huntlog_json::time::{ns_of, parse_signed_duration, parse_time, timestamp_of_ns};
 use prost_types::Timestamp;
 
-use super::args::{AtArgument, Clock};
 use crate::failure::Failure;
-use crate::time::{ns_of, parse_signed_duration, parse_time, timestamp_of_ns};
+
+/// The clock that times refer to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Clock {
+    /// The time at which the cluster logged an event.
+    Log,
+    /// The events' own `occurred_at`, such as the times of a replayed file. They must be in order.
+    Occurred,
+}
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct AtArgument {
+    /// A past moment: a time such as 2026-11-20T10:00Z, a time after the hunt's start such as
+    /// +90m (pauses count), offset:N (after the events below N), or rev:N.
+    #[arg(long, value_name = "MOMENT")]
+    pub at: Option<At>,
+    /// The clock that times refer to.
+    #[arg(long, value_enum, default_value_t = Clock::Log)]
+    pub clock: Clock,
+}
 
 /// A moment of a hunt.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -53,7 +72,8 @@ impl FromStr for At {
             }));
         }
         if text.starts_with(['+', '-']) {
-            return parse_signed_duration(text)?
+            return parse_signed_duration(text)
+                .map_err(|error| error.to_string())?
                 .try_into()
                 .map(Self::AfterStart)
                 .map_err(|_| "it is before the hunt's start".to_owned());

@@ -1,13 +1,13 @@
 //! The plot of ranks over time.
 
 use huntlog_client::proto::ScoreboardFrame;
+use huntlog_json::player_name;
+use huntlog_json::text::{fitted, is_deceptive};
+use huntlog_json::time::format_time;
 use plotters::prelude::*;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::args::Clock;
-use crate::command::scoreboard::name_of;
-use crate::output::{fitted, is_deceptive};
-use crate::time::format_time;
+use super::moment::Clock;
 
 /// The least size of the graph, the height of a rank, and the width of a wide letter, in pixels.
 const GRAPH: (u32, u32) = (1_000, 640);
@@ -55,7 +55,7 @@ pub(super) fn draw_ranks(
     let names = Vec::from_iter(players.iter().map(|player| {
         let mut rows = frames.last().into_iter().flat_map(|frame| &frame.rows);
         match rows.find(|row| row.player == *player) {
-            Some(row) => format!("{}. {}", row.rank, label(name_of(row))),
+            Some(row) => format!("{}. {}", row.rank, label(player_name(row))),
             None => label(player),
         }
     }));

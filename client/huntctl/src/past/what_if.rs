@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 
 use huntlog_client::Client;
 use huntlog_client::proto::{self, what_if_request::Change};
+use huntlog_json::time::format_time_if;
+use huntlog_json::{as_of, event_type, kind_name, points, reject_reason, short_name};
 use serde_json::{Value, json};
 
-use super::args::{AtArgument, ChangeArguments};
-use super::resolve;
-use crate::command::hunt::as_of;
-use crate::command::scoreboard::points;
-use crate::document::{self, DefinitionFile, event_type, kind_name, reject_reason, short_name};
+use super::args::ChangeArguments;
+use super::moment::{AtArgument, resolve};
+use crate::definition_file::DefinitionFile;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::time::format_time_if;
 
 /// The most changed ranks in a table.
 const RANKS_SHOWN: usize = 20;
@@ -94,74 +93,52 @@ pub(super) async fn request_of(
     file: Option<DefinitionFile>,
 ) -> Result<proto::WhatIfRequest, Failure> {
     split_at_clues(client, &mut arguments).await?;
-    let of_clue = |clue| proto::ClueChange {
-        clue,
+    let mut changes = proto::Changes {
+        starts_at: arguments.starts_at,
+        ends_at: arguments.ends_at,
         ..Default::default()
     };
-    let of_treasure = |treasure| proto::TreasureChange {
-        treasure,
-        ..Default::default()
-    };
-    let accepted = arguments
-        .accept
-        .into_iter()
-        .map(|(id, answer)| proto::ClueChange {
-            add_answers: vec![answer],
-            ..of_clue(id)
-        });
-    let rejected = arguments
-        .reject
-        .into_iter()
-        .map(|(id, answer)| proto::ClueChange {
-            remove_answers: vec![answer],
-            ..of_clue(id)
-        });
-    let points = arguments
-        .points
-        .into_iter()
-        .map(|(id, points)| proto::ClueChange {
-            points: Some(points),
-            ..of_clue(id)
-        });
-    let attempts = arguments
-        .attempts
-        .into_iter()
-        .map(|(id, max)| proto::ClueChange {
-            max_attempts: Some(max),
-            ..of_clue(id)
-        });
-    let limits = arguments
-        .treasure_limit
-        .into_iter()
-        .map(|(id, limit)| proto::TreasureChange {
-            limit: Some(limit),
-            ..of_treasure(id)
-        });
-    let prizes = arguments
-        .treasure_points
-        .into_iter()
-        .map(|(id, points)| proto::TreasureChange {
-            points: Some(points),
-            ..of_treasure(id)
-        });
+    for (id, answer) in arguments.accept {
+        change_clue(&mut changes, id).add_answers.push(answer);
+    }
+    for (id, answer) in arguments.reject {
+        change_clue(&mut changes, id).remove_answers.push(answer);
+    }
+    for (id, points) in arguments.points {
+        change_clue(&mut changes, id).points = Some(points);
+    }
+    for (id, max) in arguments.attempts {
+        change_clue(&mut changes, id).max_attempts = Some(max);
+    }
+    for (id, limit) in arguments.treasure_limit {
+        change_treasure(&mut changes, id).limit = Some(limit);
+    }
+    for (id, points) in arguments.treasure_points {
+        change_treasure(&mut changes, id).points = Some(points);
+    }
     let change = match file {
-        Some(file) => Change::Definition(file.definition),
-        None => Change::Changes(proto::Changes {
-            clues: accepted
-                .chain(rejected)
-                .chain(points)
-                .chain(attempts)
-                .collect(),
-            treasures: limits.chain(prizes).collect(),
-            starts_at: arguments.starts_at,
-            ends_at: arguments.ends_at,
-        }),
+        Some(file) => Change::Definition(file.definition().clone()),
+        None => Change::Changes(changes),
     };
     Ok(proto::WhatIfRequest {
         hunt: arguments.hunt,
         change: Some(change),
         outcomes_max: arguments.outcomes,
         outcomes_skip: arguments.skip,
+        ..Default::default()
+    })
+}
+
+fn change_clue(changes: &mut proto::Changes, clue: String) -> &mut proto::ClueChange {
+    changes.clues.push_mut(proto::ClueChange {
+        clue,
+        ..Default::default()
+    })
+}
+
+fn change_treasure(changes: &mut proto::Changes, treasure: String) -> &mut proto::TreasureChange {
+    changes.treasures.push_mut(proto::TreasureChange {
+        treasure,
         ..Default::default()
     })
 }
@@ -187,7 +164,7 @@ pub(super) fn to_json(answer: &proto::WhatIfResponse) -> Value {
         "rank_count": answer.rank_count,
         "outcomes": outcomes(answer),
         "outcome_count": answer.outcome_count,
-        "events": Vec::from_iter(answer.events.iter().map(document::Event::from)),
+        "events": Vec::from_iter(answer.events.iter().map(huntlog_json::Event::from)),
         "event_count": answer.event_count,
         "state_revision": answer.state_revision,
         "caveats": answer.caveats,

@@ -87,7 +87,7 @@ fn judge_call(access: &Access, name: &str, call: &CheckArguments) -> Vec<Ruling>
         Some(identity) => (&**identity, "is in the file"),
         None if name == LOCAL => (
             &Identity::unrestricted(LOCAL),
-            "is not in the file, so it has every right where a node takes plain connections",
+            "is not in the file, so it has all permissions on a node that accepts connections without TLS",
         ),
         None => {
             return vec![Err(
@@ -110,7 +110,7 @@ fn judge_call(access: &Access, name: &str, call: &CheckArguments) -> Vec<Ruling>
                 (Allowed::Covered, Some(pattern)) => {
                     format!("has `{pattern}` in `{key}`, which matches `{id}`")
                 }
-                _ => format!("is not limited by `{key}` in {method}, which concerns none"),
+                _ => format!("is not limited by `{key}` in {method}, which does not name any"),
             },
         )
     };

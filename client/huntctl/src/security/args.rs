@@ -7,8 +7,10 @@ use clap::{Args, Subcommand};
 use huntlog_access::{METHODS, Rule, TOKEN_PREFIX, check_identity_name, check_name};
 use huntlog_tls::Holder;
 
-use super::authority::CA_DAYS;
-use crate::args::stale;
+use crate::flags::stale;
+
+/// The days for which a new CA is valid.
+pub(super) const CA_DAYS: u16 = 3_653;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertCommand {
@@ -18,7 +20,7 @@ pub(crate) enum CertCommand {
         /// The directory to write into.
         #[arg(long, default_value = "certs")]
         dir: PathBuf,
-        /// A node, with every DNS name and IP address by which it is dialled; once for each.
+        /// A node, with every DNS name and IP address that is used to connect to it; repeatable.
         #[arg(long = "node", required = true, value_parser = parse_node, value_name = "ID=HOST,..")]
         nodes: Vec<NodeHosts>,
         /// The days for which the certificates are valid. The CA is valid for ten years.
@@ -56,7 +58,7 @@ pub(crate) struct IssueArguments {
     /// The directory with ca.pem and ca.key, which also gets the new files.
     #[arg(long, default_value = "certs")]
     pub dir: PathBuf,
-    /// The DNS names and IP addresses by which a node is dialled [default: with --force, those
+    /// The DNS names and IP addresses that are used to connect to a node [default: with --force, those
     /// of the old certificate].
     #[arg(long = "host", value_delimiter = ',', value_name = "HOST,..")]
     pub hosts: Vec<String>,
@@ -88,7 +90,7 @@ pub(crate) enum TokenCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
     /// Store --endpoints, --tls-ca, --tls-cert, --tls-key, --token-file and --session-prefix
-    /// under a name, in place of what it stood for. The first context becomes the current one.
+    /// under a name, replacing any context of that name. The first context becomes the current one.
     Add {
         /// The name.
         #[arg(value_parser = parse_name)]
@@ -110,7 +112,7 @@ pub(crate) enum ContextCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
     /// Check an access file and list its identities, or name the rules that decide on a call.
-    /// Exits with 2 if the file has faults, and with 3 if the call is denied.
+    /// Exits with 2 if the file is invalid, and with 3 if the call is denied.
     Check(CheckArguments),
 }
 

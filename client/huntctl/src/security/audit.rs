@@ -1,10 +1,10 @@
 //! The end of a node's audit log.
 
+use huntlog_load::nodes::only;
 use serde_json::{Value, json};
 
-use super::Destination;
 use super::args::AuditCommand;
-use crate::command::nodes::only;
+use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 

@@ -3,19 +3,15 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use huntlog_tls::issue::{Authority, valid_for};
-use huntlog_tls::{Authorities, Chain, Holder, in_utc};
+use huntlog_tls::{Authorities, Certificate, Chain, Holder, in_utc};
 use serde_json::{Value, json};
 
-use super::Context;
-use super::args::{IssueArguments, NodeHosts};
-use super::cert::certificate_json;
+use super::args::{CA_DAYS, IssueArguments, NodeHosts};
 use crate::failure::Failure;
 use crate::output::{self, Format};
-
-/// The days for which a new CA is valid.
-pub(super) const CA_DAYS: u16 = 3_653;
 
 const ACCESS_FILE: &str = "access.toml";
 const FIRST_ACCESS: &str = r#"# The identities that the nodes admit. Keep this file the same on every node, and check it
@@ -55,11 +51,7 @@ fn refuse_existing(files: impl IntoIterator<Item = PathBuf>, remedy: &str) -> Re
 
 /// Writes all files of a new cluster into `dir`. Returns the names of the certificates' files,
 /// without extensions.
-pub(crate) fn write_cluster_files(
-    dir: &Path,
-    nodes: &[NodeHosts],
-    days: u16,
-) -> Result<Vec<String>, Failure> {
+fn write_cluster_files(dir: &Path, nodes: &[NodeHosts], days: u16) -> Result<Vec<String>, Failure> {
     // Generate everything in memory first, so that invalid input leaves no partial set of files.
     let mut holders = BTreeMap::from([(Holder::Client("admin".to_owned()), &[][..])]);
     for NodeHosts { id, hosts } in nodes {
@@ -95,22 +87,11 @@ pub(crate) fn write_cluster_files(
 }
 
 /// Returns the sections of a node's configuration that name its files in `dir`.
-pub(crate) fn config_lines(dir: &Path, id: u64) -> String {
+fn config_lines(dir: &Path, id: u64) -> String {
     let [cert, key] = files_of(dir, &stem_of(&Holder::Node(id)));
     let [cert, key, ca, access] = [cert, key, dir.join("ca.pem"), dir.join(ACCESS_FILE)]
         .map(|file| toml::Value::from(file.display().to_string()));
     format!("[tls]\ncert = {cert}\nkey = {key}\nca = {ca}\n[security]\naccess_file = {access}\n")
-}
-
-/// Returns the context of the identity `admin`, without endpoints.
-pub(crate) fn admin_context(dir: &Path) -> Context {
-    let [tls_cert, tls_key] = files_of(dir, "admin").map(Some);
-    Context {
-        tls_ca: Some(dir.join("ca.pem")),
-        tls_cert,
-        tls_key,
-        ..Context::default()
-    }
 }
 
 pub(super) fn init_directory(
@@ -189,10 +170,12 @@ pub(super) fn issue_certificate(format: Format, arguments: IssueArguments) -> Re
     match (&holder, hosts.is_empty()) {
         (Holder::Node(_), true) => {
             return usage(
-                "a node's certificate names the hosts by which it is dialled; give --host",
+                "a node's certificate must name the hosts that clients and peers connect to; give --host",
             );
         }
-        (Holder::Client(_), false) => return usage("only nodes are dialled; leave --host out"),
+        (Holder::Client(_), false) => {
+            return usage("only a node's certificate names hosts; leave --host out");
+        }
         _ => {}
     }
 
@@ -240,4 +223,22 @@ fn print_written(written: &[Value]) -> Result<(), Failure> {
         ("UNTIL", "not_after"),
     ];
     output::table_of_json(&columns, written)
+}
+
+pub(super) fn certificate_json(certificate: &Certificate) -> Value {
+    let state = match SystemTime::now() {
+        now if now < certificate.not_before => "not yet valid",
+        now if now > certificate.not_after => "expired",
+        _ => "current",
+    };
+    json!({
+        "holder": if certificate.is_ca { "CA".to_owned() } else { certificate.holder_in_words() },
+        "spiffe_id": certificate.spiffe_id,
+        "hosts": certificate.hosts,
+        "subject": certificate.subject,
+        "issuer": certificate.issuer,
+        "not_before": in_utc(certificate.not_before),
+        "not_after": in_utc(certificate.not_after),
+        "state": state,
+    })
 }

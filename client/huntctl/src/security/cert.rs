@@ -1,17 +1,17 @@
 //! `huntctl cert`, and the display of certificates in a file or on a node.
 
 use std::io;
-use std::time::SystemTime;
 
 use huntlog_client::CallError;
 use huntlog_client::proto::ErrorReason;
-use huntlog_tls::{Certificate, Chain, TlsRefused, in_utc};
+use huntlog_load::nodes::only;
+use huntlog_tls::{Chain, TlsRefused};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::args::CertCommand;
-use super::{Destination, authority};
-use crate::command::nodes::only;
+use super::authority::{self, certificate_json};
+use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
@@ -43,24 +43,6 @@ pub(crate) async fn run(
         }
         CertCommand::Check { node } => check_node(&destination()?, format, node).await,
     }
-}
-
-pub(super) fn certificate_json(certificate: &Certificate) -> Value {
-    let state = match SystemTime::now() {
-        now if now < certificate.not_before => "not yet valid",
-        now if now > certificate.not_after => "expired",
-        _ => "current",
-    };
-    json!({
-        "holder": if certificate.is_ca { "CA".to_owned() } else { certificate.holder_in_words() },
-        "spiffe_id": certificate.spiffe_id,
-        "hosts": certificate.hosts,
-        "subject": certificate.subject,
-        "issuer": certificate.issuer,
-        "not_before": in_utc(certificate.not_before),
-        "not_after": in_utc(certificate.not_after),
-        "state": state,
-    })
 }
 
 fn chain_json(chain: &Chain) -> Vec<Value> {

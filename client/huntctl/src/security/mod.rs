@@ -6,7 +6,4 @@ pub(crate) mod audit;
 pub(crate) mod authority;
 pub(crate) mod cert;
 pub(crate) mod contexts;
-mod destination;
 pub(crate) mod token;
-
-pub(crate) use destination::{Context, Destination};

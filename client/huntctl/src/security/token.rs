@@ -1,22 +1,17 @@
 //! Tokens, for callers that have no certificate.
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use huntlog_access::{TOKEN_PREFIX, TokenHash, add_token, hash_token, token_lines};
-use huntlog_client::Token;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
 use super::args::TokenCommand;
 use crate::failure::Failure;
-use crate::input;
 use crate::output::{self, Format};
-
-/// The maximum number of bytes to read from a token file, which could be an endless device.
-const FILE_BYTES_MAX: u64 = 4_096;
 
 pub(crate) fn run(format: Format, command: TokenCommand) -> Result<(), Failure> {
     let TokenCommand::New { name, access, out } = command;
@@ -38,7 +33,7 @@ pub(crate) fn run(format: Format, command: TokenCommand) -> Result<(), Failure> 
         file.and_then(|mut file| writeln!(file, "{token}"))
             .map_err(|error| {
                 Failure::Usage(format!(
-                    "{}: it cannot be made ({error}); name a new file with --out",
+                    "{}: it cannot be created ({error}); name a new file with --out",
                     path.display()
                 ))
             })?;
@@ -88,26 +83,4 @@ fn stage_edit(
         Ok((staged, target))
     };
     stage().map_err(Failure::io(format!("writing a new {}", path.display())))
-}
-
-/// Reads the token in the file at `path`. No error quotes a token.
-pub(super) fn read_token(path: &Path) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    let path = path.to_string_lossy();
-    Err(Failure::Usage(match read.map(|_| input::text(&bytes)) {
-        Ok(Err(fault)) => format!("{path}: {fault}"),
-        Ok(Ok(text)) => match Token::new(text) {
-            Ok(_) => return Ok(text.trim().to_owned()),
-            Err(_) => format!(
-                "{path}: it has to hold a token and nothing else, as `huntctl token new --out` writes it"
-            ),
-        },
-        Err(_) if path.starts_with(TOKEN_PREFIX) => {
-            "--token-file takes a file that holds the token, not the token itself".to_owned()
-        }
-        Err(error) => {
-            format!("{path}: it cannot be read ({error}); check the path and its permissions")
-        }
-    }))
 }

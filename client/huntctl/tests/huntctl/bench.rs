@@ -69,7 +69,7 @@ async fn what_cannot_be_is_refused_before_anything_runs() {
         (&["append", "--connections", "2"], "above --sessions"),
         (
             &["append", "--rate", "10", "--duration", "1s"],
-            "not one --batch",
+            "--rate is too low",
         ),
         (
             // At this rate a batch is due only about every ten seconds, so none falls into the
@@ -83,7 +83,7 @@ async fn what_cannot_be_is_refused_before_anything_runs() {
                 "--duration",
                 "1s",
             ],
-            "not one --batch",
+            "--rate is too low",
         ),
         (
             &["append", "--hunts", "10000", "--players", "100000"],
@@ -101,10 +101,10 @@ async fn what_cannot_be_is_refused_before_anything_runs() {
             &["read", "--spawn", "3", "--from", "5"],
             "cannot be used with",
         ),
-        (&["failover"], "only with --spawn"),
+        (&["failover"], "it needs --spawn"),
         (&["failover", "--spawn", "1"], "at least 3"),
         (&["failover", "--spawn", "3", "--runs", "2"], "--kills"),
-        (&["restart"], "only with --spawn"),
+        (&["restart"], "it needs --spawn"),
         (
             &["append", "--assert", "p98<5ms"],
             "--assert: this benchmark has no figure 'p98'",
@@ -176,7 +176,7 @@ async fn metrics_that_were_named_have_to_answer() {
     let arguments = ["bench", "append", "--metrics", "127.0.0.1:2"];
     let output = huntctl(&arguments).await;
     assert_eq!(code(&output), Some(4), "{}", stderr(&output));
-    let words = "what the nodes use cannot be measured";
+    let words = "cannot read the nodes' metrics";
     assert!(stderr(&output).contains(words), "{}", stderr(&output));
     assert!(
         stderr(&output).contains("127.0.0.1:2"),
@@ -191,7 +191,7 @@ async fn a_port_in_use_is_named() {
     let port = taken.local_addr().expect("bound").port().to_string();
     let output = huntctl(&["bench", "append", "--spawn", "1", "--spawn-port", &port]).await;
     assert_eq!(code(&output), Some(2), "{}", stderr(&output));
-    let words = format!("port {port} cannot be taken");
+    let words = format!("port {port} cannot be bound");
     assert!(stderr(&output).contains(&words), "{}", stderr(&output));
 }
 

@@ -58,7 +58,7 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
             .expect("huntctl starts");
         assert!(
             output.status.code() == Some(2)
-                && String::from_utf8_lossy(&output.stderr).contains("nothing was taken")
+                && String::from_utf8_lossy(&output.stderr).contains("no delivery was received")
         );
     }
     let script = r#"case $(cat) in
@@ -83,7 +83,7 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
         "killed by signal 9: connecting",
         &tail,
         "it ran longer than 2s: connecting",
-        "its output is not events",
+        "its output is not valid event JSON",
     ]
     .into_iter()
     .enumerate()

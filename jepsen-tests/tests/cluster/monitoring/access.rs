@@ -42,7 +42,7 @@ async fn a_node_that_refuses_the_doctor_is_not_called_down() {
         let (found, said) = run_huntctl(&endpoints, &words).await;
         assert_eq!(found, status, "{said}");
         assert!(reasons.iter().all(|it| said.contains(it)), "{said}");
-        for untrue in ["node_down", "no_quorum", "no node answers"] {
+        for untrue in ["node_down", "no_quorum", "no node responds"] {
             assert!(!said.contains(untrue), "{said}");
         }
     }

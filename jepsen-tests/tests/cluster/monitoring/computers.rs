@@ -84,7 +84,7 @@ async fn a_disk_fills_steadily() {
         prometheus: None,
         cluster,
     };
-    ward.finds(DiskFilling, "MiB went in").await;
+    ward.finds(DiskFilling, "MiB used in").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -105,7 +105,7 @@ async fn one_clock_is_wrong_and_then_all() {
     ward.finds(TimeJump, "accept-time").await;
     let (_, said) = run_huntctl(&ward.cluster.endpoints(), &["doctor", "--fast"]).await;
     assert!(
-        said.contains("ahead of the computer of this huntctl"),
+        said.contains("ahead of the machine that runs huntctl"),
         "{said}"
     );
 }

@@ -38,7 +38,7 @@ async fn one_node_is_killed_and_another_paused() {
 
     ward.cluster.node(paused).pause().expect("paused");
     ward.finds(NoQuorum, "1 of 3 voters").await;
-    ward.finds(NoLeader, "0 of 1 answering").await;
+    ward.finds(NoLeader, "0 of 1 responding").await;
     ward.finds(LeaderSilent, &format!("node {leader} (")).await;
     ward.cluster.node(leader).kill().await.expect("killed");
     ward.cluster.node(killed).start().expect("started");
@@ -101,7 +101,7 @@ async fn a_node_of_another_cluster_is_listed() {
 #[ignore = "scripts/test --all conditions"]
 async fn an_upgrade_is_not_finished() {
     let ward = Ward::admit(on_fixture(1)).await;
-    ward.finds(UpgradeNotFinalized, "level 1 is in force").await;
+    ward.finds(UpgradeNotFinalized, "level 1 is active").await;
     let old = old_release("v0.1.0");
     if is_possible(
         old.is_none()
@@ -174,7 +174,7 @@ async fn one_of_four_partitions_loses_replica_after_replica() {
     // After this restart, node 2 no longer ignores the wrong digest.
     ward.cluster.node(2).stop().await.expect("stopped");
     ward.cluster.start_all().expect("started");
-    ward.finds(NoLeader, "partition 2: 0 of 1 answering").await;
+    ward.finds(NoLeader, "partition 2: 0 of 1 responding").await;
     ward.finds(LeaderSilent, "partition 2: ").await;
     let probe = get(&ward.cluster.node(1).spec().admin_address(), "/readyz").await;
     assert!(
@@ -235,7 +235,8 @@ async fn the_links_to_a_node_are_slow_and_then_cut() {
     ward.finds(PeerSlow, "ms to node 3").await;
     let load = Load::start(&ward.cluster, 1).await;
     delay.send_replace(Duration::from_hours(1));
-    ward.finds(PeerUnreachable, "node 3 has not answered").await;
+    ward.finds(PeerUnreachable, "node 3 has not responded")
+        .await;
     ward.finds(FailureToleranceZero, "2 of 3 voters").await;
     // Build up a lag of 1,000 entries: with a single session, each batch is one entry. Wait in
     // steps, because a busy computer takes minutes for all of them.

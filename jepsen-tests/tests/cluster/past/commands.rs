@@ -292,7 +292,7 @@ async fn an_amendment_is_computed_again_after_a_conflict_and_for_each_batch() {
         line = said.next_line() => line.expect("text").unwrap_or_default(),
         never = guess => never,
     };
-    assert!(line.contains("computed again"), "{line}");
+    assert!(line.contains("computing the amendment again"), "{line}");
     let told = amend
         .wait_with_output()
         .await

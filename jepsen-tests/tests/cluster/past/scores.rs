@@ -63,7 +63,7 @@ async fn a_draft_is_replaced_extended_and_played_with_signed_points_and_exact_an
     played
         .ask("hunt amend d --yes --starts-at 2021-01-01T00:00Z")
         .await
-        .refused("no event makes");
+        .refused("cannot be made by appending");
     played
         .ask("hunt amend d --yes --ends-at 2127-01-01T00:00Z")
         .await
@@ -115,7 +115,7 @@ async fn players_are_disqualified_after_the_finish_reinstated_and_listed() {
     played
         .ask("player credit h ann a --attempt 0")
         .await
-        .misused("is no attempt");
+        .misused("is not an attempt");
     played
         .ask("player credit h ann a --attempt 6")
         .await

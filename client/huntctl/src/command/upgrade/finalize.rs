@@ -1,0 +1,39 @@
+//! `cluster finalize`: the last step of an upgrade.
+
+use huntlog_client::{CallError, Client};
+use serde_json::json;
+use tonic::Code;
+
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+/// Activates the highest feature level that any member supports.
+pub(crate) async fn finalize(client: &Client, format: Format) -> Result<(), Failure> {
+    let response = client.finalize_upgrade().await.map_err(|error| match error {
+        CallError::Refused(refusal) if refusal.code == Code::Unimplemented => {
+            Failure::Refused(
+                "the leader's release does not support feature levels; nothing was changed; upgrade every node, the leader too, and repeat the command".to_owned(),
+            )
+        }
+        error => error.into(),
+    })?;
+    let behind = &response.behind_node_ids;
+    match format {
+        Format::Json => output::json(&json!({
+            "feature_level": response.feature_level,
+            "already_done": response.already_done,
+            "behind_node_ids": behind,
+        })),
+        Format::Table => {
+            let level = response.feature_level;
+            output::line(&match response.already_done {
+                true => format!("feature level {level} was already active"),
+                false => format!("feature level {level} is active; this cannot be undone"),
+            })?;
+            match behind.is_empty() {
+                true => Ok(()),
+                false => output::line(&format!("nodes that have not applied it yet: {behind:?}")),
+            }
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Rolling upgrades.
+
+mod check;
+mod finalize;
+pub(crate) mod levels;
+#[cfg(test)]
+mod tests;
+
+pub(super) use check::check;
+pub(super) use finalize::finalize;

@@ -1,0 +1,163 @@
+//! The cluster that a command calls, and the credentials to use. Flags override the context, which
+//! overrides the defaults.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use huntlog_access::TOKEN_PREFIX;
+use huntlog_client::{Client, ClientOptions, Tls, Token};
+use huntlog_conditions::thresholds::CERTIFICATE_WARNING;
+use huntlog_json::input;
+use huntlog_load::bench::Cluster;
+use huntlog_load::exposition::Scraper;
+use huntlog_tls::{Chain, in_utc};
+
+use crate::context::{Context, find_context};
+use crate::failure::Failure;
+use crate::output;
+
+/// The maximum number of bytes to read from a token file, which could be an endless device.
+const TOKEN_FILE_BYTES_MAX: u64 = 4_096;
+
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:7650";
+
+/// A context whose files have been read. It has at least one endpoint.
+pub(crate) struct Destination {
+    pub context: Context,
+    pub options: ClientOptions,
+    token: Option<String>,
+    /// Whether the credentials may be sent only to the endpoints. This is so if they come from a
+    /// context that was not named explicitly, and that context supplies no CA with which to
+    /// authenticate other nodes.
+    endpoints_only: bool,
+    /// Whether reads are stale.
+    pub(crate) is_stale: bool,
+}
+
+impl Destination {
+    /// Completes `flags` from the context that is `named`, or else from the current context. The
+    /// current context is ignored if endpoints are given, because they may be another cluster's.
+    pub(crate) fn resolve(
+        flags: &Context,
+        named: Option<&str>,
+        options: ClientOptions,
+    ) -> Result<Self, Failure> {
+        let named = named.filter(|name| !name.is_empty());
+        let mut context = flags.clone();
+        if named.is_none() && !flags.endpoints.is_empty() {
+            return Self::read(context, options);
+        }
+        let Some((name, stored)) = find_context(named)? else {
+            return Self::read(context, options);
+        };
+        let lends_identity = stored.has_identity() && !flags.has_identity();
+        let lends_ca = stored.tls_ca.is_some() && flags.tls_ca.is_none();
+        context.fill_from(stored);
+        let read = Self::read(context, options);
+        Ok(Self {
+            endpoints_only: named.is_none() && lends_identity && !lends_ca,
+            ..read.map_err(|failure| failure.during(&format!("with the context {name}")))?
+        })
+    }
+
+    /// Reads the files of `context`, and adds them to `options`.
+    pub(crate) fn read(mut context: Context, mut options: ClientOptions) -> Result<Self, Failure> {
+        if context.endpoints.is_empty() {
+            context.endpoints.push(DEFAULT_ENDPOINT.to_owned());
+        }
+        let own = context.own_files()?;
+        let token = context.token_file.as_deref().map(read_token).transpose()?;
+        options.tls = context
+            .tls_ca
+            .as_ref()
+            .map(|ca| Tls::from_files(ca, own))
+            .transpose()?;
+        options.token = token.as_deref().map(Token::new).transpose()?;
+        Ok(Self {
+            context,
+            options,
+            token,
+            endpoints_only: false,
+            is_stale: false,
+        })
+    }
+
+    /// Creates a client with connections of its own.
+    pub(crate) fn client(&self) -> Result<Client, Failure> {
+        let client = Client::connect(&self.context.endpoints, self.options.clone())?;
+        Ok(if self.is_stale {
+            client.stale()
+        } else {
+            client
+        })
+    }
+
+    /// Warns if the caller's certificate is about to expire. Nodes do not: they cannot know whether
+    /// a client has a newer one, or will ever call again.
+    pub(crate) fn warn_of_expiry(&self) {
+        let Some(file) = &self.context.tls_cert else {
+            return;
+        };
+        let (seconds, share) = CERTIFICATE_WARNING;
+        if let Ok(chain) = Chain::read(file)
+            && let first = chain.first_to_expire()
+            && first.ends_within(seconds, share)
+            && first.not_after.elapsed().is_err()
+        {
+            let (file, end) = (file.display(), in_utc(first.not_after));
+            output::warn(&[format!("{file} is valid until {end}; issue a new one")]);
+        }
+    }
+
+    /// Returns the endpoints and the credentials for a benchmark.
+    pub(crate) fn into_cluster(self) -> Result<Cluster, Failure> {
+        Ok(Cluster {
+            scraper: Scraper::new(self.context.read_connector()?, self.token),
+            endpoints: self.context.endpoints,
+            options: self.options,
+        })
+    }
+
+    /// Returns the address for a single-node command: the `given` one, or the first endpoint.
+    pub(crate) fn choose_node(&self, given: Option<String>) -> Result<String, Failure> {
+        let endpoints = &self.context.endpoints;
+        let node = given.unwrap_or_else(|| endpoints[0].clone());
+        if self.endpoints_only && !endpoints.contains(&node) {
+            return Err(Failure::Usage(format!(
+                "{node} is not an endpoint of the current context; give --context to send its \
+                 credentials there, or --endpoints to do without them"
+            )));
+        }
+        Ok(node)
+    }
+
+    /// Creates a session name that is used nowhere else.
+    pub(crate) fn throwaway_session(&self) -> String {
+        let prefix = self.context.session_prefix.as_deref().unwrap_or_default();
+        format!("{prefix}huntctl-{:016x}", rand::random::<u64>())
+    }
+}
+
+/// Reads the token in the file at `path`. No error quotes a token.
+fn read_token(path: &Path) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    let read =
+        File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes));
+    let path = path.to_string_lossy();
+    Err(Failure::Usage(match read.map(|_| input::text(&bytes)) {
+        Ok(Err(fault)) => format!("{path}: {fault}"),
+        Ok(Ok(text)) => match Token::new(text) {
+            Ok(_) => return Ok(text.trim().to_owned()),
+            Err(_) => format!(
+                "{path}: it has to hold a token and nothing else, as `huntctl token new --out` writes it"
+            ),
+        },
+        Err(_) if path.starts_with(TOKEN_PREFIX) => {
+            "--token-file takes a file that holds the token, not the token itself".to_owned()
+        }
+        Err(error) => {
+            format!("{path}: it cannot be read ({error}); check the path and its permissions")
+        }
+    }))
+}

@@ -1,0 +1,56 @@
+//! Options that several commands share.
+
+use clap::Args;
+use huntlog_client::proto;
+
+use crate::failure::Failure;
+
+/// Returns the option --stale, which every command that reads from a cluster has.
+pub(crate) fn stale() -> clap::Arg {
+    clap::Arg::new("stale")
+        .long("stale")
+        .action(clap::ArgAction::SetTrue)
+        .help("Read a node's own copy, which can be out of date, without asking the leader")
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct FilterArguments {
+    /// Only events of this partition.
+    #[arg(long)]
+    pub partition: Option<u32>,
+    /// Only events of these hunts.
+    #[arg(long)]
+    pub hunt: Vec<String>,
+    /// Only events of these players.
+    #[arg(long)]
+    pub player: Vec<String>,
+    /// Only events of these kinds, such as clue_attempted.
+    #[arg(long = "type", value_name = "KIND")]
+    pub kind: Vec<String>,
+    /// Only events with these effects, such as clue_solved. With --type: either.
+    #[arg(long)]
+    pub effect: Vec<String>,
+}
+
+pub(crate) fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, Failure> {
+    let numbers = |names: Vec<String>, what: &str, number_of: fn(&str) -> Option<i32>| {
+        let number = |name: String| {
+            let wire = format!("{what}_TYPE_{name}")
+                .to_ascii_uppercase()
+                .replace('-', "_");
+            let number = number_of(&wire).filter(|number| *number != 0);
+            number.ok_or_else(|| Failure::Usage(format!("{name:?} is not a kind of {what}")))
+        };
+        names.into_iter().map(number).collect::<Result<Vec<_>, _>>()
+    };
+    Ok(proto::Filter {
+        types: numbers(arguments.kind, "event", |name| {
+            Some(proto::EventType::from_str_name(name)?.into())
+        })?,
+        effects: numbers(arguments.effect, "effect", |name| {
+            Some(proto::EffectType::from_str_name(name)?.into())
+        })?,
+        hunts: arguments.hunt,
+        players: arguments.player,
+    })
+}

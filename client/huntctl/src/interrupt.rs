@@ -1,0 +1,20 @@
+//! Stopping a command at Ctrl-C or SIGTERM.
+
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::failure::Failure;
+
+/// Runs `work` until it ends, or until Ctrl-C or SIGTERM. A signal drops `work`, which runs its
+/// cleanup, and gives an error. An interrupted replay continues when the same command runs
+/// again.
+pub(crate) async fn interruptible(
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let mut terminate =
+        signal(SignalKind::terminate()).map_err(Failure::io("listening for SIGTERM"))?;
+    tokio::select! {
+        result = work => result,
+        _ = tokio::signal::ctrl_c() => Err(Failure::Other("interrupted".to_owned())),
+        _ = terminate.recv() => Err(Failure::Other("terminated".to_owned())),
+    }
+}

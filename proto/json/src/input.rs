@@ -1,0 +1,102 @@
+//! Input from files and standard input, and the positions that error messages name.
+
+use std::fmt;
+use std::io::{self, Read};
+use std::ops::Range;
+use std::path::Path;
+
+/// Input that is not text in UTF-8.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TextError {
+    /// UTF-16, as some spreadsheets save a file.
+    #[error("line 1, column 1: this is UTF-16; save it as UTF-8")]
+    Utf16,
+    /// Any other bytes that are not UTF-8.
+    #[error("{0}: this is not UTF-8; save it as UTF-8")]
+    NotUnicode(LineColumn),
+}
+
+/// Reads a file, or standard input where `path` is `-`.
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    if path != Path::new("-") {
+        return std::fs::read(path);
+    }
+    let mut bytes = Vec::new();
+    io::stdin().lock().read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Decodes `bytes` as text, and drops the byte order mark that some programs write first.
+pub fn text(bytes: &[u8]) -> Result<&str, TextError> {
+    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
+        return Err(TextError::Utf16);
+    }
+    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+    std::str::from_utf8(bytes).map_err(|error| {
+        let good = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
+        TextError::NotUnicode(LineColumn::of(&good, good.len()))
+    })
+}
+
+/// A position in a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LineColumn {
+    /// The line, from 1.
+    pub line: usize,
+    /// The column, from 1, in characters.
+    pub column: usize,
+}
+
+impl LineColumn {
+    /// Returns the place of the byte at `offset`, which begins a character.
+    pub fn of(text: &str, offset: usize) -> Self {
+        let line = text[..offset].rsplit(['\n', '\r']).next();
+        Self {
+            line: 1 + line_ends(text, 0..offset),
+            column: 1 + line.unwrap_or_default().chars().count(),
+        }
+    }
+}
+
+impl fmt::Display for LineColumn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {}, column {}", self.line, self.column)
+    }
+}
+
+/// Counts the line endings (LF, CRLF or CR) in this part of `text`.
+pub fn line_ends(text: &str, part: Range<usize>) -> usize {
+    let bytes = text.as_bytes();
+    let ends = |at: &usize| match bytes[*at] {
+        b'\n' => true,
+        b'\r' => bytes.get(at + 1) != Some(&b'\n'),
+        _ => false,
+    };
+    part.filter(ends).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_passed_over_and_other_encodings_are_named() {
+        assert_eq!(text(b"\xef\xbb\xbfa").expect("UTF-8"), "a");
+        let fault = |bytes: &[u8]| text(bytes).expect_err("no UTF-8").to_string();
+        assert!(fault(b"\xff\xfea\0").contains("UTF-16"));
+        let latin = fault(
+            "a\r\nb\rü"
+                .as_bytes()
+                .strip_suffix(b"\xbc")
+                .expect("its end"),
+        );
+        assert!(latin.starts_with("line 3, column 1"), "{latin}");
+    }
+
+    #[test]
+    fn lines_end_as_any_system_ends_them() {
+        let text = "a\nb\r\nc\rdü|";
+        let place = LineColumn::of(text, text.len() - 1);
+        assert_eq!(place, LineColumn { line: 4, column: 3 });
+    }
+}

@@ -1,0 +1,27 @@
+//! The text formats of huntlog: events, outcomes and scoreboards as JSON, and hunt definitions as
+//! TOML or JSON. Field names are those of the .proto files.
+//!
+//! These formats are released, and `tests/golden` pins them. They are not protobuf's canonical
+//! JSON: 64-bit integers are numbers, bytes are text or hexadecimal, and durations are like `90m`.
+//! Parsing checks the form only; the rules for a valid event or definition are the node's.
+
+mod definition;
+mod error;
+mod event;
+mod field;
+pub mod input;
+mod names;
+mod outcome;
+mod payload;
+mod scoreboard;
+mod source;
+pub mod text;
+pub mod time;
+
+pub use definition::Definition;
+pub use error::{FieldError, ParseError};
+pub use event::{Event, kind_name};
+pub use names::{event_type, hunt_state, reject_reason, short_name};
+pub use outcome::{committed, effect, outcome};
+pub use scoreboard::{as_of, clue_stats, player_name, points, scoreboard, scoreboard_row};
+pub use source::{DefinitionSource, parse_events};

@@ -1,0 +1,356 @@
+//! The text of a document: parsing JSON and TOML as people and programs write them, and finding the
+//! line of a field.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use huntlog_proto::v1 as proto;
+use serde::de::{self, DeserializeOwned, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
+use toml::de::{DeTable, DeValue};
+
+use crate::definition::Definition;
+use crate::error::{FieldError, ParseError};
+use crate::event::Event;
+use crate::input::{self, LineColumn, line_ends};
+
+/// Parses events: JSON objects one after the other, indented or not, or arrays of them.
+pub fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, ParseError> {
+    let text = input::text(bytes)?;
+    let mut events = Vec::new();
+    for raw in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
+        let raw = raw.map_err(|error| json_error(text, 0, &error))?;
+        for raw in serde_json::from_str(raw.get()).unwrap_or_else(|_| vec![raw]) {
+            let (json, start) = (raw.get(), offset_in(text, raw));
+            let Lenient(value) =
+                serde_json::from_str(json).map_err(|error| json_error(text, start, &error))?;
+            let event = from_value::<Event>(&value).and_then(proto::Event::try_from);
+            events.push(event.map_err(|error| {
+                let offset = start + Syntax::Json.find(json, &error.path);
+                ParseError::Field(line_of(text, offset), error)
+            })?);
+        }
+    }
+    Ok(events)
+}
+
+/// A hunt's definition with the text that it was parsed from, so that errors can name their line.
+#[derive(Debug)]
+pub struct DefinitionSource {
+    /// The parsed definition. It has not been validated.
+    pub definition: proto::HuntDefinition,
+    text: String,
+    syntax: Syntax,
+    value: Value,
+}
+
+impl DefinitionSource {
+    /// Parses TOML, or JSON if the text begins with a brace or `file_name` ends in `.json`.
+    pub fn parse(file_name: &str, bytes: &[u8]) -> Result<Self, ParseError> {
+        let text = input::text(bytes)?;
+        let is_json =
+            text.trim_start().starts_with('{') || file_name.to_lowercase().ends_with(".json");
+        let syntax = if is_json { Syntax::Json } else { Syntax::Toml };
+        let mut source = Self {
+            definition: proto::HuntDefinition::default(),
+            value: syntax.parse(text)?,
+            text: text.to_owned(),
+            syntax,
+        };
+        let definition = from_value::<Definition>(&source.value).and_then(TryInto::try_into);
+        source.definition = definition.map_err(|it| source.error_at(&it.path, &it.message))?;
+        Ok(source)
+    }
+
+    /// Creates an error about the field at `path`, such as `clues[3].points`. The error has the
+    /// field's line, and names a clue or treasure by its id.
+    pub fn error_at(&self, path: &str, message: &str) -> ParseError {
+        let line = line_of(&self.text, self.syntax.find(&self.text, path));
+        let by_id = path.split_once('[').and_then(|(list, rest)| {
+            let (index, field) = rest.split_once(']')?;
+            let id = self.value[list][index.parse::<usize>().ok()?]["id"].as_str()?;
+            let noun = list.trim_end_matches('s');
+            Some(format!("{noun} `{id}`{}", field.replacen('.', ": ", 1)))
+        });
+        ParseError::Field(
+            line,
+            FieldError::new(by_id.as_deref().unwrap_or(path), message),
+        )
+    }
+}
+
+fn line_of(text: &str, offset: usize) -> usize {
+    1 + line_ends(text, 0..offset)
+}
+
+fn offset_in(text: &str, part: &RawValue) -> usize {
+    part.get().as_ptr().addr() - text.as_ptr().addr()
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Syntax {
+    Json,
+    Toml,
+}
+
+impl Syntax {
+    /// Parses a whole text.
+    fn parse(self, text: &str) -> Result<Value, ParseError> {
+        let Lenient(value) = match self {
+            Self::Json => serde_json::from_str(text).map_err(|it| json_error(text, 0, &it))?,
+            Self::Toml => {
+                let table = text.parse().map_err(|error: toml::de::Error| {
+                    syntax_error(text, error.span().map_or(0, |it| it.start), error.message())
+                })?;
+                let value = json_of_toml(toml::Value::Table(table));
+                Lenient::deserialize(value)
+                    .map_err(|it| ParseError::DuplicateKey(it.to_string()))?
+            }
+        };
+        Ok(value)
+    }
+
+    /// Returns the offset of the field at `path`, or of the nearest field that would hold it.
+    fn find(self, text: &str, path: &str) -> usize {
+        let mut steps = path.split(['.', '[', ']']).filter(|step| !step.is_empty());
+        match self {
+            Self::Json => {
+                let Ok(mut found) = serde_json::from_str::<&RawValue>(text) else {
+                    return 0;
+                };
+                let enter = |json, step: &str| match step.parse::<usize>() {
+                    Ok(index) => serde_json::from_str::<Vec<&RawValue>>(json)
+                        .ok()?
+                        .get(index)
+                        .copied(),
+                    Err(_) => serde_json::from_str::<BTreeMap<String, _>>(json)
+                        .ok()?
+                        .remove(step),
+                };
+                while let Some(inner) = steps.next().and_then(|step| enter(found.get(), step)) {
+                    found = inner;
+                }
+                offset_in(text, found)
+            }
+            Self::Toml => {
+                let Ok(table) = DeTable::parse(text) else {
+                    return 0;
+                };
+                let root = toml::Spanned::new(0..0, DeValue::Table(table.into_inner()));
+                let mut found = &root;
+                while let Some(inner) = steps.next().and_then(|step| match step.parse::<usize>() {
+                    Ok(index) => found.get_ref().get(index),
+                    Err(_) => found.get_ref().get(step),
+                }) {
+                    found = inner;
+                }
+                found.span().start
+            }
+        }
+    }
+}
+
+/// Describes an error in the JSON that begins at `start`.
+fn json_error(text: &str, start: usize, error: &serde_json::Error) -> ParseError {
+    let lines = text[start..].split_inclusive('\n');
+    let before: usize = lines
+        .take(error.line().saturating_sub(1))
+        .map(str::len)
+        .sum();
+    let message = error.to_string();
+    let message = message
+        .rsplit_once(" at line ")
+        .map_or(&*message, |it| it.0);
+    syntax_error(
+        text,
+        start + before + error.column().saturating_sub(1),
+        message,
+    )
+}
+
+/// Describes an error at `offset`, and names a character there that a word processor has put in.
+fn syntax_error(text: &str, offset: usize, message: &str) -> ParseError {
+    let offset = text.floor_char_boundary(offset);
+    let line = text[..offset].rfind('\n').map_or(0, |end| end + 1);
+    let mut line = text[line..].chars().take_while(|c| *c != '\n');
+    let cause = line.find_map(|c| match c {
+        '‘' | '’' | '“' | '”' | '„' => Some((c, "a typographic quotation mark")),
+        _ if c.is_whitespace() && !c.is_ascii() => Some((c, "which only looks like a space")),
+        _ => None,
+    });
+    let cause = cause.map(|(c, what)| format!("; the line has U+{:04X}, {what}", u32::from(c)));
+    let place = LineColumn::of(text, offset);
+    ParseError::Syntax(place, format!("{message}{}", cause.unwrap_or_default()))
+}
+
+fn json_of_toml(value: toml::Value) -> Value {
+    match value {
+        toml::Value::String(text) => text.into(),
+        toml::Value::Integer(number) => number.into(),
+        toml::Value::Float(number) if number.is_finite() => number.into(),
+        toml::Value::Float(number) => number.to_string().into(),
+        toml::Value::Boolean(flag) => flag.into(),
+        toml::Value::Datetime(time) => time.to_string().into(),
+        toml::Value::Array(items) => items.into_iter().map(json_of_toml).collect(),
+        toml::Value::Table(fields) => (fields.into_iter())
+            .map(|(key, value)| (key, json_of_toml(value)))
+            .collect(),
+    }
+}
+
+/// Converts a value to a document. The error names the field, and what it needs in plain words.
+fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, FieldError> {
+    serde_path_to_error::deserialize(value).map_err(|error| {
+        let (path, message) = (error.path().to_string(), error.inner().to_string());
+        let path = path.trim_start_matches('.');
+        let parts = message.strip_prefix("invalid ");
+        let Some((found, expected)) = parts.and_then(|it| it.rsplit_once(", expected ")) else {
+            return FieldError::new(
+                path,
+                message.replacen("unknown variant", "unknown value", 1),
+            );
+        };
+        let needed = match expected {
+            "u32" => "a whole number from 0 to 4294967295",
+            "u64" => "a whole number from 0 up",
+            "i64" => "a whole number",
+            "a string" | "string or map" => "text in quotation marks",
+            "a boolean" => "true or false",
+            "a sequence" => "a list in square brackets",
+            _ => "an object with named fields",
+        };
+        let found = match found.split_once(": ").map_or("sequence", |it| it.1) {
+            "sequence" => "a list",
+            "map" => "an object",
+            found => found
+                .trim_start_matches("floating point ")
+                .trim_start_matches("integer "),
+        };
+        FieldError::new(path, format!("{needed} is needed, not {found}"))
+    })
+}
+
+/// A JSON value in which null fields are left out, 5.0 is 5, and the camel case of protobuf's JSON
+/// is snake case. Unlike in a [`Value`], a repeated field is an error.
+struct Lenient(Value);
+
+impl<'de> Deserialize<'de> for Lenient {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(LenientVisitor).map(Self)
+    }
+}
+
+struct LenientVisitor;
+
+impl<'de> Visitor<'de> for LenientVisitor {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, flag: bool) -> Result<Value, E> {
+        Ok(flag.into())
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
+        // Larger numbers may have been rounded.
+        let whole = number.to_string().parse::<i64>().ok();
+        let whole = whole.filter(|it| it.unsigned_abs() < 1 << f64::MANTISSA_DIGITS);
+        Ok(whole.map_or(number.into(), Value::from))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(text.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let items = std::iter::from_fn(|| items.next_element().transpose());
+        items.map(|item| item.map(|Lenient(value)| value)).collect()
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        let mut fields = Map::new();
+        while let Some((key, Lenient(value))) = entries.next_entry::<String, _>()? {
+            if !value.is_null() && fields.insert(snake_case(&key), value).is_some() {
+                return Err(de::Error::custom(format!("`{key}` is given twice")));
+            }
+        }
+        Ok(fields.into())
+    }
+}
+
+fn snake_case(key: &str) -> String {
+    let mut snake = String::with_capacity(key.len());
+    for c in key.chars() {
+        match c.is_ascii_uppercase() && key.starts_with(char::is_lowercase) {
+            true => snake.extend(['_', c.to_ascii_lowercase()]),
+            false => snake.push(c),
+        }
+    }
+    snake
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_are_read_as_other_programs_write_them() {
+        let plain = r#"{"hunt":"h","player":"a","player_registered":{}}
+            {"hunt":"h","player":"a","points_adjusted":{"delta":5}}"#;
+        let other = r#"[{"hunt":"h","player":"a","playerRegistered":{"displayName":null}},
+            {"hunt":"h","player":"a","custom":null,"points_adjusted":{"delta":5.0}}]"#;
+        assert_eq!(parse_events(other.as_bytes()).expect("valid").len(), 2);
+        assert_eq!(
+            parse_events(other.as_bytes()),
+            parse_events(plain.as_bytes())
+        );
+    }
+
+    #[test]
+    fn a_fault_has_its_line_and_its_field_and_no_type_of_rust() {
+        for (fields, fault) in [
+            (
+                r#""points_adjusted":{"delta":"5"}"#,
+                r#"line 3: points_adjusted.delta: a whole number is needed, not string "5""#,
+            ),
+            (
+                r#""points_adjusted":{"delta":5.5}"#,
+                "line 3: points_adjusted.delta: a whole number is needed, not `5.5`",
+            ),
+            (
+                r#""hunt_opened":true"#,
+                "line 3: hunt_opened: an object with named fields is needed, not boolean `true`",
+            ),
+            (
+                r#""hint_taken":{"clue":"c"}"#,
+                "line 3: hint_taken: missing field `hint`",
+            ),
+            (r#""hunt":"i""#, "line 3, column 11: `hunt` is given twice"),
+            (
+                "\u{a0}\"hunt_opened\":{}",
+                "line 3, column 1: key must be a string; the line has U+00A0, which only looks like a space",
+            ),
+        ] {
+            let text =
+                format!("{{\"hunt\":\"h\",\"hunt_opened\":{{}}}}\n{{\"hunt\":\"h\",\n{fields}}}");
+            let error = parse_events(text.as_bytes()).expect_err(fields);
+            assert_eq!(error.to_string(), fault);
+        }
+    }
+}

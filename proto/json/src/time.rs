@@ -1,0 +1,141 @@
+//! Times and durations in text.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
+
+/// 0001-01-01T00:00:00Z in seconds since 1970, the earliest time that
+/// `google.protobuf.Timestamp` allows.
+const SECOND_MIN: i128 = -62_135_596_800;
+
+/// Text that is not a point in time, or not a duration.
+#[derive(Debug, thiserror::Error)]
+pub enum TimeError {
+    /// A time without an offset from UTC: it means a different moment in each time zone.
+    #[error("{0:?} has no UTC offset; write {0}Z for UTC, or such as {0}+02:00")]
+    NoOffset(String),
+    /// Before the year 1.
+    #[error("{0:?} is before the year 1")]
+    TooEarly(String),
+    /// Text that is not a time at all.
+    #[error("{text:?} is not RFC 3339, such as 2018-03-16T19:18:19Z: {source}")]
+    Invalid {
+        /// The text given.
+        text: String,
+        /// The fault.
+        source: jiff::Error,
+    },
+    /// Text that is not a duration at all.
+    #[error(r#"{0:?} is not a duration such as "250ms", "1h 30m" or "2d""#)]
+    InvalidDuration(String),
+    /// A duration below zero.
+    #[error("it is negative")]
+    Negative,
+    /// A duration of zero.
+    #[error("it is zero")]
+    Zero,
+}
+
+/// Parses a duration with a sign. A day has 24 hours.
+pub fn parse_signed_duration(text: &str) -> Result<SignedDuration, TimeError> {
+    let of_days = |_| (text.parse::<Span>()?).to_duration(SpanRelativeTo::days_are_24_hours());
+    (text.parse().or_else(of_days)).map_err(|_| TimeError::InvalidDuration(text.to_owned()))
+}
+
+/// Parses a duration above zero, such as "30s", "250ms" or "2d".
+pub fn parse_duration(text: &str) -> Result<Duration, TimeError> {
+    let duration = parse_signed_duration(text)?;
+    let duration = Duration::try_from(duration).map_err(|_| TimeError::Negative)?;
+    if duration.is_zero() {
+        return Err(TimeError::Zero);
+    }
+    Ok(duration)
+}
+
+/// Parses an RFC 3339 time, such as 2018-03-16T19:18:19Z.
+pub fn parse_time(text: &str) -> Result<prost_types::Timestamp, TimeError> {
+    // An offset and a time zone can contradict each other.
+    let parsed = match text.contains('[') {
+        true => text.parse::<Zoned>().map(|time| time.timestamp()),
+        false => text.parse::<Timestamp>(),
+    };
+    let time = parsed.map_err(|source| {
+        let text = text.to_owned();
+        match format!("{text}Z").parse::<Timestamp>() {
+            Ok(_) => TimeError::NoOffset(text),
+            Err(_) => TimeError::Invalid { text, source },
+        }
+    })?;
+    timestamp_of_ns(time.as_nanosecond()).ok_or_else(|| TimeError::TooEarly(text.to_owned()))
+}
+
+/// Converts nanoseconds since 1970; `None` before the year 1.
+pub fn timestamp_of_ns(nanos: i128) -> Option<prost_types::Timestamp> {
+    // Before 1970, protobuf's fraction of a second is still positive.
+    let second = Some(nanos.div_euclid(1_000_000_000)).filter(|it| *it >= SECOND_MIN)?;
+    Some(prost_types::Timestamp {
+        seconds: i64::try_from(second).ok()?,
+        nanos: i32::try_from(nanos.rem_euclid(1_000_000_000)).expect("below one billion"),
+    })
+}
+
+/// Returns a time in nanoseconds since 1970.
+pub fn ns_of(time: prost_types::Timestamp) -> i128 {
+    i128::from(time.seconds) * 1_000_000_000 + i128::from(time.nanos)
+}
+
+/// Formats a time in RFC 3339, or as seconds since 1970 if jiff cannot represent it.
+pub fn format_time(time: &prost_types::Timestamp) -> String {
+    Timestamp::new(time.seconds, time.nanos).map_or_else(
+        |_| format!("{}s since 1970", time.seconds),
+        |t| t.to_string(),
+    )
+}
+
+/// Formats a time that may be absent.
+pub fn format_time_if(time: Option<&prost_types::Timestamp>) -> Option<String> {
+    time.map(format_time)
+}
+
+/// Returns the wall time in nanoseconds since 1970.
+pub fn wall_ns() -> u64 {
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_round_trip() {
+        for text in ["2018-03-16T19:18:19Z", "1969-12-31T23:59:59.25Z"] {
+            assert_eq!(format_time(&parse_time(text).expect(text)), text);
+        }
+        assert!(parse_time("2018-03-16 7pm").is_err());
+        assert!(parse_time("2018-02-30T00:00:00Z").is_err());
+        assert!(parse_time("-000001-01-01T00:00:00Z").is_err());
+        let local = parse_time("2018-03-16T19:18:19").expect_err("it has no offset");
+        assert!(local.to_string().contains("write 2018-03-16T19:18:19Z"));
+        assert!(parse_time("2027-07-01T10:00+01:00[Europe/Berlin]").is_err());
+        assert!(parse_time("2027-07-01T10:00[Europe/Berlin]").is_ok());
+        let offset = parse_time("2018-03-16T21:18:19+02:00").expect("valid");
+        assert_eq!(format_time(&offset), "2018-03-16T19:18:19Z");
+    }
+
+    #[test]
+    fn durations_are_positive() {
+        assert_eq!(
+            parse_duration("250ms").ok(),
+            Some(Duration::from_millis(250))
+        );
+        assert_eq!(parse_duration("2m").ok(), Some(Duration::from_mins(2)));
+        assert_eq!(parse_duration("2d 1h").ok(), Some(Duration::from_hours(49)));
+        assert!(parse_duration("1 month").is_err());
+        assert!(parse_duration("-1s").is_err());
+        assert!(parse_duration("0s").is_err());
+        assert!(parse_duration("soon").is_err());
+    }
+}

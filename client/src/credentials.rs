@@ -59,7 +59,7 @@ impl Tls {
             let read = move || read_connector(&files.ca, files.own.as_ref());
             match tokio::task::spawn_blocking(read).await? {
                 Ok(read) => *connector = read,
-                Err(error) => tracing::warn!(%error, "the certificates read before stay in use"),
+                Err(error) => tracing::warn!(%error, "the previous certificates stay in use"),
             }
         }
         Ok(connector.clone())

@@ -150,13 +150,17 @@ pub enum Cause {
     #[error("the session was opened by another producer, which fences this one")]
     Fenced,
     /// The session was idle so long that the cluster has forgotten it.
-    #[error("the cluster has forgotten the session, and with it whether this batch was applied")]
+    #[error(
+        "the session has expired, so the cluster no longer knows whether this batch was applied"
+    )]
     SessionForgotten,
     /// An earlier batch failed, so this batch's fixed sequence would leave a gap.
-    #[error("an earlier batch of the session failed, and this one's sequence was fixed behind it")]
+    #[error(
+        "an earlier batch of the session failed, so this batch's fixed sequence would leave a gap"
+    )]
     EarlierBatchFailed,
     /// The sequence given to [`append_at`](crate::Producer::append_at) is not the next one.
-    #[error("sequence {actual} is out of turn: the session's next is {expected}")]
+    #[error("sequence {actual} is out of order: the session's next is {expected}")]
     SequenceNotNext {
         /// The session's next sequence.
         expected: u64,
@@ -239,7 +243,7 @@ pub enum AppendError {
     /// The batch may have been applied, or may yet be. Submitting its events again could
     /// apply them twice. To find out, reopen the session and check its last sequence
     /// ([`Producer::last_sequence`](crate::Producer::last_sequence)), or read the log back.
-    #[error("unknown whether applied: {cause}; do not submit it anew before reading the log back")]
+    #[error("unknown whether applied: {cause}; read the log back before you submit it again")]
     Unknown {
         /// The cause of the missing answer.
         cause: Cause,
@@ -279,7 +283,7 @@ pub enum CallError {
     #[error("{0}")]
     Refused(Arc<Refusal>),
     /// No node answered in time.
-    #[error("no answer within {} ms over {attempts} attempts: {last}", .timeout.as_millis())]
+    #[error("no response within {} ms over {attempts} attempts: {last}", .timeout.as_millis())]
     Unavailable {
         /// The time limit of the call.
         timeout: Duration,
@@ -326,7 +330,7 @@ pub enum ConfigError {
     InvalidToken,
     /// A token would travel without TLS to another machine.
     #[error(
-        "the token was not sent, since others could read it on its way to {endpoint}; use TLS (--tls-ca)"
+        "the token was not sent, since others could read it in transit to {endpoint}; use TLS (--tls-ca)"
     )]
     TokenInTheClear {
         /// The address of that machine.

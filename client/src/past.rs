@@ -66,7 +66,8 @@ pub(crate) fn check_moment_honoured(
     match at.is_some() && as_of.is_none_or(|as_of| as_of.fold.is_none()) {
         true => Err(CallError::Protocol {
             node: "a node".to_owned(),
-            fault: "it has ignored the moment, which needs release 0.6.0".to_owned(),
+            fault: "it ignored the requested moment; reading the past needs release 0.6.0 or later"
+                .to_owned(),
         }),
         false => Ok(()),
     }

@@ -116,7 +116,7 @@ fn run(arguments: &RunArgs) -> ExitStatus {
         Ok(started) => started,
         Err(error) => {
             complain([format!(
-                "there are no threads or no signals to run with: {error}"
+                "cannot start the runtime's threads or signal handlers: {error}"
             )]);
             return ExitStatus::Environment;
         }

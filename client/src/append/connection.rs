@@ -299,7 +299,7 @@ impl Connection {
                 self.streams.heed_quota(partition, &refusal);
                 Err(refusal)
             }
-            None => return self.lose_route(partition, "an answer without a result"),
+            None => return self.lose_route(partition, "a response has no result"),
         };
         let refused_as = result.as_ref().err().map(handling);
         let (sent, advice) = session.answered(answer.epoch, answer.sequence, result);
@@ -308,7 +308,7 @@ impl Connection {
             Advice::Continue => {}
             Advice::Unavailable(refusal) => self.streams.pause(partition, &refusal),
             Advice::BreakStream => {
-                self.lose_route(partition, "an answer that does not fit what was sent")
+                self.lose_route(partition, "a response does not match the request")
             }
         }
         self.attend(id);
@@ -342,7 +342,7 @@ impl Connection {
             };
             session.timer = None;
             if session.tick() {
-                self.lose_route(id.partition, "no answer in time");
+                self.lose_route(id.partition, "no response in time");
             }
             self.attend(id);
         }

@@ -92,7 +92,7 @@ impl AppendStream {
         let is_full = self.is_full();
         let event = tokio::select! {
             event = self.events.next() => {
-                event.unwrap_or_else(|| Err(Broken::Lost("the node ended it".to_owned())))?
+                event.unwrap_or_else(|| Err(Broken::Lost("the node closed the stream".to_owned())))?
             }
             _ = self.requests.reserve(), if is_full => StreamEvent::Ready,
         };

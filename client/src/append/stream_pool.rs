@@ -52,7 +52,7 @@ pub(super) struct StreamPool {
 /// a node that forwards to the leader.
 const HOPS: u32 = 3;
 
-const DEPOSED: &str = "it does not answer, and another node leads";
+const DEPOSED: &str = "the node does not respond, and another node is the leader";
 
 impl StreamPool {
     pub(super) fn new(cluster: Arc<Cluster>, windows: Arc<Windows>) -> Self {
@@ -400,7 +400,7 @@ impl StreamPool {
             return PoolEvent::Lost(self.lose_link(id, why), None);
         }
         let link = self.links.get_mut(&id).expect("a route's link is open");
-        tracing::info!(node = %link.stream.address, partition, why, "append stream left");
+        tracing::info!(node = %link.stream.address, partition, why, "moving the partition off this append stream");
         self.cluster.pass_over(partition, &link.stream.address);
         link.retired = true;
         for (other, route) in &mut self.routes {

@@ -59,7 +59,7 @@ impl Cluster {
                 Ok(Err(status)) => self.refusal_of(&address, &status),
                 Err(_) => {
                     self.failed(&address);
-                    transport_refusal(format!("{address} did not answer in time"))
+                    transport_refusal(format!("{address} did not respond in time"))
                 }
             };
 
@@ -83,7 +83,7 @@ impl Cluster {
                     last: self.last_word(refusal),
                 });
             }
-            tracing::debug!(node = %address, %refusal, ?delay, attempts, "a call goes again");
+            tracing::debug!(node = %address, %refusal, ?delay, attempts, "retrying a call");
             let awaits_leader = handling(&refusal) == Handling::Unavailable;
             let reason = &refusal.reason;
             // A node's reason says more than a failed connection, which says more than a timeout.
@@ -113,8 +113,8 @@ fn with_earlier(before: Option<&Refusal>, mut refusal: Refusal) -> Refusal {
     let says_little = !refusal.has_reason() || refusal.reason == ErrorReason::Deadline;
     if let Some(before) = before.filter(|it| says_little && it.message != refusal.message) {
         let words = match before.has_reason() {
-            true => format!("; an attempt before it was answered: {before}"),
-            false => format!("; an attempt before it failed: {before}"),
+            true => format!("; an earlier attempt returned: {before}"),
+            false => format!("; an earlier attempt failed: {before}"),
         };
         refusal.message.push_str(&words);
     }

@@ -92,7 +92,7 @@ async fn what_a_node_said_is_told_though_the_last_attempt_was_cut_off() {
             })
             .await
             .expect_err("there is no time for more");
-        for words in ["did not answer in time", "NO_LEADER: none yet"] {
+        for words in ["did not respond in time", "NO_LEADER: none yet"] {
             assert!(error.to_string().contains(words), "{error}");
         }
         let (CallError::Unavailable { last, .. } | CallError::Refused(last)) = error else {

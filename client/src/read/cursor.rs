@@ -44,7 +44,10 @@ impl Cursor {
         let mut expected = from;
         for event in &*events {
             if event.offset < expected || (!self.filtered && event.offset > expected) {
-                return Err(format!("offset {} where {expected} was due", event.offset));
+                return Err(format!(
+                    "offset {} where {expected} was expected",
+                    event.offset
+                ));
             }
             expected = event.offset + 1;
         }
@@ -56,7 +59,7 @@ impl Cursor {
         }
         if !self.filtered && next_offset > expected {
             return Err(format!(
-                "next offset {next_offset} where {expected} was due"
+                "next offset {next_offset} where {expected} was expected"
             ));
         }
         self.next_offset = from.max(next_offset);

@@ -81,8 +81,7 @@ impl<M> Pages<M> {
                 .cluster
                 .partitions(self.cluster.options.timeout)
                 .await?;
-            let advice =
-                "offsets belong to one partition: read each by itself, or subscribe to all";
+            let advice = "offsets belong to one partition: read each partition separately, or subscribe to all";
             self.partition =
                 common_partition(filter.hunts.iter(), count, advice).map_err(CallError::Refused)?;
             self.pinned = true;
@@ -161,7 +160,7 @@ impl<M> Pages<M> {
                 last: self.cluster.last_word(refusal),
             });
         }
-        tracing::debug!(node = %self.address, %refusal, ?delay, "stream of events broken off");
+        tracing::debug!(node = %self.address, %refusal, ?delay, "the event stream was interrupted");
         tokio::time::sleep(delay).await;
         Ok(())
     }

@@ -34,7 +34,7 @@ impl fmt::Display for VectorCursor {
 /// The error for text that does not parse as a [`VectorCursor`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{part:?} stands where {partition}:OFFSET is due; a cursor names every partition in order, as in 0:123,1:77"
+    "{part:?} was given where {partition}:OFFSET is expected; a cursor names every partition in order, as in 0:123,1:77"
 )]
 pub struct InvalidCursor {
     part: String,

@@ -133,7 +133,7 @@ impl PartitionWorker {
                         self.confirm(self.unconfirmed.len());
                         return Ok(());
                     }
-                    None => self.lose_line(transport_refusal("the node has ended the stream"))?,
+                    None => self.lose_line(transport_refusal("the node closed the stream"))?,
                 },
                 _ = stopping.changed() => {}
             }
@@ -200,7 +200,7 @@ impl PartitionWorker {
             .and_then(|stream| stream.given_up_at(self.lease))
             .is_some_and(|at| at <= now)
         {
-            self.lose_line(transport_refusal("the node did not answer in time"))?;
+            self.lose_line(transport_refusal("the node did not respond in time"))?;
         }
         if self
             .stream
@@ -313,7 +313,7 @@ impl PartitionWorker {
                 last: cluster.last_word(refusal),
             });
         }
-        tracing::debug!(node = %stream.address, partition = self.partition, %refusal, "a worker attaches again");
+        tracing::debug!(node = %stream.address, partition = self.partition, %refusal, "a worker is reattaching");
         if !stream.is_attached && !std::mem::replace(&mut self.is_disconnected, true) {
             self.warn(Warning::Disconnected(&refusal));
         }

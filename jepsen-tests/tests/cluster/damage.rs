@@ -225,7 +225,7 @@ const ROWS: &[Row] = &[
             }
         },
         Runs {
-            says: "this file is no segment and is ignored",
+            says: "this file is not a segment and is ignored",
             sound: true,
         },
     ),
@@ -397,7 +397,7 @@ fn flip(path: &Path) {
 
 /// Counts how often retention has deleted history, according to the node's output.
 fn releases(log: &str) -> usize {
-    log.matches("history before this log index is given up")
+    log.matches("deleting the history before this log index")
         .count()
 }
 
@@ -554,7 +554,7 @@ async fn a_directory_of_another_node_or_cluster_is_refused() {
         // the same name.
         (
             namesake.node(1).spec().data_dir(),
-            "it was emptied or is another's",
+            "it was emptied or belongs to another node",
         ),
     ];
     cluster.node(2).start().expect("started");

@@ -294,7 +294,7 @@ async fn a_cluster_that_holds_such_an_entry_goes_on() {
     for node in cluster.nodes() {
         let log = node.log();
         assert!(
-            log.contains("unlocked more clues than can be kept"),
+            log.contains("unlocked more clues than its apply record can hold"),
             "{log}"
         );
     }

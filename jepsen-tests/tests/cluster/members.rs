@@ -303,7 +303,7 @@ async fn a_change_that_loses_the_quorum_is_refused_unless_forced() {
         .refused("QUORUM_AT_RISK");
     assert!(error.contains("nothing was applied"), "{error}");
     assert!(
-        error.contains("only 1 would answer and 2 are needed"),
+        error.contains("only 1 would be reachable and 2 are needed"),
         "{error}"
     );
     assert_eq!(voters(&endpoints).await, [1, 2, 3]);
@@ -835,7 +835,7 @@ async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
         .await
         .refused("NO_SUCCESSOR");
     assert!(
-        error.contains(&format!("node {other} does not answer")),
+        error.contains(&format!("node {other} is not reachable")),
         "{error}"
     );
     assert_eq!(leads(&cluster).await, before);

@@ -311,7 +311,10 @@ async fn impossible_numbers_of_a_member_change_nothing() {
     let impossible = |answer: Result<(), Status>| {
         let status = answer.expect_err("refused");
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
-        assert!(status.message().contains("impossible"), "{status:?}");
+        assert!(
+            status.message().contains("message is not valid"),
+            "{status:?}"
+        );
     };
 
     // Terms far beyond the present one.

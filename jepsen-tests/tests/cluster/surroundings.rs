@@ -148,7 +148,7 @@ async fn too_few_descriptors_are_named_with_what_to_do() {
     assert_eq!(ended(cluster.node(1)).await, 3);
     let log = cluster.node(1).log();
     assert!(
-        log.contains("may have 64 files") && log.contains("ulimit"),
+        log.contains("may open only 64 files") && log.contains("ulimit"),
         "{log}"
     );
 }

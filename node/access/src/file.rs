@@ -266,7 +266,7 @@ impl WrittenIdentity {
             let intended = intended_holder(text, token.span().start).or(of_list);
             let other = intended.filter(|intended| intended != name);
             warnings.extend(other.map(|other| (token.span(), format!(
-                "this token was made for `{other}`, but stands under `{name}`, so nodes ignore it; move it, or use `huntctl token new --access`"
+                "this token was made for `{other}`, but is listed under `{name}`, so nodes ignore it; move it, or use `huntctl token new --access`"
             ))));
             other.is_none()
         });

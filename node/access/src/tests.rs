@@ -137,7 +137,7 @@ fn a_token_that_was_made_for_another_identity_is_ignored_with_its_place() {
         let warning = &other.warnings()[0];
         assert!(
             warning.starts_with("f:")
-                && warning.contains("made for `scoreboard`, but stands under `a`"),
+                && warning.contains("made for `scoreboard`, but is listed under `a`"),
             "{warning}"
         );
     }

@@ -49,7 +49,7 @@ impl Condition {
             Self::ScrubStalled => Some("it takes three days"),
             _ => self
                 .ends_node()
-                .then_some("the node ends before it can be asked"),
+                .then_some("the node exits before it can be queried"),
         }
     }
 }
@@ -57,34 +57,33 @@ impl Condition {
 conditions! {
     // A node reports these about itself.
     Failed = "failed", Critical as Failure {
-        meaning: "A node has failed, and its process is ending",
-        impact: "The node serves nobody, and does not count towards the quorum.",
-        next_step: "Read the last lines of its log. Its exit status says whether another \
-            start can help.",
+        meaning: "A node has failed, and its process is exiting",
+        impact: "The node serves no requests, and does not count towards the quorum.",
+        next_step: "Read the last lines of its log. Its exit status says whether a restart can \
+            help.",
         command: "huntctl cluster status",
     }
     Starting = "starting", Warning as Reason {
         meaning: "A node has not finished starting",
-        impact: "It serves nobody yet.",
-        next_step: "Its standard error and `/readyz` show the progress. Rebuilding the index of \
-            a large log takes minutes, during which the client port does not answer.",
+        impact: "It serves no requests yet.",
+        next_step: "Its standard error and `/readyz` show the progress. Rebuilding the index of a \
+            large log takes minutes, during which the client port does not respond.",
         command: "huntctl cluster status",
     }
     Forming = "forming", Warning as Reason {
         meaning: "A node belongs to no cluster yet",
-        impact: "It serves nobody until the cluster is formed, or until it is added to \
-            one.",
+        impact: "It serves no requests until the cluster is formed, or until it is added to one.",
         next_step: "Start all initial members, or name them with `huntctl cluster init`. Add \
             a node to an existing cluster with `huntctl member add`.",
         command: "huntctl cluster status",
     }
     NoLeader = "no_leader", Critical as Reason {
-        meaning: "No node leads with a quorum behind it",
+        meaning: "No node is leader with a quorum",
         impact: "The partition's appends and linearizable reads are refused. Nothing that \
             was acknowledged is lost.",
-        next_step: "Bring a majority of the voters up, and let them reach each other. If \
-            they are, check their disks, and that `raft.election_max_ms` is twice their round \
-            trip.",
+        next_step: "Start a majority of the voters, and make sure that they can reach each other. \
+            If that is already so, check their disks, and that `raft.election_max_ms` is twice \
+            their round trip.",
         command: "huntctl cluster status",
     }
     LeaderSilent = "leader_silent", Warning as Reason {
@@ -104,43 +103,42 @@ conditions! {
     }
     Draining = "draining", Warning as Reason {
         meaning: "A node is drained, or is stopping",
-        impact: "It takes no clients and does not lead, so the others carry its load.",
+        impact: "It accepts no clients and does not lead, so the others carry its load.",
         next_step: "Put it back into service once its maintenance is over.",
         command: "huntctl node undrain --node {address}",
     }
     ClockSkew = "clock_skew", Warning as Warning {
         meaning: "A node's clock is far from the others'",
-        impact: "Hunts start and end by the median of the clocks, which is wrong once a \
-            majority of them is.",
+        impact: "Hunts start and end by the median of the clocks, which is wrong if a majority of \
+            the clocks are wrong.",
         next_step: "Synchronise the clock of that machine.",
         command: "timedatectl set-ntp true",
     }
     TimeJump = "time_jump", Critical as Warning {
         meaning: "The clocks are too far ahead of the log's time",
-        impact: "Every write is refused, because the step would end hunts and cannot be \
-            undone.",
-        next_step: "Set the clocks right. If they are right, accept their time with `huntctl \
-            cluster accept-time --until TIME`.",
+        impact: "Every write is refused, because the jump would end hunts and cannot be undone.",
+        next_step: "Fix the clocks. If they are correct, accept their time with `huntctl cluster \
+            accept-time --until TIME`.",
         command: "date --utc",
     }
     DiskNearlyFull = "disk_nearly_full", Critical as Warning {
         meaning: "A node's disk has less than 1 GiB left, or only minutes",
-        impact: "The node stops when the disk is full, and all nodes keep the same amount.",
+        impact: "The node stops when the disk is full, and all nodes store the same amount of data.",
         next_step: "Free space or enlarge the disk, or set `retention.max_bytes` and restart \
             the node. Delete nothing in the data directory.",
         command: "df -h {data_dir}",
     }
     DiskHangs = "disk_hangs", Warning as Warning {
         meaning: "A node's disk does not complete writes",
-        impact: "The node falls behind, and commits depend on the disks of the others. A \
-            leader gives way.",
+        impact: "The node falls behind, and commits depend on the disks of the others. A leader \
+            hands over leadership.",
         next_step: "Look for errors of the device in the kernel's log, and for a backup that \
             has frozen the file system.",
         command: "dmesg --level=err,warn",
     }
     SegmentDamaged = "segment_damaged", Critical as Warning {
         meaning: "A part of a node's log is damaged on disk",
-        impact: "That history has one copy less, and the node may refuse its next start.",
+        impact: "That history has one copy fewer, and the node may refuse its next start.",
         next_step: "Replace the node with `huntctl member replace` while the others have the \
             data. The command below lists the damage once the node is stopped.",
         command: "huntlog-node inspect {data_dir} --verify",
@@ -150,33 +148,34 @@ conditions! {
         impact: "The node stops when it needs a new file. If the directory was deleted, its \
             copy of the log ends with the process.",
         next_step: "Put the directory back, or repair the file system. If the data is gone, \
-            replace the node with `huntctl member replace`, and do not restart it before.",
+            replace the node with `huntctl member replace`, and do not restart it first.",
         command: "df --inodes {data_dir}",
     }
     SnapshotFailed = "snapshot_failed", Warning as Warning {
         meaning: "A node could not write its last snapshot",
         impact: "Its next start replays more of the log, and its retention frees nothing.",
-        next_step: "Free disk space or raise the limit of open files. The node tries again \
-            by itself, or when asked.",
+        next_step: "Free disk space or raise the limit of open files. The node retries \
+            automatically, or on request.",
         command: "huntctl snapshot --node {address}",
     }
     JobFailed = "job_failed", Warning as Warning {
-        meaning: "A node's retention, scrub or list of members has failed",
-        impact: "Until the job succeeds, the disk fills, damage stays unseen, or the next \
-            start asks the wrong peers.",
-        next_step: "Remove the cause that the log names. The node tries again by itself.",
+        meaning: "A node's background job has failed: retention, scrub or saving the member list",
+        impact: "Until the job succeeds, the disk fills, damage goes undetected, or the next \
+            start contacts the wrong peers.",
+        next_step: "Remove the cause that the log names. The node retries automatically.",
         command: "huntctl debug log --node {address}",
     }
     PartitionQuarantined = "partition_quarantined", Critical as Warning {
         meaning: "A node has stopped a partition, because its state differs from another node's",
-        impact: "The partition has one replica less, and stops if a majority of them does. The \
-            node serves its other partitions, but its retention frees no more disk space.",
+        impact: "The partition has one replica fewer, and becomes unavailable if a majority of \
+            its replicas stop. The node serves its other partitions, but its retention frees no \
+            more disk space.",
         next_step: "Keep the data directories, and report it with a bundle. The node's \
             message says how to tell which side is wrong, and how to repair it.",
         command: "huntctl debug bundle huntlog.tar.gz",
     }
     PartitionsBehind = "partitions_behind", Warning as Warning {
-        meaning: "A change of the members has not reached all partitions",
+        meaning: "A membership change has not reached all partitions",
         impact: "These partitions keep their old members, and may still need a removed node.",
         next_step: "Keep old and new nodes running. The change finishes by itself once each \
             partition has a leader, and a new voter has caught up in it.",
@@ -194,14 +193,14 @@ conditions! {
     FailureToleranceZero = "failure_tolerance_zero", Critical {
         meaning: "The next failure of a voter stops all writes",
         impact: "The cluster works, with exactly a quorum.",
-        next_step: "Postpone all maintenance. Bring the missing voters back, or replace \
-            them unless they report forked logs; give a cluster of two a third one.",
+        next_step: "Postpone all maintenance. Bring the missing voters back, or replace them \
+            unless they report forked logs; give a cluster of two a third voter.",
         command: "huntctl member list",
     }
     DigestsDiffer = "digests_differ", Critical {
         meaning: "Two nodes have different states at the same log index",
-        impact: "One of them is wrong, and stops that partition within a second. A node \
-            ends with its last partition.",
+        impact: "One of them is wrong, and stops that partition within a second. A node exits \
+            when its last partition stops.",
         next_step: "Keep both data directories, and report it with a bundle.",
         command: "huntctl debug bundle huntlog.tar.gz",
     }
@@ -213,23 +212,23 @@ conditions! {
         command: "huntctl cluster status",
     }
     NodeDown = "node_down", Warning {
-        meaning: "A node does not answer",
-        impact: "The cluster survives one failure less, and clients of that address have to \
-            use another.",
+        meaning: "A node does not respond",
+        impact: "The cluster survives one failure fewer, and clients of that address have to use \
+            another.",
         next_step: "Check the address. If the process runs, its `/readyz` says whether it is \
-            still starting. If it has ended, its exit status says whether another start can \
-            help; otherwise replace the node. If it reports forked logs, keep its directory: \
-            it holds events that the others lack.",
+            still starting. If it has exited, its exit status says whether a restart can help; \
+            otherwise replace the node. If it reports forked logs, keep its directory: it holds \
+            events that the others lack.",
         command: "huntctl cluster status",
     }
     NodeRestarts = "node_restarts", Warning {
-        meaning: "A node comes and goes",
-        impact: "Each end breaks the connections of its clients, and may cost an election.",
+        meaning: "A node keeps going down and coming back",
+        impact: "Each outage breaks the connections of its clients, and may cost an election.",
         next_step: "Read its supervisor's log, and look for kills for lack of memory.",
         command: "dmesg --level=err,warn",
     }
     PartialAnswer = "partial_answer", Warning {
-        meaning: "A node answers, but not with all its metrics",
+        meaning: "A node responds, but some of its metrics are missing",
         impact: "Most conditions cannot be seen on that node.",
         next_step: "If it refuses the doctor, give a certificate or a token with the role \
             `operator`. If its release has no diagnostics, upgrade it. Otherwise it is \
@@ -254,20 +253,21 @@ conditions! {
     }
     LeaderChanges = "leader_changes", Warning {
         meaning: "The leader changes often",
-        impact: "Each election holds appends up for some hundred milliseconds.",
+        impact: "Each election delays appends by a few hundred milliseconds.",
         next_step: "Look for a slow disk, a lossy network or a starved process. Raise \
             `raft.election_min_ms` and `raft.election_max_ms` if such pauses are normal.",
         command: "huntctl top",
     }
     LeadersUneven = "leaders_uneven", Info {
-        meaning: "A voter leads at least two partitions more than another",
+        meaning: "A voter leads at least two partitions more than another voter",
         impact: "That node reaches its limits first, and its failure holds up more hunts.",
-        next_step: "If `cluster.balance_after_seconds` is 0, set it or move leaders with \
-            `huntctl leader transfer`. Otherwise check whether the node with the fewest lags.",
+        next_step: "If `cluster.balance_after_seconds` is 0, set it or move leaders with `huntctl \
+            leader transfer`. Otherwise check whether the node that leads the fewest partitions \
+            is lagging.",
         command: "huntctl cluster partitions",
     }
     PeerUnreachable = "peer_unreachable", Warning {
-        meaning: "A node cannot reach a peer that runs",
+        meaning: "A node cannot reach a running peer",
         impact: "The cluster may not survive the failure of another node.",
         next_step: "Check routes and firewalls between the peer addresses, in both \
             directions.",
@@ -289,8 +289,8 @@ conditions! {
     }
     EvenVoters = "even_voters", Warning {
         meaning: "The number of voters is even",
-        impact: "The cluster survives no more failures than with one voter less, and waits \
-            for one disk more.",
+        impact: "The cluster survives no more failures than with one voter fewer, and each commit \
+            waits for one more disk.",
         next_step: "Promote one more node, or remove one.",
         command: "huntctl member list",
     }
@@ -304,12 +304,12 @@ conditions! {
     VersionSkew = "version_skew", Warning {
         meaning: "Nodes run different releases",
         impact: "The features of the newer release cannot be used.",
-        next_step: "Finish the upgrade, or take it back.",
+        next_step: "Finish the upgrade, or roll it back.",
         command: "huntctl cluster upgrade-check",
     }
     UpgradeNotFinalized = "upgrade_not_finalized", Info {
-        meaning: "All nodes read a higher feature level than the one in force",
-        impact: "The features and limits of the new release are not in force.",
+        meaning: "All nodes support a higher feature level than the active one",
+        impact: "The features and limits of the new release are not active.",
         next_step: "Finalize the upgrade once you no longer want to go back. It cannot be \
             undone.",
         command: "huntctl cluster finalize",
@@ -323,7 +323,7 @@ conditions! {
         command: "huntlog-node check node*.toml",
     }
     HistoryDiffers = "history_differs", Info {
-        meaning: "A node without a retention lacks history that another has",
+        meaning: "A node without a retention limit lacks history that another node has",
         impact: "The oldest events have fewer copies than there are nodes.",
         next_step: "Keep the nodes that have these events for as long as you need the \
             events.",
@@ -339,7 +339,7 @@ conditions! {
         command: "huntctl debug slow --node {address}",
     }
     Overloaded = "overloaded", Warning {
-        meaning: "Appends are refused for lack of room",
+        meaning: "Appends are refused because of overload",
         impact: "Producers have to wait and retry. No refused append is applied.",
         next_step: "Lower the load, send larger batches or use more connections. Look for a \
             slow disk.",
@@ -347,22 +347,21 @@ conditions! {
     }
     UnknownOutcomes = "unknown_outcomes", Warning {
         meaning: "Appends keep ending without a known outcome",
-        impact: "Producers have to repeat them with the same sequence, and are held up.",
+        impact: "Producers have to retry them with the same sequence, and are held up.",
         next_step: "Find out why leaders lose their quorum, or why followers lose their \
             leader.",
         command: "huntctl debug log --node {address}",
     }
     SubscriberLagging = "subscriber_lagging", Warning {
         meaning: "A subscriber is far behind, and is not catching up",
-        impact: "Its handler acts late, and a retention may delete events before it has \
-            them.",
+        impact: "Its handler acts late, and retention may delete events before it receives them.",
         next_step: "Speed that handler up, or divide the hunts among several \
             subscriptions.",
         command: "huntctl top",
     }
     GroupLagging = "group_lagging", Warning {
         meaning: "A group has not settled an event that is more than a minute old",
-        impact: "Its handlers act late, and a retention may delete events before it has \
+        impact: "Its handlers act late, and retention may delete events before the group receives \
             them.",
         next_step: "Start workers if it has none, or more if they are busy. Resume it if it \
             is paused. If keys fail, `huntctl group keys` has the reasons.",
@@ -371,28 +370,28 @@ conditions! {
     GroupKeysHeld = "group_keys_held", Warning {
         meaning: "Keys of a group wait for an operator",
         impact: "None of their events is delivered. Other keys go on.",
-        next_step: "Read the reasons with `huntctl group keys`. Mend the handler and `release` \
-            the key, or `skip` the event. After PARKED_FULL, `replay` or `discard` the parked \
-            events too; a replay waits until its key is released.",
+        next_step: "Read the reasons with `huntctl group keys`. Fix the handler and `release` the \
+            key, or `skip` the event. After PARKED_FULL, `replay` or `discard` the parked events \
+            too; a replay waits until its key is released.",
         command: "huntctl group list",
     }
     GroupEventsParked = "group_events_parked", Warning {
         meaning: "A group has parked events",
         impact: "No handler has dealt with them. With 10,000 of them in a partition, keys are \
             held instead.",
-        next_step: "Read the reasons with `huntctl group parked list`. Mend the handler and \
+        next_step: "Read the reasons with `huntctl group parked list`. Fix the handler and \
             `replay` them, or `discard` them.",
         command: "huntctl group list",
     }
     GroupStalled = "group_stalled", Critical {
-        meaning: "A group has its limit of unfinished keys, and reads no further",
-        impact: "Keys that do not fail get nothing either. No event is dropped.",
+        meaning: "A group has reached its limit of unfinished keys, and reads no further",
+        impact: "Healthy keys get no deliveries either. No event is dropped.",
         next_step: "Fix the handler, then run `huntctl group release GROUP --all`.",
         command: "huntctl group list",
     }
     GroupGap = "group_gap", Warning {
         meaning: "Retention has deleted events that a group had not settled, or had parked",
-        impact: "No handler will get them. The group goes on after them.",
+        impact: "No handler will get them. The group continues after them.",
         next_step: "`huntctl group get` names the loss. Keep history for longer than a \
             group can lag. `huntctl group acknowledge-loss` ends the warning.",
         command: "huntctl group list",
@@ -401,22 +400,22 @@ conditions! {
         meaning: "Some partitions lack a group, or have other settings for it",
         impact: "Workers stop where the group is missing, and events are treated differently \
             where it differs.",
-        next_step: "A change has failed in the middle. Run the same command again.",
+        next_step: "A change failed partway. Run the same command again.",
         command: "huntctl group list",
     }
     SubscribersDropped = "subscribers_dropped", Warning {
-        meaning: "Subscribers or readers were disconnected for taking nothing",
-        impact: "Their handlers hang. They lose nothing if they resume at the offset that \
-            they were told.",
+        meaning: "Subscribers or readers were disconnected for not reading their streams",
+        impact: "Their handlers hang. They lose nothing if they resume at the offset given in the \
+            error.",
         next_step: "Find the handler that stops for 30 seconds or more.",
         command: "ss --tcp --processes dst {address}",
     }
     FoldsRefused = "folds_refused", Warning {
-        meaning: "Questions about the past of hunts were refused",
-        impact: "Moments, histories and what-ifs fail, because too many wait or a hunt is too \
-            large. Appends and reads of the present go on.",
-        next_step: "Find the caller that asks. Spread its questions over the nodes, and let a \
-            slider fetch one history instead of many moments.",
+        meaning: "Queries about the past of hunts were refused",
+        impact: "Moments, histories and what-ifs fail, because too many are queued or a hunt is \
+            too large. Appends and reads of the present go on.",
+        next_step: "Find the caller. Spread its queries over the nodes, and have a time slider \
+            fetch one history instead of many moments.",
         command: "huntctl top",
     }
     NearLimit = "near_limit", Warning {
@@ -429,14 +428,14 @@ conditions! {
 
     // Certificates and access.
     Insecure = "insecure", Info as Warning {
-        meaning: "A node takes plain connections from other machines",
+        meaning: "A node accepts plaintext connections from other machines",
         impact: "Anyone who reaches its ports can read and change everything.",
         next_step: "Keep the network private, or turn TLS on by two rolling \
             restarts.",
         command: "huntctl cert init --node {node}=HOST",
     }
     TlsPermissive = "tls_permissive", Warning as Warning {
-        meaning: "A node takes plain connections beside TLS",
+        meaning: "A node accepts plaintext connections as well as TLS",
         impact: "Callers can avoid all checks by leaving TLS out.",
         next_step: "Once all nodes and clients use TLS, restart the nodes one by one \
             with `tls.mode` set to `required`.",
@@ -445,7 +444,7 @@ conditions! {
     CertificateExpires = "certificate_expires", Warning as Warning {
         meaning: "A node's certificate, or a CA in use, has less than 14 days and a \
             sixth of its lifetime left",
-        impact: "From then on the node, or the callers of that CA, cannot connect.",
+        impact: "Once it expires, the node, or the callers of that CA, cannot connect.",
         next_step: "Issue a new one with `huntctl cert issue`, and put it in the \
             place of the old one. No restart is needed.",
         command: "huntctl cert check {address}",
@@ -461,22 +460,20 @@ conditions! {
     }
     CertificateReloadFailed = "certificate_reload_failed", Warning as Warning {
         meaning: "A node's certificate, key or CA on disk cannot be used",
-        impact: "The node goes on with those it read before, but would not start \
-            again.",
+        impact: "The node keeps using the previous ones, but would fail to restart.",
         next_step: "Correct the file that the message names.",
         command: "huntctl node reload --node {address}",
     }
     AccessReloadFailed = "access_reload_failed", Warning as Warning {
         meaning: "A node's access file on disk cannot be used",
-        impact: "The node enforces the rules it read before, and would not start \
-            again.",
-        next_step: "Correct the line that the message names. `huntctl access check` \
-            finds such faults beforehand.",
+        impact: "The node keeps enforcing the previous rules, but would fail to restart.",
+        next_step: "Correct the line that the message names. `huntctl access check` finds such \
+            errors beforehand.",
         command: "huntctl node reload --node {address}",
     }
     TokenIgnored = "token_ignored", Warning as Warning {
-        meaning: "A token in a node's access file stands under another identity than \
-            the one it was made for",
+        meaning: "A token in a node's access file is listed under a different identity from the \
+            one it was made for",
         impact: "The node refuses that token.",
         next_step: "Move the line that the message names, with its comment, to the right \
             identity. `huntctl token new NAME --access FILE` puts it there.",
@@ -493,20 +490,19 @@ conditions! {
         meaning: "A node cannot write its audit log",
         impact: "It refuses administrative calls, and refused callers are not \
             recorded. Appends go on.",
-        next_step: "Free space, or correct the directory of `audit.path`. The node \
-            tries again by itself.",
+        next_step: "Free space, or correct the directory of `audit.path`. The node retries \
+            automatically.",
         command: "df -h {data_dir}",
     }
     HandshakesRefused = "handshakes_refused", Warning {
         meaning: "A node keeps refusing TLS handshakes",
-        impact: "A client or a peer is locked out, or a stranger is trying to \
-            enter.",
+        impact: "A client or a peer is locked out, or an unknown caller is trying to connect.",
         next_step: "Find the address and the reason in the audit log, and run \
             `huntctl cert check` with the files of that caller.",
         command: "huntctl audit tail --node {address}",
     }
     RequestsDenied = "requests_denied", Warning {
-        meaning: "A node keeps refusing callers without an identity or a right",
+        meaning: "A node keeps refusing callers without an identity or a permission",
         impact: "A client cannot do its work, or is trying what it should not.",
         next_step: "Find the caller in the audit log. `huntctl access check` shows \
             the rule that decides.",
@@ -524,7 +520,7 @@ conditions! {
     // A node's computer.
     DiskFilling = "disk_filling", Warning {
         meaning: "At its present rate a node's disk is full within a day",
-        impact: "The node stops when the disk is full, and all nodes keep the same amount.",
+        impact: "The node stops when the disk is full, and all nodes store the same amount of data.",
         next_step: "Enlarge the disk, or set `retention.max_bytes` and restart the node.",
         command: "df -h {data_dir}",
     }
@@ -552,7 +548,7 @@ conditions! {
     }
     ScrubStalled = "scrub_stalled", Warning {
         meaning: "A node's scrub has read nothing for three days",
-        impact: "Damage to old segments stays unseen until the data is needed.",
+        impact: "Damage to old segments goes undetected until the data is needed.",
         next_step: "Look for the scrub's warnings in the log. A restart begins a new pass.",
         command: "huntctl debug log --node {address}",
     }
@@ -564,7 +560,7 @@ conditions! {
         command: "huntctl top",
     }
     DescriptorsNearLimit = "descriptors_near_limit", Warning {
-        meaning: "A node has nearly as many files and connections open as it may",
+        meaning: "A node is near its limit of open files and connections",
         impact: "At the limit it accepts no connection and writes no snapshot.",
         next_step: "Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the \
             node.",

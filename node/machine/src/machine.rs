@@ -66,7 +66,7 @@ pub enum ApplyError {
     /// The entry needs a higher feature level than the one in force, so replicas that run
     /// an older release could not read it.
     #[error(
-        "log entry {log_id} needs feature level {need}, and level {have} is in force; it was not applied; a leader has proposed what it should have refused: report this"
+        "log entry {log_id} needs feature level {need}, and level {have} is active; it was not applied; a leader has proposed what it should have refused: report this"
     )]
     AboveLevel {
         /// The entry.
@@ -78,7 +78,7 @@ pub enum ApplyError {
     },
     /// This replica's state differs from the leader's (I7).
     #[error(
-        "this node's state differs from the leader's at or before log index {index} (digest {ours} here, {theirs} there); entry {log_id} was not applied. Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise see what the other nodes have at this index: if most have {theirs}, this node's state is wrong, and a new node can take its place; if most have {ours}, that leader was wrong, the log is not: start every node with raft.ignore_digests_through = {}", .log_id.index
+        "this node's state differs from the leader's at or before log index {index} (digest {ours} here, {theirs} there); entry {log_id} was not applied. Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise compare the other nodes' digests at this index: if most have {theirs}, this node's state is wrong, and a new node can take its place; if most have {ours}, that leader was wrong, the log is not: start every node with raft.ignore_digests_through = {}", .log_id.index
     )]
     DigestMismatch {
         /// The entry that carried the leader's digest.

@@ -97,7 +97,7 @@ pub enum SessionRefusal {
     /// Another opening of the same session was applied at the same log index. The epoch is
     /// the log index of the opening, so both would have the same epoch.
     #[error(
-        "the session was opened by another at the same moment; nothing was changed; open it again"
+        "the session was opened concurrently by another producer; nothing was changed; open it again"
     )]
     Contended,
     /// The request tries to resume a fenced epoch: the session has since been reopened with a
@@ -118,7 +118,7 @@ pub enum SessionRefusal {
 pub enum Refusal {
     /// An earlier batch is missing. The sequence is not used up.
     #[error(
-        "sequence {actual} was not applied: the session's next is {expected}; send from there on"
+        "sequence {actual} was not applied: the session's next is {expected}; resend from that sequence"
     )]
     SequenceGap {
         /// The next sequence that can be applied.
@@ -128,7 +128,7 @@ pub enum Refusal {
     },
     /// The sequence was applied before, with other content.
     #[error(
-        "sequence {sequence} was applied before with another content; this content was not applied; a sequence names one batch for ever"
+        "sequence {sequence} was applied before with different content; this content was not applied; use a new sequence for a new batch"
     )]
     PayloadMismatch {
         /// The sequence sent.

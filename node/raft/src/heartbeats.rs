@@ -69,7 +69,7 @@ impl BeatStream {
         let _ = self.beats.send(beat).await;
         answer
             .await
-            .unwrap_or_else(|_| Err(Status::aborted("a newer heartbeat is under way")))
+            .unwrap_or_else(|_| Err(Status::aborted("a newer heartbeat is in flight")))
     }
 }
 
@@ -97,7 +97,7 @@ impl Waiting {
                 || planted!(BeatAcksEveryGroup) && matched
         });
         for (_, (_, sender)) in answered {
-            let refused = || Status::aborted("the partition has not taken the heartbeat");
+            let refused = || Status::aborted("the partition has not accepted the heartbeat");
             // The group may have stopped waiting.
             let _ = sender.send(answer.response.ok_or_else(refused));
         }

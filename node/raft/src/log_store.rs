@@ -60,7 +60,7 @@ impl LogStore {
             match read.await.map_err(io::Error::other)? {
                 Err(error) if error.lacks_descriptors() => {
                     if !std::mem::replace(&mut waits, true) {
-                        tracing::warn!(%error, "reading the log waits until a file can be opened");
+                        tracing::warn!(%error, "a log read is waiting for a free file descriptor");
                     }
                     tokio::time::sleep(huntlog_storage::limits::DESCRIPTOR_PAUSE).await;
                 }

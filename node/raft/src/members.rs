@@ -68,11 +68,11 @@ pub enum MembersChange {
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
     /// This node is not the leader; nothing was written.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader,
     /// The membership has changed since this change was prepared, or is not committed yet;
     /// nothing was written.
-    #[error("another membership change is under way")]
+    #[error("another membership change is in progress")]
     Superseded,
     /// The change may have been written.
     #[error("{0}")]

@@ -403,7 +403,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                         partition = self.partition.0,
                         peer = self.target.0,
                         reason,
-                        "a snapshot was not taken"
+                        "a peer did not accept a snapshot"
                     );
                     if matches!(status.code(), Code::DataLoss | Code::Internal) {
                         self.check_refused(info).await;
@@ -546,7 +546,8 @@ where
                     self.received += 1;
                     self.silent = false;
                     let Some(sent) = self.unanswered.lock().pop_front() else {
-                        let surplus = PeerWireError::Impossible("it answers no request".to_owned());
+                        let surplus =
+                            PeerWireError::Impossible("the response matches no request".to_owned());
                         return Some(Err(malformed(&surplus).into()));
                     };
                     return Some(self.link.take_response(sent, response));

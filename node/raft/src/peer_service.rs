@@ -115,7 +115,7 @@ impl PeerRaft {
         let term = vote.leader_id.term;
         if term > own.saturating_add(limits::TERM_AHEAD_MAX) {
             return Err(invalid(PeerWireError::Impossible(format!(
-                "term {term} is too far ahead of {own}, this node's"
+                "term {term} is too far ahead of this node's term {own}"
             ))));
         }
         Ok(())
@@ -217,7 +217,7 @@ impl PeerRaft {
                         tracing::warn!(
                             partition = this.partition.0,
                             reason,
-                            "the leader's entries cannot be taken"
+                            "the leader's entries cannot be accepted"
                         );
                         None
                     }
@@ -288,7 +288,9 @@ impl PeerRaft {
         loop {
             let message = tokio::time::timeout(limits::SNAPSHOT_IDLE_TIMEOUT, parts.try_next())
                 .await
-                .map_err(|_| Status::deadline_exceeded("the snapshot's sender went silent"))??;
+                .map_err(|_| {
+                    Status::deadline_exceeded("the snapshot's sender stopped sending")
+                })??;
             let Some(message) = message else { break };
             match message.part {
                 Some(peer::install_snapshot_request::Part::Chunk(chunk)) => {

@@ -25,7 +25,7 @@ pub(crate) enum PeerWireError {
     #[error(transparent)]
     Membership(#[from] InvalidMembership),
     /// The message breaks the rules of Raft, so no correct node sends it.
-    #[error("the peer's message is impossible: {0}")]
+    #[error("the peer's message is not valid: {0}")]
     Impossible(String),
     /// An entry's payload is not known to this release.
     #[error("entry {index}: {source}")]

@@ -183,7 +183,7 @@ impl Peers {
         let mut lost = self.lost.lock();
         let Some(status) = failed else {
             if lost.remove(&peer).is_some() {
-                tracing::info!(peer = peer.0, address, "a peer answers again");
+                tracing::info!(peer = peer.0, address, "a peer is reachable again");
             }
             return;
         };

@@ -205,11 +205,11 @@ pub(super) fn chunks(file: SnapshotFile) -> impl Stream<Item = Bytes> + Send + '
         match step {
             Ok(Ok(step)) => step,
             Ok(Err::<_, SnapshotError>(error)) => {
-                tracing::warn!(%error, "sending a snapshot stops: it cannot be read");
+                tracing::warn!(%error, "sending a snapshot failed: it cannot be read");
                 None
             }
             Err(error) => {
-                tracing::warn!(%error, "sending a snapshot stops: the reader panicked");
+                tracing::warn!(%error, "sending a snapshot failed: the reader panicked");
                 None
             }
         }
@@ -242,7 +242,7 @@ impl SnapshotReception {
         let received = self.receiver.received_bytes() + chunk.len() as u64;
         if received > self.expected_bytes {
             return Err(Status::data_loss(format!(
-                "the snapshot has {received} bytes and more, its sender announced {}",
+                "the snapshot has at least {received} bytes, but its sender announced {}",
                 self.expected_bytes
             )));
         }
@@ -265,7 +265,7 @@ impl SnapshotReception {
         let received = DropAside::new(received.map_err(|error| refused(&error))?);
         if decode_meta(received.meta()).ok().as_ref() != Some(announced) {
             return Err(Status::data_loss(
-                "the snapshot's file describes another state than its sender announced",
+                "the snapshot's file describes a different state from the one its sender announced",
             ));
         }
         Ok(SnapshotFile {

@@ -121,7 +121,7 @@ impl SnapshotSource {
     fn set_aside(&self, info: &SnapshotInfo, error: &dyn std::error::Error) {
         tracing::error!(%error, "a snapshot is damaged and set aside; another one is used");
         if let Err(error) = self.store.set_aside(info) {
-            tracing::warn!(%error, "it keeps its name until the next start");
+            tracing::warn!(%error, "the damaged snapshot could not be renamed, and keeps its name until the next start");
         }
     }
 }

@@ -259,7 +259,7 @@ pub fn warn_of_cut_record(partition: PartitionId, log_index: u64) {
     tracing::warn!(
         partition = partition.0,
         log_index,
-        "the entry unlocked more clues than can be kept beside the log: its events are read without them, and players' open clues are as they were; from feature level 3 on, which `huntctl cluster finalize` brings, no entry comes to as much"
+        "the entry unlocked more clues than its apply record can hold: its events are read without them, but players' open clues are not affected; feature level 3 (`huntctl cluster finalize`) prevents this"
     );
 }
 
@@ -448,7 +448,7 @@ impl Builder {
         let (Some(view), Some(log_id)) = (self.view.take(), self.meta.last_log_id) else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "there is nothing applied yet to take a snapshot of",
+                "cannot take a snapshot: nothing has been applied yet",
             ));
         };
         let snapshots = self.snapshots.clone();

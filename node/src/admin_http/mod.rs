@@ -86,7 +86,7 @@ impl AdminServer {
         tokio::select! {
             // Serving returns no error: failed accepts are logged and retried.
             _ = serving.into_future() => {}
-            () = too_long => tracing::debug!("admin requests were still open at the end"),
+            () = too_long => tracing::debug!("admin requests were still open at shutdown"),
         }
     }
 }

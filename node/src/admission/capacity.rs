@@ -14,7 +14,7 @@ pub(crate) struct Capacity {
 /// The error when the process can open too few file descriptors.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this process may have {found} files and connections open, and a node needs {}: raise the limit (`ulimit -Hn`, systemd's LimitNOFILE, a container's ulimit nofile) and start it again",
+    "this process may open only {found} files and connections, but a node needs {}: raise the limit (`ulimit -Hn`, systemd's LimitNOFILE, a container's ulimit nofile) and start it again",
     limits::DESCRIPTORS_MIN
 )]
 pub struct TooFewDescriptors {

@@ -465,7 +465,7 @@ impl GroupApi {
 fn foreign_token() -> InvalidRequest {
     InvalidRequest::of_field(
         "page_token",
-        "it is not the `next_page_token` of a page before",
+        "it is not the `next_page_token` of an earlier page",
     )
 }
 

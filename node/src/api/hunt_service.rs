@@ -91,7 +91,7 @@ impl HuntApi {
         let several = partitions.len() > 1;
         let level = consistency_from_proto(request.consistency);
         if several && matches!(level, ReadLevel::Stale { min_offset: 1.. }) {
-            let message = "an offset belongs to one partition, so `every_partition` allows none";
+            let message = "an offset belongs to one partition, so it cannot be combined with `every_partition`";
             return Err(InvalidRequest::of_field("consistency.stale.min_offset", message).into());
         }
         let view_of = |id| read_view(&self.context, PartitionId(id), request.consistency, &call);

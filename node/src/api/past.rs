@@ -128,7 +128,7 @@ pub(super) async fn what_if(
         max @ ..=limits::PAGE_ITEMS_MAX => max,
         max => {
             let message = format!(
-                "{max} are too many, at most {} are possible",
+                "{max} are too many, at most {} are allowed",
                 limits::PAGE_ITEMS_MAX
             );
             return Err(InvalidRequest::of_field("outcomes_max", message).into());

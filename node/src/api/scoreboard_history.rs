@@ -165,7 +165,7 @@ impl FrameBuilder {
                 if span_ms.div_ceil(every_ms) >= limits::HISTORY_FRAMES_MAX =>
             {
                 let (count, max) = (span_ms.div_ceil(every_ms) + 1, limits::HISTORY_FRAMES_MAX);
-                let message = format!("it makes {count} frames, at most {max} are possible");
+                let message = format!("it makes {count} frames, at most {max} are allowed");
                 return Err(InvalidRequest::of_field("every", message).into());
             }
             Frames::EveryMs(every_ms) => (1..span_ms.div_ceil(every_ms))

@@ -293,7 +293,7 @@ async fn serve_here(
             }
             request = requests.message(), if is_open => match request.map_err(named_fault)? {
                 Some(request) if request.attach.is_some() => {
-                    let fault = InvalidRequest::of_field("attach", "only the first message has it");
+                    let fault = InvalidRequest::of_field("attach", "it is allowed only in the first message");
                     return Err(failed(fault));
                 }
                 Some(request) => {

@@ -241,7 +241,7 @@ impl Audit {
 }
 
 fn hangs(path: &Path) -> String {
-    format!("{}: the disk does not answer", path.display())
+    format!("{}: the disk does not respond", path.display())
 }
 
 async fn on_disk<T: Send + 'static>(

@@ -131,7 +131,9 @@ fn write_tables(out: &mut impl Write, found: &Inspection) -> io::Result<()> {
     let worst = found.findings.iter().map(|finding| finding.severity).max();
     let verdict = match (worst.unwrap_or(Severity::Note), found.verified) {
         (Severity::Note, true) => "sound: every checksum matches, and so does the index",
-        (Severity::Note, false) => "sound as far as a start looks; --verify checks everything",
+        (Severity::Note, false) => {
+            "sound according to the startup checks; --verify checks everything"
+        }
         (Severity::Repaired, _) => "not sound: a node repairs what was found, and loses nothing",
         (Severity::Refused, _) => "not sound: a node refuses what was found",
     };

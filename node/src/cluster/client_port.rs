@@ -45,13 +45,13 @@ pub(super) async fn ask_client_port(peers: &Peers, address: &str, uuid: &str) ->
         // TLS has then at least proved that a node of that host name answers.
         Ok(Err(status)) if status.code() == tonic::Code::Unauthenticated => ClientPort::Itself,
         Ok(Err(status)) => ClientPort::Silent(status.message().to_owned()),
-        Err(_) => ClientPort::Silent("no answer".to_owned()),
+        Err(_) => ClientPort::Silent("no response".to_owned()),
     }
 }
 
 /// Formats the warning about a client address where no node answers.
 pub(super) fn nobody_at(id: NodeId, address: &str, why: &str) -> String {
     format!(
-        "no node answers at {address}, where clients are to reach node {id} ({why}): if that address is wrong, clients do not find it; remove the node and add it with the right one, under an id never used before"
+        "no node responds at {address}, the client address of node {id} ({why}): if that address is wrong, clients cannot connect; remove the node and add it with the right one, under an id never used before"
     )
 }

@@ -291,7 +291,7 @@ pub struct UuidMismatch {
 /// Error of a node that was removed from its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "node {node_id} was removed from cluster {cluster_id}; its id and its data directory are not used again: to bring this machine back, give it an empty data directory and a node id never used before, and add it"
+    "node {node_id} was removed from cluster {cluster_id}; its id and its data directory cannot be reused: to bring this machine back, give it an empty data directory and a node id never used before, and add it"
 )]
 pub struct RemovedFromCluster {
     /// This node.

@@ -55,7 +55,7 @@ pub(super) async fn probe_peer(
     };
     let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.hello(request))
         .await
-        .map_err(|_| tonic::Status::deadline_exceeded("no answer"))??;
+        .map_err(|_| tonic::Status::deadline_exceeded("no response"))??;
     Ok(response.into_inner())
 }
 
@@ -95,7 +95,7 @@ pub(super) async fn probe_member(
             Ok(answer)
         }
         Ok(answer) => Err(format!(
-            "node {} ({}) of cluster `{}` answers there",
+            "node {} ({}) of cluster `{}` responds at that address",
             answer.node_id, answer.node_uuid, answer.cluster_id
         )),
         Err(status) => Err(status.message().to_owned()),

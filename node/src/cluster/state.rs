@@ -161,7 +161,7 @@ impl ClusterState {
         let levels = header.feature_level_max.max(FIRST_LEVEL);
         if levels < partition.level() {
             return refuse(format!(
-                "the sender's release reads feature levels up to {levels}, and level {} is in force; run release {} or a newer one on node {}",
+                "the sender's release reads feature levels up to {levels}, and level {} is active; run release {} or a newer one on node {}",
                 partition.level(),
                 release_of(partition.level()).unwrap_or_default(),
                 header.from_node_id

@@ -249,7 +249,7 @@ pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc
             refused => refused,
         };
         if let Err(error) = raised {
-            tracing::info!(%error, founding, "the level at which the cluster was formed is not in force yet");
+            tracing::info!(%error, founding, "the level at which the cluster was formed is not active yet");
             tokio::time::sleep(limits::RETRY_DELAY_UNAVAILABLE).await;
         }
     }

@@ -114,7 +114,7 @@ impl Coordinator {
             ended = self.sample_stats() => ended,
         };
         let Err(cause) = ended;
-        tracing::debug!(partition = self.partition.id().0, group = &*self.name, %cause, "a group's host ends");
+        tracing::debug!(partition = self.partition.id().0, group = &*self.name, %cause, "a group's coordinator stopped");
     }
 
     /// Locks the dispatcher, and shows it the newest state.
@@ -235,7 +235,7 @@ impl Coordinator {
                     partition = self.partition.id().0,
                     group = &*self.name,
                     earliest,
-                    "retention has deleted events that a group had not settled; it goes on after them"
+                    "retention has deleted events that a group had not settled; the group continues after them"
                 );
             }
             self.dispatcher()?.end_commit(commit, is_applied);

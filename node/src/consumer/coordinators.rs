@@ -202,7 +202,7 @@ pub(crate) async fn watch_groups(context: Arc<NodeContext>) {
             .collect();
         let message = (!lasting.is_empty()).then(|| {
             format!(
-                "`huntctl group get` names the partitions of: {}",
+                "affected groups (`huntctl group get` lists their partitions): {}",
                 lasting.join(", ")
             )
         });

@@ -10,22 +10,22 @@ use huntlog_raft::{NodeId, PartitionId, Stopped};
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AdminError {
     /// This node is not the leader.
-    #[error("this node does not lead partition {0}")]
+    #[error("this node is not the leader of partition {0}")]
     NotLeader(PartitionId),
     /// The requested node is not a voter.
-    #[error("node {0} is no voter")]
+    #[error("node {0} is not a voter")]
     NoVoter(NodeId),
     /// The requested node is drained.
     #[error("node {0} is drained")]
     Drained(NodeId),
     /// The requested node does not answer.
-    #[error("node {0} does not answer")]
+    #[error("node {0} is not reachable")]
     Silent(NodeId),
     /// No other voter can take over.
     #[error("no other voter can lead: {}", .0.join(", "))]
     NoSuccessor(Vec<String>),
     /// Too few voters answer to elect anybody.
-    #[error("of {voters} voters only {answering} answer, too few to elect a leader")]
+    #[error("of {voters} voters only {answering} can be reached, too few to elect a leader")]
     NoQuorum {
         /// The number of voters that answer, this node included.
         answering: usize,
@@ -37,7 +37,7 @@ pub enum AdminError {
     LastInService(Vec<String>),
     /// Leadership has moved, but not to the requested node.
     #[error(
-        "node {leader} leads now, not node {wanted}, which did not take over in time: leadership did move; look at the status, then repeat the request if that node is still to lead"
+        "leadership moved to node {leader}, because node {wanted} did not take over in time; check the status, then retry if that node should still lead"
     )]
     OtherLeads {
         /// The node that was requested as leader.
@@ -59,7 +59,7 @@ pub enum AdminError {
     #[error("there is nothing in the log yet")]
     Empty,
     /// The snapshot could not be written.
-    #[error("the snapshot could not be written: {0}; the last one stays")]
+    #[error("the snapshot could not be written: {0}; the previous one is kept")]
     Snapshot(String),
     /// Raft has stopped.
     #[error(transparent)]

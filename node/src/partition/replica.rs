@@ -295,7 +295,7 @@ impl Replica {
                 to = time_in_words(stamp.time_ms),
                 hunts_due = due.len(),
                 hunts = ?due.iter().take(limits::HUNTS_DUE_NAMED_MAX).collect::<Vec<_>>(),
-                "the log's time makes a long step, by which these hunts start or end"
+                "log time jumps forward; these hunts start or end as a result"
             );
         }
         stamp.time_ms
@@ -383,7 +383,7 @@ impl ApplyObserver for Replica {
 
     fn snapshot_failed(&self, error: &io::Error) {
         self.metrics.snapshot(SnapshotKind::Failed).inc();
-        tracing::warn!(partition = self.log.id().0, %error, "a snapshot could not be written; the last one stays, and it is tried again later");
+        tracing::warn!(partition = self.log.id().0, %error, "a snapshot could not be written; the previous one is kept, and the node will retry");
         self.snapshot_failure.send_replace(Some(error.to_string()));
     }
 }

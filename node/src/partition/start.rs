@@ -113,7 +113,7 @@ impl Partition {
         compaction::rebuild_snapshot(log.clone(), snapshots.clone(), &parts.rules).await?;
         match compaction::fill_missing_records(log.clone(), snapshots.clone(), &parts.rules).await {
             Err(error) if !error.is_lasting() => {
-                tracing::warn!(partition = parts.id.0, %error, "outcomes could not be derived again; other nodes answer for them, and the next start tries again");
+                tracing::warn!(partition = parts.id.0, %error, "apply results could not be rebuilt; other nodes serve those reads, and the next start retries");
             }
             filled => filled?,
         }

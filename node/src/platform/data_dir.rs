@@ -35,7 +35,7 @@ pub(super) fn prepare(path: &Path) -> Result<(), DataDirError> {
         .mode(0o700)
         .create(path)
         .map_err(error(
-            "is no directory and cannot be made one",
+            "is not a directory and cannot be created",
             "create it for this user",
         ))?;
     // An earlier release may have left the directory open to other users. Restrict it only if
@@ -84,12 +84,12 @@ mod tests {
     fn a_file_in_its_place_is_named() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         let text = prepare(file.path()).expect_err("a file").to_string();
-        assert!(text.contains("is no directory"), "{text}");
+        assert!(text.contains("is not a directory"), "{text}");
         assert!(text.contains(&file.path().display().to_string()), "{text}");
         assert!(text.contains("--node-data-dir"), "{text}");
 
         let error = prepare(&file.path().join("node1")).expect_err("below a file");
-        assert!(error.to_string().contains("is no directory"), "{error}");
+        assert!(error.to_string().contains("is not a directory"), "{error}");
     }
 
     #[test]
@@ -98,6 +98,6 @@ mod tests {
         let error = prepare("/proc/self".as_ref()).expect_err("not writable");
         assert!(error.to_string().contains("is not writable"), "{error}");
         let error = prepare("/proc/huntlog/node1".as_ref()).expect_err("not creatable");
-        assert!(error.to_string().contains("cannot be made"), "{error}");
+        assert!(error.to_string().contains("cannot be created"), "{error}");
     }
 }

@@ -177,7 +177,7 @@ impl Platform for OsPlatform {
             maximum: limit.maximum,
         };
         if let Err(error) = setrlimit(Resource::Nofile, raised) {
-            tracing::warn!(%error, "the limit of open files stays as it is");
+            tracing::warn!(%error, "the limit of open files could not be raised");
         }
         let current = getrlimit(Resource::Nofile).current;
         current.map_or(usize::MAX, |descriptors| {
@@ -194,7 +194,7 @@ impl Listen for TcpListener {
                 match stream.set_nodelay(true) {
                     Ok(()) => return Ok((Box::new(stream) as Box<dyn ByteStream>, address)),
                     Err(error) => {
-                        tracing::debug!(%error, "a connection was gone before it was taken");
+                        tracing::debug!(%error, "a connection closed before it was accepted");
                     }
                 }
             }

@@ -16,7 +16,7 @@ use crate::status::{ApiError, Operation};
 use crate::telemetry::{ForwardResult, PartitionMetrics};
 
 /// The cause given to the caller when a deposed leader has not answered.
-pub(crate) const DEPOSED: &str = "another node leads by now, and it did not answer";
+pub(crate) const DEPOSED: &str = "it did not respond, and another node is now the leader";
 
 /// The leader of a partition, when it is another node.
 #[derive(Debug, Clone)]

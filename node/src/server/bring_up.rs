@@ -105,7 +105,7 @@ impl BringUp {
             health.report(
                 Condition::CatchingUp,
                 Some(*id),
-                "what was committed before the start is not all applied yet",
+                "entries committed before the start are still being applied",
             );
         }
         health.set_partitions(partitions.all().len());

@@ -153,7 +153,7 @@ impl GrpcServers {
             .await
             .is_err()
         {
-            tracing::warn!("some requests were still open at the end");
+            tracing::warn!("some requests were still open at shutdown");
         }
     }
 }

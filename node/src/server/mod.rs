@@ -82,7 +82,7 @@ impl Node {
             clients = capacity.clients,
             peers = capacity.peers,
             admin = capacity.admin,
-            "places for connections, by the limit of open files"
+            "connection limits, derived from the limit of open files"
         );
         expose_limits(&metrics, &config, &platform.machine_limits(), capacity);
         metrics.slow.set_threshold_ms(config.log.slow_request_ms);
@@ -214,7 +214,7 @@ impl Node {
             .is_err()
         {
             tracing::warn!(
-                "the node ends before everything has stopped; what was acknowledged is on disk"
+                "the node exits before all its tasks have stopped; acknowledged writes are on disk"
             );
         }
     }

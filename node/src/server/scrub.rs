@@ -38,7 +38,7 @@ async fn scrub_once(storage: &Storage, metrics: &Metrics) -> bool {
         };
         scrub = rest;
         if step.postponed {
-            tracing::warn!("the scrub has no file descriptor, and goes on later");
+            tracing::warn!("the scrub has no free file descriptor, and will continue later");
             attempts.back_off().await;
             continue;
         }
@@ -46,7 +46,7 @@ async fn scrub_once(storage: &Storage, metrics: &Metrics) -> bool {
         metrics.storage.scrubbed_bytes.inc_by(step.bytes);
         if step.ended {
             metrics.storage.scrub_passes.inc();
-            tracing::info!("every sealed segment was read again");
+            tracing::info!("the scrub has read every sealed segment");
             return true;
         }
         tokio::time::sleep(pace(step.bytes)).await;

@@ -52,7 +52,7 @@ async fn review_connections(security: Arc<Security>, context: Arc<NodeContext>) 
         let review = move || security.review_connections(|id| members.contains_key(&id));
         let reviewed = spawn_blocking(review).await;
         if let Err(error) = reviewed {
-            tracing::error!(%error, "the open connections were not reviewed");
+            tracing::error!(%error, "the open connections could not be checked against the current rules");
         }
     }
 }

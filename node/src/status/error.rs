@@ -27,7 +27,7 @@ pub(crate) enum ApiError {
     #[error("this node is stopping")]
     Stopping,
     /// An operator has taken the node out of service.
-    #[error("an operator has drained this node, taken it out of service")]
+    #[error("an operator has drained this node, so it is out of service")]
     Drained,
     /// There is no such partition.
     #[error("there is no partition {partition}: the cluster has {partitions}, numbered from 0")]
@@ -86,7 +86,7 @@ pub(crate) enum ApiError {
     },
     /// This node no longer has the requested events, but another node may still have them.
     #[error(
-        "this node keeps the events from offset {earliest} on, not those from {asked}; another member keeps them, or has not said yet"
+        "this node retains events from offset {earliest}, but the read starts at {asked}; another member has them, or has not reported its history yet"
     )]
     KeptElsewhere {
         /// The offset asked for.
@@ -95,7 +95,7 @@ pub(crate) enum ApiError {
         earliest: u64,
     },
     /// The node that has the requested events cannot be reached, or its stream broke off.
-    #[error("node {holder}, which keeps the events asked for, was not reached: {cause}")]
+    #[error("node {holder}, which has the requested events, was not reached: {cause}")]
     HolderLost {
         /// The node that has the events.
         holder: NodeId,
@@ -146,7 +146,7 @@ pub(crate) enum ApiError {
     PastElsewhere,
     /// A moment names an offset of another partition than the hunt's.
     #[error(
-        "the moment is one of another partition: `{hunt}` belongs to partition {partition} of {partitions}"
+        "the moment is in another partition: `{hunt}` belongs to partition {partition} of {partitions}"
     )]
     MomentNotHere {
         hunt: String,
@@ -175,7 +175,7 @@ pub(crate) enum ApiError {
     },
     /// The client has stopped reading its stream.
     #[error(
-        "nothing was taken from this stream for {} s", limits::READER_STALL_MAX.as_secs()
+        "nothing was read from this stream for {} s", limits::READER_STALL_MAX.as_secs()
     )]
     Stalled {
         /// The offset to resume from. Every matching event below it has been handed to the
@@ -193,7 +193,7 @@ pub(crate) enum ApiError {
     Init(#[from] InitError),
     /// Another node forwarded the request here, but it is meant for a third node.
     #[error(
-        "the request was forwarded to another node than this one (node {node} of cluster {cluster})"
+        "the request was forwarded to the wrong node (this is node {node} of cluster {cluster})"
     )]
     ForwardedElsewhere {
         /// This node.
@@ -238,7 +238,7 @@ pub(crate) enum ApiError {
         own: String,
     },
     /// The cluster exists already, with other members than those listed.
-    #[error("the cluster is there already, and its members are {present}, not {listed}")]
+    #[error("the cluster already exists, and its members are {present}, not {listed}")]
     MembersDiffer {
         /// The members that were listed.
         listed: String,
@@ -341,21 +341,21 @@ impl Resource {
                 "this connection has {} MiB of appends in flight, its limit",
                 limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX >> 20
             ),
-            Self::PartitionAppends => "one partition's appends may hold no more of a connection or a stream than they leave free".to_owned(),
+            Self::PartitionAppends => "this partition's appends in flight have used up their share of the connection or stream".to_owned(),
             Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
-            Self::Folds => format!("{} questions about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
-Self::PeerHistory => format!("this node is sending {} histories of scoreboards, its limit", limits::HISTORIES_MAX),
+            Self::Folds => format!("{} queries about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
+Self::PeerHistory => format!("this node is sending {} scoreboard histories, its limit", limits::HISTORIES_MAX),
 Self::Watchers => format!(
-                "this node takes {} watchers of the cluster, and {} on one connection",
+                "this node accepts at most {} watchers of the cluster, and {} on one connection",
                 limits::CLUSTER_WATCHERS_MAX,
                 limits::CLUSTER_WATCHERS_PER_CONNECTION_MAX
             ),
             Self::ForwardedReads => format!(
-                "this node passes on {} reads of what only others keep, its limit",
+                "this node is forwarding {} reads of history that only other nodes keep, its limit",
                 limits::FORWARDED_READS_MAX
             ),
             Self::Reads => format!(
-                "this node has {} reads under way, its limit",
+                "this node has {} reads in flight, its limit",
                 limits::READS_MAX
             ),
             Self::Subscribers => format!(
@@ -364,7 +364,7 @@ Self::Watchers => format!(
             ),
             Self::SubscribingConnections => "subscribers hold half of the connections that this node can have, their limit; one connection can carry many subscriptions, and a higher limit of open files allows more connections".to_owned(),
             Self::Responses => format!(
-                "clients have not read their answers, of which this connection may hold {} MiB and this node {} MiB",
+                "clients are not reading their responses; the limit of unread responses is {} MiB on this connection and {} MiB on this node",
                 limits::UNSENT_BYTES_PER_CONNECTION_MAX >> 20,
                 limits::UNSENT_BYTES_MAX >> 20
             ),

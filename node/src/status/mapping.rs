@@ -401,7 +401,7 @@ impl ErrorMapping {
             }
             MemberError::LevelUnconfirmed { have, need, cause } => {
                 let mut told = Self::read_index(cause);
-                told.row.next = "bring silent nodes back, and repeat the request";
+                told.row.next = "bring unreachable nodes back, then retry";
                 told.with("have", have).with("need", need)
             }
             MemberError::LevelSilent { have, need, silent } => {

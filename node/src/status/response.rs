@@ -171,7 +171,7 @@ pub(crate) fn partly_done<T>(
     }
     let can_finish = |status: &Status| status.get_details_retry_info().is_some();
     let advice = match failures.iter().all(can_finish) {
-        true => "; the same request finishes the rest",
+        true => "repeat the request to finish the rest",
         false => "",
     };
     let message = format!(
@@ -201,7 +201,7 @@ fn violations(faults: Vec<FieldFault>) -> Vec<FieldViolation> {
             let more = count - violations.len();
             violations.push(FieldViolation::new(
                 "...",
-                format!("{more} further faults are left out; correct these first"),
+                format!("{more} further violations are left out; correct these first"),
             ));
             break;
         }

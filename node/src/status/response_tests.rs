@@ -261,7 +261,7 @@ fn however_many_faults_there_are_the_answer_can_be_received() {
     assert_eq!(
         last.description,
         format!(
-            "{} further faults are left out; correct these first",
+            "{} further violations are left out; correct these first",
             4_096 - (violations.len() - 1)
         )
     );

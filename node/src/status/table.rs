@@ -35,7 +35,7 @@ const SESSIONS: Option<Duration> = Some(limits::RETRY_DELAY_SESSIONS_FULL);
 const NEVER: Option<Duration> = None;
 
 const RETRY: &str = "retry, here or on another node";
-const SEND_AGAIN: &str = "sending the same sequence again is safe, and finds out";
+const SEND_AGAIN: &str = "resend the same sequence to find out, which is safe";
 
 macro_rules! table {
     ($($name:ident: $reason:ident, $code:ident, $disposition:ident, $retry:ident, $next:expr;)*) => {
@@ -63,21 +63,21 @@ table! {
     OVERLOADED: Overloaded, ResourceExhausted, NOT, OVERLOAD, RETRY;
     INVALID: Invalid, InvalidArgument, NOT, NEVER, "correct the request";
     UNKNOWN_PARTITION: UnknownPartition, NotFound, NOT, NEVER, "AdminService.GetStatus lists the partitions";
-    NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "ask that partition";
+    NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "send the request to that partition";
     QUARANTINED: Quarantined, Unavailable, NOT, LATER, "use another node";
     NOT_FOUND: NotFound, NotFound, NOT, NEVER, "";
-    WRONG_CLUSTER: WrongCluster, FailedPrecondition, NOT, NEVER, "use a node of the cluster meant";
+    WRONG_CLUSTER: WrongCluster, FailedPrecondition, NOT, NEVER, "use a node of the intended cluster";
 
     // Access.
     UNAUTHENTICATED: Unauthenticated, Unauthenticated, NOT, NEVER, "";
     FORBIDDEN: Forbidden, PermissionDenied, NOT, NEVER, "use another identity, or have the nodes' access file changed";
     QUOTA: Quota, ResourceExhausted, NOT, OVERLOAD, "retry after the delay, or have the quota raised";
-    AUDIT_UNAVAILABLE: AuditUnavailable, FailedPrecondition, NOT, NEVER, "make that file writable, then repeat the request";
+    AUDIT_UNAVAILABLE: AuditUnavailable, FailedPrecondition, NOT, NEVER, "make that file writable, then retry";
 
     // Appends.
     LEADERSHIP_LOST: LeadershipLost, Unavailable, UNKNOWN, SOON, SEND_AGAIN;
-    LEVEL_TOO_LOW: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade every node, then put the level in force with `huntctl cluster finalize`";
-    TIME_JUMP: TimeJump, Unavailable, NOT, LATER, "set the clocks right, or, if they are, run `huntctl cluster accept-time --until T` with a time T after theirs";
+    LEVEL_TOO_LOW: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade every node, then activate the level with `huntctl cluster finalize`";
+    TIME_JUMP: TimeJump, Unavailable, NOT, LATER, "fix the clocks, or, if they are correct, run `huntctl cluster accept-time --until T` with a time T later than they show";
     SESSIONS_FULL: SessionsFull, ResourceExhausted, NOT, SESSIONS, "";
     SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "";
     FENCED: Fenced, FailedPrecondition, NOT, NEVER, "";
@@ -87,14 +87,14 @@ table! {
     REVISION_MISMATCH: RevisionMismatch, FailedPrecondition, NOT, NEVER, "";
 
     // Groups.
-    GROUP_UNKNOWN: GroupUnknown, NotFound, NOT, NEVER, "create it, or look at the list of groups";
+    GROUP_UNKNOWN: GroupUnknown, NotFound, NOT, NEVER, "create it, or check the list of groups";
     GROUP_EXISTS: GroupExists, AlreadyExists, NOT, NEVER, "update it, or choose another name";
-    GROUPS_FULL: GroupsFull, FailedPrecondition, NOT, NEVER, "delete a group, or deal with its held keys, first";
+    GROUPS_FULL: GroupsFull, FailedPrecondition, NOT, NEVER, "first delete a group, or release or skip the group's held keys";
     GROUP_FIXED: Invalid, InvalidArgument, NOT, NEVER, "create another group";
     GROUP_BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "name an offset of the log";
     ACK_STALE: AckStale, FailedPrecondition, NOT, NEVER, "";
     WORKER_FENCED: WorkerFenced, FailedPrecondition, NOT, NEVER, "stop this process, or give it another name";
-    WORKER_DETACHED: WorkerDetached, Unavailable, UNKNOWN, SOON, "attach again, with what is in hand and what is not confirmed";
+    WORKER_DETACHED: WorkerDetached, Unavailable, UNKNOWN, SOON, "attach again, and send the in-flight deliveries and the unconfirmed acknowledgements";
 
     // Reads.
     NO_READ_INDEX: Unreachable, Unavailable, NOT, SOON, "retry, or ask for a stale read (--stale)";
@@ -104,61 +104,61 @@ table! {
     NOT_READABLE: NotReadableHere, Unavailable, NOT, LATER, "use another node";
     HOLDER_LOST: Unreachable, Unavailable, NOT, LATER, "resume from the last offset seen, on any node";
     BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "ask for an offset up to the end";
-    BEFORE_HISTORY: OutOfRange, OutOfRange, NOT, NEVER, "ask from the earliest offset on, or another node, which may keep more";
+    BEFORE_HISTORY: OutOfRange, OutOfRange, NOT, NEVER, "read from the earliest offset, or use another node, which may retain more";
     DAMAGED: Damaged, DataLoss, NOT, NEVER, "use another node, and replace this one's data";
-    STALLED: Stalled, ResourceExhausted, NOT, OVERLOAD, "resume at `next_offset`, and take messages faster";
+    STALLED: Stalled, ResourceExhausted, NOT, OVERLOAD, "resume at `next_offset`, and read messages faster";
 
     // The past of a hunt.
     MOMENT_IN_FUTURE: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or an earlier one";
-    MOMENT_TOO_EARLY: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or a later one; a what-if needs the history from the creation on";
+    MOMENT_TOO_EARLY: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or a later one; a what-if needs the history since the hunt's creation";
     MOMENT_NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "name an offset of that partition, a revision or a time";
-    HUNT_TOO_LARGE: HuntTooLarge, ResourceExhausted, NOT, NEVER, "name an earlier moment, or read the hunt's events and fold them yourself";
+    HUNT_TOO_LARGE: HuntTooLarge, ResourceExhausted, NOT, NEVER, "name an earlier moment, or read the hunt's events and replay them yourself";
 
     // An operator's requests about leadership, snapshots and time.
     NO_VOTER: Invalid, InvalidArgument, NOT, NEVER, "name a voter, or none";
-    NODE_DRAINED: NodeDrained, FailedPrecondition, NOT, NEVER, "name another, or take that node back into service first";
-    SUCCESSOR_SILENT: NodeSilent, FailedPrecondition, NOT, NEVER, "name another, or start that node first";
-    NO_SUCCESSOR: NoSuccessor, FailedPrecondition, NOT, NEVER, "start another voter, or take it back into service, first";
-    NO_QUORUM: NoQuorum, FailedPrecondition, NOT, NEVER, "bring silent nodes back first";
-    LAST_IN_SERVICE: LastInService, FailedPrecondition, NOT, NEVER, "start another voter, or take it back into service, before you drain this one";
+    NODE_DRAINED: NodeDrained, FailedPrecondition, NOT, NEVER, "name another node, or undrain that one first";
+    SUCCESSOR_SILENT: NodeSilent, FailedPrecondition, NOT, NEVER, "name another node, or start that one first";
+    NO_SUCCESSOR: NoSuccessor, FailedPrecondition, NOT, NEVER, "start or undrain another voter first";
+    NO_QUORUM: NoQuorum, FailedPrecondition, NOT, NEVER, "bring unreachable nodes back first";
+    LAST_IN_SERVICE: LastInService, FailedPrecondition, NOT, NEVER, "start or undrain another voter before you drain this one";
     OTHER_LEADS: OtherLeads, FailedPrecondition, UNKNOWN, NEVER, "";
     NO_OTHER_VOTER: NoOtherVoter, FailedPrecondition, NOT, NEVER, "add a voter first";
-    NOT_DONE_YET: Deadline, DeadlineExceeded, UNKNOWN, LATER, "look at the status before you retry";
-    CLOCKS_PAST: TimeJump, FailedPrecondition, NOT, NEVER, "set the clocks right, or accept a time after theirs";
+    NOT_DONE_YET: Deadline, DeadlineExceeded, UNKNOWN, LATER, "check the status before you retry";
+    CLOCKS_PAST: TimeJump, FailedPrecondition, NOT, NEVER, "fix the clocks, or accept a time later than they show";
     LOG_EMPTY: LogEmpty, FailedPrecondition, NOT, NEVER, "append something first";
 
     // Forming a cluster.
-    NOT_LISTED: Invalid, InvalidArgument, NOT, NEVER, "ask a node that is on the list, or put this one on it";
-    NOT_COORDINATOR: NotCoordinator, Unavailable, NOT, LATER, "ask that node";
-    INITIAL_SILENT: NodeUnreachable, Unavailable, NOT, LATER, "start them, or correct their addresses, and repeat the request";
+    NOT_LISTED: Invalid, InvalidArgument, NOT, NEVER, "send the request to a listed node, or add this one to the list";
+    NOT_COORDINATOR: NotCoordinator, Unavailable, NOT, LATER, "send the request to that node";
+    INITIAL_SILENT: NodeUnreachable, Unavailable, NOT, LATER, "start them, or correct their addresses, then retry";
     WRONG_CLIENT_ADDRESS: WrongNode, FailedPrecondition, NOT, NEVER, "correct the list";
     WRONG_INITIAL: WrongNode, FailedPrecondition, NOT, NEVER, "correct the list, or those nodes' configurations";
-    MEMBERS_DIFFER: MembersDiffer, AlreadyExists, NOT, NEVER, "list the members there are, or add and remove members instead";
+    MEMBERS_DIFFER: MembersDiffer, AlreadyExists, NOT, NEVER, "list the existing members, or add and remove members instead";
     NOT_FORMED: NotFormed, FailedPrecondition, NOT, NEVER, "name the members of a new cluster, or add this node to one that exists";
 
     // Changing a cluster's members.
     CHANGE_NOT_LEADER: NotLeader, Unavailable, NOT, LATER, RETRY;
     NOT_HANDED_OVER: NotHandedOver, Unavailable, NOT, LATER, RETRY;
-    IN_PROGRESS: ChangeInProgress, FailedPrecondition, NOT, NEVER, "wait until the list of members shows it done, then repeat the request";
-    MEMBER_EXISTS: MemberExists, AlreadyExists, NOT, NEVER, "name the addresses that it has, or choose an id never used before";
+    IN_PROGRESS: ChangeInProgress, FailedPrecondition, NOT, NEVER, "wait until the member list shows that it is done, then retry";
+    MEMBER_EXISTS: MemberExists, AlreadyExists, NOT, NEVER, "give its current addresses, or choose an id never used before";
     ID_RETIRED: IdRetired, AlreadyExists, NOT, NEVER, "choose an id never used before";
-    ADDRESS_TAKEN: AddressTaken, AlreadyExists, NOT, NEVER, "choose another, or remove that node first";
+    ADDRESS_TAKEN: AddressTaken, AlreadyExists, NOT, NEVER, "choose another address, or remove that node first";
     DIRECTORY_TAKEN: WrongNode, FailedPrecondition, NOT, NEVER, "give the new node an empty data directory of its own";
     EMPTIED: NodeEmptied, FailedPrecondition, NOT, NEVER, "restore its directory, or remove it and add it again, emptied, under an id never used before";
-    NO_MEMBER: NotFound, NotFound, NOT, NEVER, "the list of members names those there are";
-    LAST_VOTER: LastVoter, FailedPrecondition, NOT, NEVER, "add and promote another one first";
+    NO_MEMBER: NotFound, NotFound, NOT, NEVER, "check the member list";
+    LAST_VOTER: LastVoter, FailedPrecondition, NOT, NEVER, "add and promote another voter first";
     TOO_MANY_MEMBERS: TooManyMembers, FailedPrecondition, NOT, NEVER, "remove one first";
-    NEWCOMER_UNREACHABLE: NodeUnreachable, FailedPrecondition, NOT, NEVER, "start the node without cluster.initial_members, or correct the address, and repeat the request";
-    CLIENTS_FIND_NOBODY: NodeSilent, FailedPrecondition, NOT, NEVER, "correct the address, and repeat the request; if clients reach that one although this node does not, force adds the node all the same";
+    NEWCOMER_UNREACHABLE: NodeUnreachable, FailedPrecondition, NOT, NEVER, "start the node without cluster.initial_members, or correct the address, then retry";
+    CLIENTS_FIND_NOBODY: NodeSilent, FailedPrecondition, NOT, NEVER, "correct the address, then retry; if clients can reach that address although this node cannot, use force to add the node anyway";
     WRONG_NEWCOMER: WrongNode, FailedPrecondition, NOT, NEVER, "correct the address or that node's configuration; a node of another cluster needs an empty data directory";
-    MEMBER_SILENT: NodeSilent, FailedPrecondition, NOT, NEVER, "start it, and repeat the request; a silent voter is one failure the cluster does not survive any more, force makes it one all the same";
-    CATCHING_UP: CatchingUp, Unavailable, NOT, LATER, "repeat the request until it has caught up";
-    QUORUM_AT_RISK: QuorumAtRisk, FailedPrecondition, NOT, NEVER, "bring silent nodes back, or remove them first; force does it all the same, at that price";
-    UNFINISHED: ChangeUnfinished, DeadlineExceeded, UNKNOWN, NEVER, "it goes on once enough voters answer: look at the list of members, or at the level in force, before you repeat it";
+    MEMBER_SILENT: NodeSilent, FailedPrecondition, NOT, NEVER, "start it, then retry; force promotes it anyway, but an unreachable voter counts as one failure";
+    CATCHING_UP: CatchingUp, Unavailable, NOT, LATER, "retry until it has caught up";
+    QUORUM_AT_RISK: QuorumAtRisk, FailedPrecondition, NOT, NEVER, "bring unreachable nodes back, or remove them first; force makes the change anyway, at the cost of the quorum";
+    UNFINISHED: ChangeUnfinished, DeadlineExceeded, UNKNOWN, NEVER, "it continues once enough voters are reachable: check the member list or the active feature level before you retry";
 
     // Raising the feature level.
-    NEWCOMER_LEVEL: FeatureLevel, FailedPrecondition, NOT, NEVER, "run a release on it that reads that level, and repeat the request";
-    LEVELS_DIFFER: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade these nodes, and repeat the request";
-    LEVEL_IN_PROGRESS: ChangeInProgress, FailedPrecondition, NOT, NEVER, "wait until it is done, then repeat the request";
-    LEVEL_SILENT: NodeSilent, FailedPrecondition, NOT, NEVER, "start them, or remove them from the cluster, and repeat the request";
+    NEWCOMER_LEVEL: FeatureLevel, FailedPrecondition, NOT, NEVER, "run a release on it that reads that level, then retry";
+    LEVELS_DIFFER: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade these nodes, then retry";
+    LEVEL_IN_PROGRESS: ChangeInProgress, FailedPrecondition, NOT, NEVER, "wait until it is done, then retry";
+    LEVEL_SILENT: NodeSilent, FailedPrecondition, NOT, NEVER, "start them, or remove them from the cluster, then retry";
 }

@@ -24,7 +24,7 @@ metric_set! {
         held_keys: Level = "group_held_keys", "Keys that wait for an operator";
         parked_events: Level = "group_parked_events", "Events that are parked";
         paused: Level = "group_paused", "1 while an operator has paused the group, else 0";
-        stalled: Level = "group_stalled", "1 while the group has its limit of unfinished keys and reads no further, else 0";
+        stalled: Level = "group_stalled", "1 while the group is at its limit of unfinished keys and reads no further, else 0";
         gap_offsets: Level = "group_gap_offsets", "Offsets and parked events that retention deleted before the group had finished with them, until an operator acknowledges the loss";
         effects_rejected: Counter = "group_effects_rejected", "Events of the group's handlers that the rules of their hunts rejected";
         deliveries_done: Counter = "group_deliveries_done", "Deliveries that workers settled as done";

@@ -27,7 +27,7 @@ use crate::config::{LogConfig, LogFormat, LogLevel, parse_filter};
 pub enum LogError {
     /// RUST_LOG is not a valid filter.
     #[error(
-        "RUST_LOG is \"{filter}\", which is no filter ({source}); correct it, or unset it to use log.level"
+        "RUST_LOG is \"{filter}\", which is not a valid filter ({source}); correct it, or unset it to use log.level"
     )]
     InvalidFilter {
         /// The value of RUST_LOG.
@@ -39,7 +39,7 @@ pub enum LogError {
     #[error("logging is set up already; it can be set up once in a process")]
     AlreadySet,
     /// The thread that writes the lines cannot be started.
-    #[error("no thread to write log lines: {0}")]
+    #[error("cannot start the thread that writes log lines: {0}")]
     NoThread(io::Error),
 }
 

@@ -35,7 +35,7 @@ metric_set! {
     /// Metrics of the node as a whole.
     pub NodeMetrics {
         in_flight_bytes: Level = "in_flight" in Unit::Bytes,
-            "Appends taken and not answered yet, at their cost";
+            "Bytes charged for appends in flight";
         client_connections: Level = "client_connections",
             "Open connections on the client port";
         subscribing_connections: Level = "subscribing_connections",
@@ -45,7 +45,7 @@ metric_set! {
         subscribers: Level = "subscribers",
             "Open Subscribe streams";
         subscribers_dropped: Counter = "subscribers_dropped",
-            "Subscribers and readers disconnected because they took nothing";
+            "Subscribers and readers disconnected because they stopped reading";
         clock_skew_seconds: Real = "clock_skew" in Unit::Seconds,
             "This node's clock minus the median of the voters' clocks";
         feature_level_max: Level = "feature_level_max",
@@ -57,7 +57,7 @@ metric_set! {
         log_errors: Counter = "log_errors",
             "Errors logged";
         log_lines_dropped: Counter = "log_lines_dropped",
-            "Log lines that standard error did not take in time, and that are lost";
+            "Log lines dropped because standard error was not read in time";
     }
 }
 
@@ -65,23 +65,23 @@ metric_set! {
     /// Metrics of the storage engine, which all partitions share.
     pub StorageMetrics {
         sync_seconds: Seconds = "storage_sync" in Unit::Seconds,
-            "One fdatasync of the log";
+            "Duration of one fdatasync of the log";
         sync_bytes: Sizes = "storage_sync_written" in Unit::Bytes,
             "Log bytes made durable by one fdatasync";
         sync_writes: Sizes = "storage_sync_writes",
             "Writes (entries, votes, truncations) made durable by one fdatasync";
         oldest_unsynced_seconds: Real = "storage_oldest_unsynced" in Unit::Seconds,
-            "How long the oldest write that is not synced yet has been with the disk";
+            "Age of the oldest write that is not synced yet";
         queue_writes: Level = "storage_queue_writes",
             "Writes waiting for the log writer";
         segments: Level = "storage_segments",
             "Log segments on disk";
         segment_bytes: Level = "storage_segments" in Unit::Bytes,
-            "Log segments on disk, by size";
+            "Total size of the log segments on disk";
         scrubbed_bytes: Counter = "storage_scrubbed" in Unit::Bytes,
             "Bytes of sealed segments read again to verify them";
         scrub_passes: Counter = "storage_scrub_passes",
-            "Times all sealed segments were read again";
+            "Completed scrub passes over all sealed segments";
         scrub_idle_seconds: Real = "storage_scrub_idle" in Unit::Seconds,
             "Time since the scrub last made progress; it rests for a day after each pass";
         damaged_segments: Level = "storage_damaged_segments",
@@ -114,9 +114,9 @@ metric_set! {
     /// Metrics of the hellos that this node sends to another member every second.
     pub PeerMetrics of PeerFamilies by PeerLabel {
         last_contact_seconds: Real = "peer_last_contact" in Unit::Seconds,
-            "Time since a peer last answered a hello, or since it was first asked";
+            "Time since a peer last responded to a probe, or since the first probe";
         round_trip_seconds: Seconds = "peer_round_trip" in Unit::Seconds,
-            "From a hello to a peer to its answer";
+            "Round-trip time of a peer probe";
     }
 }
 
@@ -162,11 +162,11 @@ metric_set! {
         handshakes: Counters<2> = "tls_handshakes",
             "TLS handshakes of incoming connections, by port and result";
         certificate_not_after_seconds: Levels<1> = "tls_certificate_not_after" in Unit::Seconds,
-            "The time at which a certificate in force expires, counted from 1970";
+            "Expiry time of an active certificate, in seconds since 1970";
         access_hash: Family<[(&'static str, String); 1], Level> = "access_rules",
-            "1, with the hash of the access rules in force";
+            "1, with the hash of the active access rules";
         denied: Counters<1> = "requests_denied",
-            "Requests and batches refused for lack of an identity or of a right";
+            "Requests and batches refused for lack of an identity or of a permission";
         quota_refusals: Counters<1> = "quota_refusals",
             "Batches and subscriptions refused by a limit of an identity's quota";
         connections_revoked: Counter = "connections_revoked",
@@ -216,7 +216,11 @@ impl Metrics {
             ("node_id", node_id.to_string()),
             ("cluster", cluster_name.to_owned()),
         ]);
-        registry.register("build", "The release that runs, and as which node", build);
+        registry.register(
+            "build",
+            "1, with the running release and the node's id",
+            build,
+        );
         Self {
             node: NodeMetrics::register(registry),
             storage: StorageMetrics::register(registry),

@@ -34,9 +34,9 @@ metric_set! {
         queue_seconds: Seconds = "proposer_queue" in Unit::Seconds,
             "How long the oldest append of an entry waited to be proposed";
         commit_seconds: Seconds = "commit" in Unit::Seconds,
-            "From the proposal of an entry here to its commitment by a quorum";
+            "Time from proposing an entry here until a quorum commits it";
         append_seconds: Seconds = "append" in Unit::Seconds,
-            "From taking an append here, as leader, to its outcome";
+            "Time from accepting an append here, as leader, to its outcome";
     }
 }
 
@@ -56,9 +56,9 @@ metric_set! {
         learners: Level = "learners",
             "Members that receive the log and do not vote";
         leader_changes: Counter = "leader_changes",
-            "Times this replica saw another leader than before";
+            "Leader changes that this replica has seen";
         leaders_balanced: Counter = "leaders_balanced",
-            "Times this replica handed leadership over to even out the leaders";
+            "Times this replica handed leadership over to balance the leaders";
         successions_begun: Counter = "successions_begun",
             "Times this replica asked for votes because its leader's connection broke";
         last_log_index: Level = "last_log_index",
@@ -76,9 +76,9 @@ metric_set! {
         end_offset: Level = "end_offset",
             "Accepted events: one past the last offset applied here";
         apply_seconds: Seconds = "apply" in Unit::Seconds,
-            "Applying one entry to the state machine";
+            "Time to apply one entry to the state machine";
         feature_level: Level = "feature_level",
-            "The feature level in force, as far as the log is applied here";
+            "The active feature level, as far as the log is applied here";
         events_accepted: Counter = "events_accepted",
             "Events applied and accepted; every replica counts them, so use huntlog:events_accepted:rate1m";
         sessions: Level = "sessions",
@@ -88,20 +88,20 @@ metric_set! {
         snapshot_bytes: Level = "snapshot" in Unit::Bytes,
             "Size of the newest snapshot here";
         snapshot_build_seconds: Seconds = "snapshot_build" in Unit::Seconds,
-            "Taking a snapshot, from the view of the state to its file on disk";
+            "Time to take a snapshot, until its file is on disk";
         snapshot_age_seconds: Real = "snapshot_age" in Unit::Seconds,
             "Time since the last snapshot here, or since the node started";
         snapshot_pending_bytes: Level = "snapshot_pending" in Unit::Bytes,
-            "Log that is applied and in no snapshot yet";
+            "Size of the log applied since the last snapshot";
         subscriber_lag_events_max: Level = "subscriber_lag_events_max",
-            "Events applied here that the slowest subscriber has not come to yet";
+            "Events applied here that the slowest subscriber has not reached yet";
         forward_seconds: Seconds = "forward" in Unit::Seconds,
-            "From forwarding a request to the leader to its answer or failure";
+            "Time from forwarding a request to the leader to its response or failure";
         digests_uncomparable: Counter = "digests_uncomparable",
             "Digests of the leader that are too old, or too new, to be compared here";
-        fold_seconds: Seconds = "fold" in Unit::Seconds, "One turn of folding a hunt's past, without the wait for it";
-        changes_folded: Counter = "changes_folded", "Changes of hunts read for questions about the past";
-        folds_refused: Counter = "folds_refused", "Questions about the past refused because too many wait or the hunt is too large";
+        fold_seconds: Seconds = "fold" in Unit::Seconds, "Duration of one step of replaying a hunt's past, excluding queue time";
+        changes_folded: Counter = "changes_folded", "Changes of hunts read for queries about the past";
+        folds_refused: Counter = "folds_refused", "Queries about the past refused because too many are queued or the hunt is too large";
     }
 }
 
@@ -114,15 +114,15 @@ metric_set! {
     /// Metrics that have a label besides `partition`, or whose lifetime differs from the replica's.
     Labelled {
         proposals: Counters = "proposals",
-            "Batches proposed here or refused for lack of room, by what became of them";
+            "Batches proposed here or refused because of overload, by outcome";
         forwards: Counters = "forwarded_requests",
-            "Requests forwarded to the leader, by what became of them";
+            "Requests forwarded to the leader, by outcome";
         snapshots: Counters = "snapshots",
             "Snapshots built, installed, or not written here";
         rejected: Counters = "events_rejected",
             "Events that the rules of their hunt refused; every replica counts them, so use huntlog:events_rejected:rate1m";
         matched_log_index: Family<PeerLabels, Level> = "peer_matched_log_index",
-            "The last entry a peer is known to have; told by the leader";
+            "The last entry a peer is known to have, as reported by the leader";
         quarantined: Family<PartitionLabel, Level> = "quarantined",
             "1 once this node has stopped its replica because its state differs, else 0";
         failure_tolerance: Family<PartitionLabel, Gauge> = "failure_tolerance",

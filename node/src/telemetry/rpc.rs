@@ -148,7 +148,7 @@ impl RpcMetrics {
         );
         registry.register_with_unit(
             "rpc",
-            "From a unary request's arrival to the end of its answer",
+            "Time from a unary request's arrival to the end of its response",
             Unit::Seconds,
             metrics.seconds.clone(),
         );

@@ -52,7 +52,7 @@ pub(super) fn named(batch: Batch, command: EncodedCommand) -> Result<NamedComman
         faults.add(
             "batch",
             format!(
-                "the log has answers as hashes, and attempts also in normal form: it takes {} bytes there, at most {} are possible; send smaller batches",
+                "the batch needs {} bytes in the log, with hashed answers and normalised attempts, and at most {} are allowed; send smaller batches",
                 command.bytes().len(),
                 limits::COMMAND_BYTES_MAX
             ),
@@ -105,7 +105,7 @@ pub(super) fn check_sizes(batch: &v1::Batch, faults: &mut Faults) {
             faults.add(
                 format_args!("batch.events[{position}]"),
                 format!(
-                    "{event_bytes} bytes are too many for one event, at most {} are possible",
+                    "{event_bytes} bytes are too many for one event, at most {} are allowed",
                     limits::EVENT_BYTES_MAX
                 ),
             );
@@ -115,7 +115,7 @@ pub(super) fn check_sizes(batch: &v1::Batch, faults: &mut Faults) {
         faults.add(
             "batch.events",
             format!(
-                "together they have {bytes} bytes, at most {} are possible",
+                "together they have {bytes} bytes, at most {} are allowed",
                 limits::BATCH_BYTES_MAX
             ),
         );
@@ -142,7 +142,7 @@ pub fn batch_from_proto(batch: v1::Batch) -> Result<Batch, InvalidRequest> {
         faults.add(
             "batch.events",
             format!(
-                "{count} events are too many, at most {} are possible",
+                "{count} events are too many, at most {} are allowed",
                 limits::BATCH_EVENTS_MAX
             ),
         );
@@ -181,7 +181,7 @@ fn expected_from_proto(
         faults.add(
             "batch.expected_revisions",
             format!(
-                "{count} are too many, at most {} are possible",
+                "{count} are too many, at most {} are allowed",
                 limits::BATCH_EXPECTED_REVISIONS_MAX
             ),
         );
@@ -239,7 +239,7 @@ fn event_from_proto(
         None => {
             faults.add(
                 format_args!("{path}.kind"),
-                "one of the kinds of events is needed, and this node knows none of what was sent",
+                "an event kind is needed, and this node knows none in the request",
             );
             return None;
         }
@@ -317,7 +317,7 @@ fn event_from_proto(
                 faults.add(
                     format_args!("{path}.announced.text"),
                     format!(
-                        "it has {} bytes, 1 to {} are possible",
+                        "it has {} bytes, 1 to {} are allowed",
                         text.len(),
                         limits::ANNOUNCEMENT_BYTES_MAX
                     ),

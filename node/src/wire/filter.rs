@@ -55,7 +55,7 @@ pub(super) fn check_filter(
     let count = hunts.len() + players.len() + types.len() + effects.len();
     if count > values_max {
         let message = format!(
-            "{count} hunts, players and types are too many, at most {values_max} are possible"
+            "{count} hunts, players and types are too many, at most {values_max} are allowed"
         );
         faults.add(path, message);
         return Filter::default();

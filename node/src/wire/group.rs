@@ -97,7 +97,7 @@ fn policy_from_proto(policy: v1::GroupPolicy, faults: &mut Faults) -> Policy {
         Ok(v1::KeyOrdering::Player) => KeyOrder::Player,
         Ok(_) => KeyOrder::Hunt,
         Err(_) => {
-            faults.add("policy.ordering", "this node knows HUNT and PLAYER");
+            faults.add("policy.ordering", "must be HUNT or PLAYER");
             default.order
         }
     };
@@ -105,10 +105,7 @@ fn policy_from_proto(policy: v1::GroupPolicy, faults: &mut Faults) -> Policy {
         Ok(v1::OnExhausted::ParkEvent) => OnExhausted::ParkEvent,
         Ok(_) => OnExhausted::HoldKey,
         Err(_) => {
-            faults.add(
-                "policy.on_exhausted",
-                "this node knows HOLD_KEY and PARK_EVENT",
-            );
+            faults.add("policy.on_exhausted", "must be HOLD_KEY or PARK_EVENT");
             default.on_exhausted
         }
     };
@@ -117,7 +114,7 @@ fn policy_from_proto(policy: v1::GroupPolicy, faults: &mut Faults) -> Policy {
         Ok(v1::OnRejected::Park) => OnRejected::Park,
         Ok(_) => OnRejected::Done,
         Err(_) => {
-            faults.add("policy.on_rejected", "this node knows DONE, RETRY and PARK");
+            faults.add("policy.on_rejected", "must be DONE, RETRY or PARK");
             default.on_rejected
         }
     };

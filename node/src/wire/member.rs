@@ -48,12 +48,12 @@ pub fn members_from_proto(
             ("client_address", &member.client_address),
         ] {
             if seen.contains(address) {
-                faults.add(format!("{path}.{field}"), "each address is given once");
+                faults.add(format!("{path}.{field}"), "an address is listed twice");
             }
             seen.push(address.clone());
         }
         if members.insert(id, member).is_some() {
-            faults.add(format!("{path}.node_id"), "each id is given once");
+            faults.add(format!("{path}.node_id"), "an id is listed twice");
         }
     }
     faults.finish(members)
@@ -80,7 +80,7 @@ fn read(faults: &mut Faults, path: &str, node: v1::NodeAddress) -> (NodeId, Memb
     if member.peer_address == member.client_address {
         faults.add(
             format!("{path}.client_address"),
-            "is the peer address as well; each service has its own port",
+            "is also the peer address; each service needs its own port",
         );
     }
     (NodeId(node.node_id), member)

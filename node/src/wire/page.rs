@@ -30,7 +30,7 @@ pub fn page(page_size: u32, page_token: &str) -> Result<Page, InvalidRequest> {
         Some(decode_token(page_token).ok_or_else(|| {
             InvalidRequest::of_field(
                 "page_token",
-                "it is not the `next_page_token` of a page before".to_owned(),
+                "it is not the `next_page_token` of an earlier page".to_owned(),
             )
         })?)
     };
@@ -47,7 +47,7 @@ pub fn page_size_within(page_size: u32, max: usize) -> Result<usize, InvalidRequ
         Ok(size) if size <= max => Ok(size),
         _ => Err(InvalidRequest::of_field(
             "page_size",
-            format!("{page_size} items are too many for a page, at most {max} are possible"),
+            format!("{page_size} items are too many for a page, at most {max} are allowed"),
         )),
     }
 }

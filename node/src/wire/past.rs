@@ -118,7 +118,7 @@ pub(crate) fn history_from_proto(
         Frames::Count(count) if !(1..=limits::HISTORY_FRAMES_MAX).contains(&count) => {
             faults.add(
                 "count",
-                format!("1 to {} frames are possible", limits::HISTORY_FRAMES_MAX),
+                format!("1 to {} frames are allowed", limits::HISTORY_FRAMES_MAX),
             );
         }
         Frames::EveryMs(0) => faults.add("every", "it must be at least a millisecond"),
@@ -132,7 +132,7 @@ pub(crate) fn history_from_proto(
         if count > rows_max {
             faults.add(
                 field,
-                format!("{count} are too many, at most {rows_max} are possible"),
+                format!("{count} are too many, at most {rows_max} are allowed"),
             );
         }
     }
@@ -186,7 +186,7 @@ pub(crate) fn changed_definition(
             for fault in definition.faults() {
                 faults.add(
                     "changes",
-                    format!("the changed definition has a fault: {fault}"),
+                    format!("the changed definition is not valid: {fault}"),
                 );
             }
         }

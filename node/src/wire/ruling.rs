@@ -104,7 +104,7 @@ pub(super) fn hashes_of(
     if answers.len() > CHANGED_ANSWERS_PER_CLUE_MAX {
         faults.add(
             path,
-            format!("at most {CHANGED_ANSWERS_PER_CLUE_MAX} answers are possible"),
+            format!("at most {CHANGED_ANSWERS_PER_CLUE_MAX} answers are allowed"),
         );
         return Vec::new();
     }
@@ -201,7 +201,7 @@ pub(super) fn ruling_from_proto(
         Kind::PlayerReinstated(it) => (RulingKind::PlayerReinstated, it.reason, false),
         Kind::ProgressCorrected(it) => {
             if it.hints.len() > HINTS_PER_CLUE_MAX {
-                let message = format!("at most {HINTS_PER_CLUE_MAX} hints are possible");
+                let message = format!("at most {HINTS_PER_CLUE_MAX} hints are allowed");
                 faults.add(format_args!("{path}.hints"), message);
             }
             for (position, hint) in (0..HINTS_PER_CLUE_MAX).zip(&it.hints) {

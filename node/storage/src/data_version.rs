@@ -42,7 +42,7 @@ impl DataVersion {
         let bytes = read_small(files, NAME, FILE_BYTES_MAX).map_err(files.failed("read", NAME))?;
         let Some(bytes) = bytes else { return Ok(None) };
         let damaged = || {
-            let what = "the data version cannot be read, and with it every checksum's salt";
+            let what = "the data version cannot be read, and it holds the salt of every checksum";
             files.damaged(NAME, 0, what)
         };
         let text = String::from_utf8(bytes).map_err(|_| damaged())?;

@@ -261,7 +261,7 @@ pub enum IdentityError {
         limit_bytes: usize,
     },
     /// The file could not be written.
-    #[error("writing {file} failed: {source}; the identity is the one that it was")]
+    #[error("writing {file} failed: {source}; the identity file is unchanged")]
     Io {
         /// The file.
         file: String,

@@ -107,7 +107,7 @@ fn explain(error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::IsADirectory {
         return error;
     }
-    let what = "a directory is where the high-water mark's file belongs; move it away, and the next start writes the mark anew";
+    let what = "a directory is where the high-water mark's file belongs; move it away, and the next start rewrites the mark";
     io::Error::new(error.kind(), what)
 }
 

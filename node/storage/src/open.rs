@@ -317,9 +317,7 @@ fn recover_with_reserve(
     let files = &**context.files;
     let recovered = match check_room(context).and_then(|()| recover(context, known)) {
         Err(error) if error.is_disk_full() && files.open(RESERVE).is_ok() => {
-            tracing::error!(
-                "the disk is full; starting with the space set aside for this; make room"
-            );
+            tracing::error!("the disk is full; starting with the reserved space; make room");
             let freed = files.remove(RESERVE).and_then(|()| files.sync_dir(""));
             freed.map_err(files.failed("remove", RESERVE))?;
             check_room(context)?;
@@ -387,7 +385,7 @@ fn open_and_replay(
         let reason = fault.reason();
         tracing::error!(
             reason,
-            "the index is damaged; building it anew from the segments"
+            "the index is damaged; rebuilding it from the segments"
         );
         anew = Some(reason);
     };

@@ -185,7 +185,7 @@ impl Scrub {
             }
             .to_string(),
             Ok(Verdict::FooterDamaged) => format!(
-                "the footer of {file} is damaged; no entry is lost: restart the node, which writes it anew"
+                "the footer of {file} is damaged; no entry is lost: restart the node, which rewrites it"
             ),
             Err(error) => format!(
                 "reading {file} failed: {error}; check the disk, or move this node's directory away and rejoin under a new node id"

@@ -99,7 +99,7 @@ impl SegmentFiles {
         if let Entry::Vacant(vacant) = self.damaged.lock().entry(segment) {
             tracing::error!(
                 error = found,
-                "a segment is damaged; what it holds is read from other nodes only"
+                "a segment is damaged; its entries can be read only from other nodes"
             );
             vacant.insert(found);
         }

@@ -346,14 +346,14 @@ impl Writer {
             };
             if let Err(error) = self.segments.remove(segment.number) {
                 let number = segment.number;
-                tracing::warn!(segment = number, %error, "a segment that is given up keeps its space for now");
+                tracing::warn!(segment = number, %error, "an obsolete segment could not be removed, and stays for now");
                 self.engine.lock().put_back(segment);
                 break;
             }
             removed = true;
         }
         if removed && let Err(error) = self.segments.sync_removed() {
-            tracing::warn!(%error, "segments that were given up may come back after a power cut, and are removed then");
+            tracing::warn!(%error, "deleted segments may reappear after a power cut, and are then removed again");
         }
     }
 }

@@ -33,7 +33,7 @@ pub fn definition_from_proto(
         faults.add(
             path,
             format!(
-                "{hashes} answers, each hashed to {ANSWER_HASH_BYTES} bytes, are too many; at most {} bytes are possible",
+                "{hashes} answers, each hashed to {ANSWER_HASH_BYTES} bytes, are too many; at most {} bytes are allowed",
                 limits::COMMAND_BYTES_MAX
             ),
         );
@@ -116,7 +116,7 @@ fn clue_from_proto(
         if !clue.answer_hashes.is_empty() {
             faults.add(
                 format_args!("{path}.answer_salt"),
-                "beside `answer_hashes`, `answers` need the salt that the hashes were made with",
+                "`answers` given together with `answer_hashes` need the salt that the hashes were made with",
             );
         }
         Bytes::copy_from_slice(&derived_salt(hunt, &clue.id))

@@ -83,7 +83,7 @@ impl Faults {
     pub fn optional_id(&mut self, id: &str, path: impl fmt::Display) {
         self.bytes(id.len(), limits::ID_BYTES_MAX, &path);
         if has_control_characters(id) {
-            self.add(path, "control characters are not possible");
+            self.add(path, "control characters are not allowed");
         }
     }
 
@@ -91,13 +91,16 @@ impl Faults {
     /// can distinguish it from other ids.
     pub fn new_id(&mut self, id: &str, path: impl fmt::Display) {
         if id.starts_with(' ') || id.ends_with(' ') {
-            self.add(&path, "a space at either end is not seen, leave it out");
+            self.add(
+                &path,
+                "a leading or trailing space is invisible: leave it out",
+            );
         }
         if let Some(character) = id.chars().find(|c| !c.is_control() && is_unseen(*c)) {
             let code = u32::from(character);
             self.add(
                 path,
-                format!("U+{code:04X} is not seen, or looks like a space: leave it out"),
+                format!("U+{code:04X} is invisible, or looks like a space: leave it out"),
             );
         }
     }
@@ -117,7 +120,7 @@ impl Faults {
     /// Checks a length in bytes.
     pub fn bytes(&mut self, bytes: usize, max: usize, path: impl fmt::Display) {
         if bytes > max {
-            let message = format!("{bytes} bytes are too many, at most {max} are possible");
+            let message = format!("{bytes} bytes are too many, at most {max} are allowed");
             self.add(path, message);
         }
     }
@@ -146,7 +149,7 @@ impl Faults {
             let (min, max) = range.into_inner();
             self.add(
                 path,
-                format!("it is {value}, and {min} to {max} are possible"),
+                format!("it is {value}, and {min} to {max} are allowed"),
             );
         }
         value
@@ -164,7 +167,7 @@ impl Faults {
         let millis = millis.filter(|millis| range_ms.contains(millis));
         if millis.is_none() {
             let (min, max) = range_ms.into_inner();
-            self.add(path, format!("{min} to {max} ms are possible"));
+            self.add(path, format!("{min} to {max} ms are allowed"));
         }
         millis
     }
@@ -181,7 +184,7 @@ impl Faults {
         if list.len() > max {
             self.add(
                 path,
-                format!("{} are too many, at most {max} are possible", list.len()),
+                format!("{} are too many, at most {max} are allowed", list.len()),
             );
         }
         &list[..list.len().min(max)]
@@ -236,13 +239,13 @@ mod tests {
         for bad in ["a\nb", "\0", "\u{7f}", "ä\u{85}", "\u{9b}"] {
             assert_eq!(
                 faults_of(bad),
-                ["control characters are not possible"],
+                ["control characters are not allowed"],
                 "{bad:?}"
             );
         }
         assert_eq!(
             faults_of(&"ä".repeat(65)),
-            ["130 bytes are too many, at most 128 are possible"]
+            ["130 bytes are too many, at most 128 are allowed"]
         );
         assert_eq!(faults_of(&"\t".repeat(129)).len(), 2);
     }

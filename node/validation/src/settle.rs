@@ -32,7 +32,7 @@ pub fn check_hashed_size(
     let (bytes, max) = (answered_bytes(definition), limits::DEFINITION_BYTES_MAX);
     if bytes > max {
         let message =
-            format!("once its answers are hashed it has {bytes} bytes, at most {max} are possible");
+            format!("once its answers are hashed it has {bytes} bytes, at most {max} are allowed");
         faults.add(path, message);
     }
 }

@@ -201,7 +201,7 @@ impl Authorities {
                     Some(host.trim_matches(['(', '"', ')']))
                 });
                 format!(
-                    "names the hosts [{}], and {} was dialled; dial one of them, or {issue}",
+                    "names the hosts [{}], but the connection is to {}; connect to one of them, or {issue}",
                     hosts.collect::<Vec<_>>().join(", "),
                     expected.to_str()
                 )

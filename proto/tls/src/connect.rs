@@ -83,7 +83,7 @@ impl Connector {
     ) -> io::Result<(TlsStream<S>, Chain)> {
         let refuse = |why: &str| io::Error::other(TlsRefused::Handshake(why.to_owned()));
         let name = server_name(host)
-            .ok_or_else(|| refuse("no certificate can name this host; dial another name"))?;
+            .ok_or_else(|| refuse("no certificate can name this host; connect by another name"))?;
         let connecting = TlsConnector::from(self.config.clone()).connect(name, stream);
         let mut stream = connecting
             .await
@@ -95,7 +95,7 @@ impl Connector {
             Ok(Err(error)) => return Err(self.explain_error(error)),
             Ok(Ok([])) => {
                 return Err(refuse(&self.own_fault().unwrap_or(
-                    "the node hung up after the handshake, and its audit log says why: either the CA of this certificate has expired, or this is a peer port, which takes only nodes; dial the client port".to_owned(),
+                    "the node closed the connection after the handshake, and its audit log says why: either the CA of this certificate has expired, or this is a peer port, which accepts only nodes; connect to the client port".to_owned(),
                 )));
             }
             Ok(Ok(_)) | Err(_) => {}
@@ -141,10 +141,10 @@ impl Connector {
                 )
             }
             (Error::AlertReceived(Alert::NoApplicationProtocol), _) => {
-                "this port speaks no gRPC; dial the node's client port".to_owned()
+                "this port speaks no gRPC; connect to the node's client port".to_owned()
             }
             (Error::AlertReceived(Alert::CertificateRequired), _) => {
-                "this port wants a certificate: give --tls-cert and --tls-key".to_owned()
+                "this port requires a certificate: give --tls-cert and --tls-key".to_owned()
             }
             (Error::AlertReceived(alert), Some(keys)) => {
                 let own = self

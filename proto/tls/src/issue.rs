@@ -26,7 +26,7 @@ pub enum IssueError {
     #[error("`{0}` is neither a DNS name nor an IP address; name the host without a port")]
     Host(String),
     /// A host is 0.0.0.0 or `::`.
-    #[error("{0} is where a node listens; name the host by which it is dialled")]
+    #[error("{0} is a listen address; name the host that callers connect to")]
     Wildcard(IpAddr),
     /// The key or the certificate could not be generated.
     #[error("the certificate cannot be made: {0}")]
@@ -117,7 +117,7 @@ impl Authority {
             .strip_prefix("CN=")
             .filter(|name| name.starts_with(CA_NAME));
         let (Some(name), Ok(key)) = (name, KeyPair::try_from(&read_key(key)?)) else {
-            let fault = "`huntctl cert init` has not made this CA; issue with the tool that has";
+            let fault = "this CA was not made by `huntctl cert init`; issue certificates with the tool that made it";
             return Err(FileError::new(cert, fault));
         };
         Ok(Self(Issuer::new(

@@ -79,10 +79,10 @@ const RAFT_STOPS: &[Said] = &[
 ];
 /// The errors logged when the index has lost its unsynced data and is rebuilt.
 const INDEX_BEHIND: &[Said] = &[
-    said("the index is damaged; building it anew", ANYTHING),
+    said("the index is damaged; ", ANYTHING),
     said("the index has blobs", ANYTHING),
 ];
-const STARTS_FULL: &[Said] = &[said("the disk is full; starting with the space", ANYTHING)];
+const STARTS_FULL: &[Said] = &[said("the disk is full; starting with the ", ANYTHING)];
 const DAMAGED: &[&str] = &["is damaged"];
 const DAMAGE: &[Said] = &[
     said("the node stops", DAMAGED),
@@ -92,11 +92,8 @@ const DAMAGE: &[Said] = &[
     said("RaftCore received Notification::StorageError", DAMAGED),
 ];
 const EMPTIED: &[Said] = &[
-    said("the node stops", &["it was emptied or is another's"]),
-    said(
-        "a peer refuses this node",
-        &["it was emptied or is another's"],
-    ),
+    said("the node stops", &["it was emptied or "]),
+    said("a peer refuses this node", &["it was emptied or "]),
 ];
 const CHANGE_REFUSED: &[Said] = &[
     said("the first step error: has to forward request to", ANYTHING),

@@ -117,7 +117,7 @@ async fn after_retention_the_past_begins_at_a_snapshot() {
     played
         .ask("hunt whatif h --accept a=aye")
         .await
-        .refused("from the creation on");
+        .refused("since the hunt's creation");
 
     let solves = ["a", "b"].map(|clue| event::clue_attempted("h", "ann", clue, "yes"));
     append(client, solves.into()).await;

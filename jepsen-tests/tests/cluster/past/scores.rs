@@ -85,7 +85,7 @@ async fn a_draft_is_replaced_extended_and_played_with_signed_points_and_exact_an
     played
         .ask("hunt amend d --yes --reject c=typo")
         .await
-        .refused("never been a right answer");
+        .refused("never been a correct answer");
     played
         .ask("hunt amend d --yes --accept c=E=mc2")
         .await

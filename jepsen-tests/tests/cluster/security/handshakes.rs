@@ -68,7 +68,7 @@ async fn a_node_that_wants_certificates_takes_no_token() {
     cluster.start_all().expect("started");
     cluster.wait_ready().await.expect("a certificate is served");
     for (name, words) in [
-        (None, "wants a certificate"),
+        (None, "requires a certificate"),
         (Some("root"), "takes no tokens"),
     ] {
         library_says(&cluster, Some(secrets.tls(name)), Some("hlt_a"), words).await;

@@ -23,7 +23,7 @@ use crate::Timestamp;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The input ends too early.
-    #[error("{what} is cut short")]
+    #[error("{what} is truncated")]
     Truncated {
         /// The part being read.
         what: &'static str,
@@ -59,7 +59,7 @@ pub enum DecodeError {
         tag: u8,
     },
     /// Bytes are left over.
-    #[error("{what} is followed by {bytes} bytes too many")]
+    #[error("{what} has {bytes} unexpected trailing bytes")]
     Trailing {
         /// The part being read.
         what: &'static str,
@@ -67,7 +67,7 @@ pub enum DecodeError {
         bytes: usize,
     },
     /// Two parts contradict each other.
-    #[error("{what} contradicts the rest")]
+    #[error("{what} is inconsistent with the other fields")]
     Contradiction {
         /// The part at fault.
         what: &'static str,

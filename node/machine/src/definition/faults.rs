@@ -93,7 +93,7 @@ impl Faults {
         if actual > max {
             self.add(
                 path,
-                format!("{actual} are too many, at most {max} are possible"),
+                format!("{actual} are too many, at most {max} are allowed"),
             );
         }
     }
@@ -115,16 +115,16 @@ impl Faults {
                 let len = id.len();
                 self.add(
                     path,
-                    format!("{len} bytes are too many, at most {ID_BYTES_MAX} are possible"),
+                    format!("{len} bytes are too many, at most {ID_BYTES_MAX} are allowed"),
                 );
             }
             if id.chars().any(char::is_control) {
-                self.add(path, "control characters are not possible");
+                self.add(path, "control characters are not allowed");
             }
             if let Some(earlier) = first.get(id) {
                 self.add(
                     path,
-                    format!("`{id}` is the id of {list}[{earlier}] already"),
+                    format!("`{id}` is already the id of {list}[{earlier}]"),
                 );
             } else {
                 first.insert(id, position);
@@ -157,7 +157,7 @@ impl Faults {
                     format_args!("{path}.requires_count.count"),
                     match available {
                         0 => "there is no other clue to solve".to_owned(),
-                        _ => format!("1 to {available} solves are possible"),
+                        _ => format!("1 to {available} solves are allowed"),
                     },
                 );
             }
@@ -287,7 +287,7 @@ impl Faults {
         for position in (0..clues.len()).filter(|&clue| missing[clue][1] > 0 && !reached[clue]) {
             self.add(
                 format_args!("clues[{position}].requires_count"),
-                "so many of these clues cannot be solved first",
+                "too few of the required clues can be solved before this one",
             );
         }
     }
@@ -343,7 +343,7 @@ impl Faults {
             self.add(
                 format_args!("clues[{position}]"),
                 format!(
-                    "`{}` cannot be reached, for it requires {}",
+                    "`{}` cannot be reached, because it requires {}",
                     clue.id,
                     names.join(", ")
                 ),
@@ -486,7 +486,7 @@ mod tests {
         assert_eq!(faults.len(), 1);
         assert_eq!(
             faults[0].to_string(),
-            "clues: 4097 are too many, at most 4096 are possible"
+            "clues: 4097 are too many, at most 4096 are allowed"
         );
         let mut definition = chain();
         definition.clues.truncate(1);

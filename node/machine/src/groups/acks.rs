@@ -12,7 +12,7 @@ pub enum Stale {
     #[error("there is no such group")]
     GroupUnknown,
     /// The key's shard has been granted again since the delivery.
-    #[error("its share has been granted again, or the group was reset")]
+    #[error("its key shard has been reassigned, or the group was reset")]
     Fenced,
     /// The event has been settled already.
     #[error("it is settled already")]

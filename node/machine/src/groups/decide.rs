@@ -23,7 +23,7 @@ pub enum GroupRefusal {
     #[error("the group exists with another policy")]
     Exists = 2,
     /// The partition has its maximum number of groups.
-    #[error("the partition has as many groups as it can have")]
+    #[error("the partition has reached its limit of groups")]
     GroupsFull = 3,
     /// An update would change the filter or the order.
     #[error("a group's filter and ordering cannot be changed")]
@@ -32,10 +32,10 @@ pub enum GroupRefusal {
     #[error("the offset is beyond the end of the log")]
     BeyondEnd = 5,
     /// The group has its maximum number of listed keys.
-    #[error("the group has as many unfinished keys as it can have")]
+    #[error("the group has reached its limit of unfinished keys")]
     KeysFull = 6,
     /// The report was made in another term, or before an operator's change.
-    #[error("the report is outdated")]
+    #[error("the progress commit is outdated")]
     Outdated = 7,
 }
 

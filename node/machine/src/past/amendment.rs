@@ -37,7 +37,7 @@ pub struct Amendment {
 pub enum Caveat {
     /// The definition differs in more than rulings can change.
     #[error(
-        "events change only the answers, points and attempts of a clue, and an end that is still to come: the rest of the hunt's definition stays as it is, and later play follows that"
+        "events can change only a clue's answers, points and attempts, and an end time that is still in the future: the rest of the hunt's definition is unchanged, and applies to later play"
     )]
     DefinitionStays,
     /// Treasures would have other winners.
@@ -47,11 +47,11 @@ pub enum Caveat {
     WinnersStay(u64),
     /// Some players have points that an amendment with one of these caveats gave them.
     #[error(
-        "{0} players have points from an earlier amendment of treasures or times; these are computed anew, so repeat that change here if it is to stay"
+        "{0} players have points from an earlier amendment of treasures or times; these are recomputed, so repeat that change here to keep it"
     )]
     PointsComputedAnew(u64),
     /// Some rows cannot be reached, such as those of players who were never admitted.
-    #[error("no event gives {0} players the row that is shown for them")]
+    #[error("no event can give {0} players the scoreboard row that is shown for them")]
     RowsDiffer(u64),
     /// The events that would correct attempts and hints are not available.
     #[error(

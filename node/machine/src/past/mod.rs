@@ -99,7 +99,7 @@ pub enum PastError<E> {
     },
     /// The hunt exceeds one of the [`Bounds`].
     #[error(
-        "the hunt is too large to be folded: it has reached {changes} changes and {state_bytes} bytes of state, and at most {} and {} are possible",
+        "the hunt is too large to replay: it has reached {changes} changes and {state_bytes} bytes of state, and at most {} and {} are allowed",
         bounds.changes_max, bounds.state_bytes_max
     )]
     TooLarge {
@@ -111,7 +111,7 @@ pub enum PastError<E> {
         bounds: Bounds,
     },
     /// The definition of a what-if is not valid.
-    #[error("the change has a fault: {}", .0[0])]
+    #[error("the change is not valid: {}", .0[0])]
     Definition(Vec<DefinitionFault>),
     /// The caller has gone away.
     #[error("the caller has gone away")]

@@ -219,7 +219,7 @@ impl<A: Archive> Past<A> {
             None => Ok(survey.amended),
             Some(clue) => Err(PastError::Definition(vec![DefinitionFault {
                 path: "remove_answers".to_owned(),
-                message: format!("one has never been a right answer of `{clue}`"),
+                message: format!("one of them has never been a correct answer of `{clue}`"),
             }])),
         }
     }

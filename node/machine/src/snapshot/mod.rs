@@ -126,7 +126,7 @@ pub enum RestoreError {
     #[error("the snapshot is damaged: {0}")]
     Decode(#[from] DecodeError),
     /// The snapshot has been altered.
-    #[error("the snapshot is damaged: its hash is {ours}, it says {theirs}")]
+    #[error("the snapshot is damaged: its hash is {ours}, but it records {theirs}")]
     HashMismatch {
         /// The hash of the bytes read.
         ours: Digest,
@@ -136,7 +136,7 @@ pub enum RestoreError {
     /// The snapshot was made under different limits, so the same entries could have different
     /// outcomes here.
     #[error(
-        "the snapshot was made under other limits than this release has: limit {number} is {theirs} there and {ours} here; they must not differ"
+        "the snapshot was made with different limits from this release's: limit {number} is {theirs} there and {ours} here; they must be equal"
     )]
     LimitsDiffer {
         /// The limit's number.

@@ -117,9 +117,9 @@ impl RaftGroup {
 fn in_words(failed: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> String {
     let words = match failed {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
-            "this node lost its leadership meanwhile"
+            "this node lost its leadership during the change"
         }
-        RaftError::APIError(_) => "another change came between its steps",
+        RaftError::APIError(_) => "another membership change interrupted it",
         RaftError::Fatal(_) => "this node's Raft has stopped",
     };
     words.to_owned()

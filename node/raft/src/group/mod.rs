@@ -77,7 +77,7 @@ pub struct RaftGroupParts {
 #[derive(Debug, thiserror::Error)]
 pub enum RaftStartError {
     /// The timers contradict each other.
-    #[error("the raft timers do not fit together: {0}; correct the [raft] section")]
+    #[error("the raft timers are inconsistent: {0}; correct the [raft] section")]
     Timings(String),
     /// Raft failed to start from the stored state.
     #[error("{0}")]
@@ -261,7 +261,7 @@ impl RaftGroup {
         let responder = Responder::new(proposal);
         let written = self.raft.client_write_ff(EntryData(entry), Some(responder));
         if let Err(stopped) = written.await {
-            tracing::debug!(%stopped, "a proposal met a stopped Raft");
+            tracing::debug!(%stopped, "a proposal failed because Raft has stopped");
         }
     }
 
@@ -366,7 +366,7 @@ impl RaftGroup {
             Err(fatal) => Some(fatal.to_string()),
             // A Raft core that panics records no error.
             Ok(()) => Some(
-                "its core ended without a word, probably by a panic; the log above has it"
+                "its core task exited without an error, probably after a panic; see the log above"
                     .to_owned(),
             ),
         }

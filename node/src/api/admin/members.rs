@@ -43,7 +43,7 @@ impl AdminApi {
     pub(super) fn partition_of_members(&self, named: u32) -> Result<Arc<Partition>, ApiError> {
         self.context.check_partition(PartitionId(named))?;
         if named != 0 {
-            let message = "this change is made for the whole cluster, so it takes partition 0";
+            let message = "this change applies to the whole cluster, so the partition must be 0";
             return Err(InvalidRequest::of_field("partition", message).into());
         }
         self.context.to_write(PartitionId(0))

@@ -126,7 +126,7 @@ impl AdminApi {
             drain_partitions(context.partitions(), context.peers()).await?;
             context.leave_service()?;
         }
-        tracing::info!(undo, "an operator has drained this node, or undone it");
+        tracing::info!(undo, "an operator drained or undrained this node");
         Ok(v1::DrainNodeResponse {
             node_id: context.peers().identity().node_id.0,
             draining: context.service().is_draining(),

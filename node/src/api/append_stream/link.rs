@@ -185,7 +185,7 @@ impl LeaderStreams {
     pub(super) fn give_up(&mut self, number: u64) {
         let link = self.link(number);
         link.settle_oldest(ForwardResult::Lost);
-        link.break_off(true, "the leader did not answer in time".to_owned());
+        link.break_off(true, "the leader did not respond in time".to_owned());
     }
 
     fn link(&mut self, number: u64) -> &mut LeaderStream {
@@ -258,11 +258,12 @@ impl LeaderStream {
                 }))) if answered == session && number == sequence => {
                     return Poll::Ready(Ok(result));
                 }
-                Poll::Ready(Some(Ok(_))) => {
-                    self.break_off(true, "it answered another batch than the oldest".to_owned())
-                }
+                Poll::Ready(Some(Ok(_))) => self.break_off(
+                    true,
+                    "its response is not for the oldest batch in flight".to_owned(),
+                ),
                 Poll::Ready(Some(Err(status))) => self.fail(&status),
-                Poll::Ready(None) => self.break_off(true, "it ended the stream".to_owned()),
+                Poll::Ready(None) => self.break_off(true, "it closed the stream".to_owned()),
             }
         }
         if !matches!(self.answers, StreamState::Broken { .. })

@@ -65,11 +65,12 @@ impl Security {
 
     fn warn_of_mode(&self) {
         if self.config.security.insecure && self.takes_plain() {
-            let message = "security.insecure is in force: anyone who reaches this node's ports can do anything";
+            let message =
+                "security.insecure is active: anyone who reaches this node's ports can do anything";
             self.health.warn(Condition::Insecure, message);
         }
         if self.config.tls.mode == TlsMode::Permissive {
-            let message = "tls.mode is permissive: plain connections are still taken";
+            let message = "tls.mode is permissive: plaintext connections are still accepted";
             self.health.warn(Condition::TlsPermissive, message);
         }
     }

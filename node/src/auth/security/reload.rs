@@ -61,7 +61,7 @@ impl Security {
             changed = true;
         }
         if changed {
-            tracing::info!("changed certificates or rules of access are in force");
+            tracing::info!("changed certificates or access rules are now active");
             self.announce_policy("reload");
         }
         let faults = [

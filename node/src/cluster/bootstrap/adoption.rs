@@ -25,7 +25,7 @@ pub(in crate::cluster) async fn give_cluster(
         .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
     tokio::time::timeout(limits::HELLO_TIMEOUT, client.adopt(request.clone()))
         .await
-        .map_err(|_| tonic::Status::deadline_exceeded("no answer"))??;
+        .map_err(|_| tonic::Status::deadline_exceeded("no response"))??;
     Ok(())
 }
 

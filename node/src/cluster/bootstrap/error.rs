@@ -57,7 +57,7 @@ pub enum FormationError {
     },
     /// An existing cluster has a different data directory on record for this node's id.
     #[error(
-        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied or is another's. Reusing the id could lose acknowledged events: start the node on its own directory, never on an older copy, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
+        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied or belongs to another node. Reusing the id could lose acknowledged events: start the node on its own directory, never on an older copy, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
     )]
     Replaced {
         /// The cluster.
@@ -81,7 +81,7 @@ pub enum FormationError {
     },
     /// The initial members support no feature level in common.
     #[error(
-        "the initial members have no feature level in common: {0}; run releases that have one on all nodes"
+        "the initial members have no feature level in common: {0}; run releases with a common level on all nodes"
     )]
     Levels(String),
     /// Two initial members belong to different clusters.

@@ -28,10 +28,10 @@ pub enum InitError {
         client_address: String,
     },
     /// Some of the listed members do not answer.
-    #[error("these members do not answer: {}", .0.join(", "))]
+    #[error("these members are not reachable: {}", .0.join(", "))]
     Silent(Vec<String>),
     /// Clients would reach the wrong node at some of the listed addresses.
-    #[error("clients would reach others at these addresses: {}", .0.join("; "))]
+    #[error("clients would reach the wrong node at these addresses: {}", .0.join("; "))]
     ClientAddresses(Vec<String>),
     /// The listed members do not fit together.
     #[error(transparent)]
@@ -109,7 +109,7 @@ impl ClusterState {
             match port {
                 ClientPort::Itself => {}
                 ClientPort::Another(who) => {
-                    others.push(format!("at {address}, of node {id}, answers {who}"));
+                    others.push(format!("{address}, given for node {id}, belongs to {who}"));
                 }
                 ClientPort::Silent(why) => warnings.push(nobody_at(NodeId(id), address, &why)),
             }

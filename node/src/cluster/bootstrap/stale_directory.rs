@@ -95,7 +95,7 @@ pub async fn refuse_stale_directory(
                 node = answer.node_id,
                 theirs = answer.cluster_id,
                 ours = own.cluster_id,
-                "a member's address answers for another cluster"
+                "a member's address belongs to a node of another cluster"
             );
             let namesake = !answer.cluster_id.is_empty() && answer.cluster_name == own.cluster_name;
             if namesake

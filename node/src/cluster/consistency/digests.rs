@@ -24,7 +24,7 @@ pub enum Disagreement {
     Log(#[from] Forked),
     /// The states differ, and the logs are not known to.
     #[error(
-        "this node's state of partition {partition} differs from that of its leader, node {leader}, at or before log index {index} (digest {ours} here, {theirs} there). Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise see what the other nodes have at this index: if they have {theirs}, this node's state is wrong, and a new node can take its place; if they have {ours}, the leader is wrong, and stops once a quorum has told it", index = .at.log_index, ours = .at.ours, theirs = .at.theirs
+        "this node's state of partition {partition} differs from that of its leader, node {leader}, at or before log index {index} (digest {ours} here, {theirs} there). Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise compare the other nodes' digests at this index: if they have {theirs}, this node's state is wrong, and a new node can take its place; if they have {ours}, the leader is wrong, and stops once a quorum has reported the mismatch", index = .at.log_index, ours = .at.ours, theirs = .at.theirs
     )]
     State {
         /// The partition.
@@ -100,7 +100,7 @@ pub async fn compare_with_leader(
     };
     let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.compare_digest(request))
         .await
-        .map_err(|_| Status::deadline_exceeded("no answer"))??;
+        .map_err(|_| Status::deadline_exceeded("no response"))??;
     let theirs = response.into_inner().digest;
     let Ok(theirs) = <[u8; 16]>::try_from(&*theirs) else {
         // The leader has no digest for this index. If it has only not applied it yet, a read index
@@ -112,7 +112,7 @@ pub async fn compare_with_leader(
         let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.read_index(request));
         let response = response
             .await
-            .map_err(|_| Status::deadline_exceeded("no answer"))??;
+            .map_err(|_| Status::deadline_exceeded("no response"))??;
         let is_behind = response
             .get_ref()
             .read_log_id

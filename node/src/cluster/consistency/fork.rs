@@ -17,7 +17,7 @@ use crate::limits;
 /// Error of a node that has a committed entry which a peer lacks.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(
-    "this node holds committed entries of partition {partition} that node {peer} lacks, such as the one at log index {log_index}: the logs have forked, as after data directories were replaced by older copies. This directory may have the only copy of acknowledged events: keep it unchanged. Stop the clients, and find out which nodes were set back"
+    "this node holds committed entries of partition {partition} that node {peer} lacks, such as the one at log index {log_index}: the logs have forked, as after data directories were replaced by older copies. This directory may have the only copy of acknowledged events: keep it unchanged. Stop the clients, and find out which nodes were restored from older copies"
 )]
 pub struct Forked {
     /// The partition.
@@ -80,7 +80,7 @@ pub(in crate::cluster) async fn compare_log(
         let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.compare_log(request));
         response
             .await
-            .map_err(|_| Status::deadline_exceeded("no answer"))?
+            .map_err(|_| Status::deadline_exceeded("no response"))?
     };
     let theirs = match ask(Vec::new()).await {
         // Releases before 0.7.0 lack the method.

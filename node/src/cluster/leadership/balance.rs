@@ -128,10 +128,10 @@ async fn hand_over(cluster: &ClusterState, partition: &Partition, to: NodeId, is
             tracing::info!(
                 partition = id,
                 leader = to.0,
-                "leadership was handed over to even out the leaders"
+                "leadership was handed over to balance the leaders"
             );
         }
-        Err(error) => tracing::info!(partition = id, %error, "the leaders are not evened out yet"),
+        Err(error) => tracing::info!(partition = id, %error, "the leaders are not balanced yet"),
     }
 }
 

@@ -73,7 +73,7 @@ impl Others {
             .iter()
             .map(|id| format!("node {id} is drained"));
         let silent = self.silent.iter();
-        let silent = silent.map(|id| format!("node {id} does not answer"));
+        let silent = silent.map(|id| format!("node {id} is not reachable"));
         drained.chain(silent).collect()
     }
 }

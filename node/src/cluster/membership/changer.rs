@@ -151,7 +151,7 @@ impl MemberChanger {
             .map_err(|status| match status.code() {
                 tonic::Code::FailedPrecondition => MemberError::WrongNode {
                     address: node.peer_address.clone(),
-                    what: format!("does not take this cluster: {}", status.message()),
+                    what: format!("refuses to join this cluster: {}", status.message()),
                 },
                 _ => MemberError::Unreachable {
                     address: node.peer_address.clone(),
@@ -384,7 +384,12 @@ impl MemberChanger {
                     Err(silent) => silent,
                 };
                 let address = &node.peer_address;
-                tracing::warn!(node = id.0, address, silent, "a member counts as silent");
+                tracing::warn!(
+                    node = id.0,
+                    address,
+                    silent,
+                    "a member is treated as unreachable"
+                );
                 None
             });
         let answers = futures::future::join_all(questions).await;
@@ -433,7 +438,7 @@ impl MemberChanger {
             if !partition.raft().state().members().joint {
                 continue;
             }
-            tracing::warn!("a membership change was left half done, and is finished now");
+            tracing::warn!("finishing a membership change that was interrupted");
             if let Err(error) = partition.lead().finish_members_change().await {
                 tracing::warn!(%error, "the membership change is not finished yet");
                 tokio::time::sleep(limits::RETRY_DELAY_UNAVAILABLE).await;

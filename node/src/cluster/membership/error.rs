@@ -13,11 +13,11 @@ use crate::partition::ReadIndexError;
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     /// This node is not the leader.
-    #[error("this node does not lead partition {0}")]
+    #[error("this node is not the leader of partition {0}")]
     NotLeader(PartitionId),
     /// The member to remove was the leader, so it has handed leadership over. The new leader
     /// must carry out the removal.
-    #[error("node {leader} leads now")]
+    #[error("node {leader} is now the leader")]
     HandedOver {
         /// The new leader.
         leader: NodeId,
@@ -28,11 +28,11 @@ pub enum MemberError {
     #[error("leadership was not handed over before the removal: {0}")]
     NotHandedOver(String),
     /// Another change is under way.
-    #[error("another membership change is under way")]
+    #[error("another membership change is in progress")]
     InProgress,
     /// The id belongs to a member.
     #[error(
-        "node {id} is a member already, at {} for nodes and {} for clients, and was to be added at {} and {}",
+        "node {id} is a member already, at {} for nodes and {} for clients, but the request gives {} and {}",
         known.0, known.1, wanted.0, wanted.1
     )]
     IdTaken {
@@ -44,7 +44,7 @@ pub enum MemberError {
         wanted: (String, String),
     },
     /// The id belonged to a removed member.
-    #[error("node id {0} was a removed member's")]
+    #[error("node id {0} belonged to a removed member")]
     IdRetired(NodeId),
     /// The address belongs to a member.
     #[error("{address} is the address of node {by}")]
@@ -55,7 +55,7 @@ pub enum MemberError {
         by: NodeId,
     },
     /// The new node's data directory is a copy of a member's directory.
-    #[error("the node at {address} has the data directory of node {by}, copied")]
+    #[error("the node at {address} has a copy of the data directory of node {by}")]
     DirectoryTaken {
         /// The address of the node with the copy.
         address: String,
@@ -77,7 +77,7 @@ pub enum MemberError {
         found: String,
     },
     /// The cluster has no such member.
-    #[error("node {0} is no member")]
+    #[error("node {0} is not a member")]
     NotAMember(NodeId),
     /// The last voter cannot be removed.
     #[error("node {0} is the only voter")]
@@ -91,7 +91,7 @@ pub enum MemberError {
         limit: usize,
     },
     /// The node to be added does not answer.
-    #[error("no node answers at {address}: {cause}")]
+    #[error("no node responds at {address}: {cause}")]
     Unreachable {
         /// The address that was tried.
         address: String,
@@ -99,7 +99,7 @@ pub enum MemberError {
         cause: String,
     },
     /// No node answers at the client address of the node to be added.
-    #[error("no node answers at {address}, where clients are to reach node {id}: {cause}")]
+    #[error("no node responds at {address}, the client address of node {id}: {cause}")]
     ClientsFindNobody {
         /// The node to be added.
         id: NodeId,
@@ -117,11 +117,11 @@ pub enum MemberError {
         what: String,
     },
     /// The member does not answer.
-    #[error("node {0} does not answer")]
+    #[error("node {0} is not reachable")]
     Silent(NodeId),
     /// The node to be added does not support the feature level in force.
     #[error(
-        "the node at {address} reads feature level {levels}, and level {level} is in force in this cluster"
+        "the node at {address} reads feature level {levels}, and level {level} is active in this cluster"
     )]
     NewcomerLevel {
         /// The node's address.
@@ -133,7 +133,7 @@ pub enum MemberError {
     },
     /// The feature level cannot be raised, because a member does not support the new level.
     #[error(
-        "feature level {need} cannot be put in force in place of {have}: {}",
+        "feature level {need} cannot replace level {have}: {}",
         in_words(unable)
     )]
     LevelsDiffer {
@@ -147,7 +147,7 @@ pub enum MemberError {
     /// The feature level cannot be raised while a membership change or another level change is
     /// in progress.
     #[error(
-        "feature level {need} cannot be put in force in place of {have} while another change of the members or of the level is under way"
+        "feature level {need} cannot replace level {have} while another membership or level change is in progress"
     )]
     LevelInProgress {
         /// The level in force, as far as this node knows.
@@ -157,7 +157,7 @@ pub enum MemberError {
     },
     /// The level in force is unknown: an earlier leader may have raised it.
     #[error(
-        "this node has applied feature level {have}, and whether level {need} is in force is not known: {cause}"
+        "this node has applied feature level {have}, and whether level {need} is active is not known: {cause}"
     )]
     LevelUnconfirmed {
         /// The level in force, as far as this node knows.
@@ -169,7 +169,7 @@ pub enum MemberError {
     },
     /// The feature level cannot be raised, because a member does not answer.
     #[error(
-        "feature level {need} cannot be put in force in place of {have} while members do not answer: {}",
+        "feature level {need} cannot replace level {have} while members are unreachable: {}",
         silent.iter().map(|(id, why)| format!("node {id}, {why}")).collect::<Vec<_>>().join("; ")
     )]
     LevelSilent {
@@ -181,7 +181,7 @@ pub enum MemberError {
         silent: Vec<(NodeId, String)>,
     },
     /// The learner lags too far behind to become a voter.
-    #[error("node {id} has the log up to {matched} of {last}")]
+    #[error("node {id} has replicated the log up to index {matched} of {last}")]
     CatchingUp {
         /// The learner.
         id: NodeId,
@@ -191,7 +191,7 @@ pub enum MemberError {
         last: u64,
     },
     /// The change would lose the quorum.
-    #[error("{change} would leave too few who answer: {loss}")]
+    #[error("{change} would lose quorum: {loss}")]
     QuorumLoss {
         /// The change, in words.
         change: String,

@@ -93,7 +93,7 @@ pub async fn follow_members(
                 if next_membership(&all, &seen).now_or_never().is_some() {
                     continue;
                 }
-                tracing::warn!(%fault, "the members could not be written down; the next start asks those that were, unless it succeeds later");
+                tracing::warn!(%fault, "the member list could not be saved; unless a retry succeeds, the next start contacts the previously saved members");
                 // The backoff can be long. Cut it short when the membership changes, because
                 // the change may remove this node.
                 tokio::select! {

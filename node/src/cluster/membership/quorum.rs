@@ -29,7 +29,7 @@ impl fmt::Display for QuorumLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "of the voters {} only {} would answer and {} are needed: until more of {} answer, nothing is acknowledged, no leader is elected, and this change is not finished either",
+            "of the voters {} only {} would be reachable and {} are needed: until more of {} are reachable, nothing is acknowledged, no leader is elected, and this change cannot finish",
             list(&self.voters),
             self.answering(),
             self.needed,
@@ -153,7 +153,7 @@ mod tests {
     fn the_loss_is_spelled_out() {
         let loss = keeps_quorum(&set([1, 2, 3]), &set([1, 3]), &set([1, 2])).expect_err("loss");
         let words = loss.to_string();
-        assert!(words.contains("of the voters 1, 3 only 1 would answer and 2 are needed"));
-        assert!(words.contains("until more of 3 answer, nothing is acknowledged"));
+        assert!(words.contains("of the voters 1, 3 only 1 would be reachable and 2 are needed"));
+        assert!(words.contains("until more of 3 are reachable, nothing is acknowledged"));
     }
 }

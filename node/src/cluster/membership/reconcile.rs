@@ -36,7 +36,7 @@ pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partit
                 },
             };
         if let Err(error) = stepped {
-            tracing::debug!(partition = partition.id().0, %error, "the members are not changed yet");
+            tracing::debug!(partition = partition.id().0, %error, "the membership change is not applied to this partition yet");
         }
         // Poll, since a step depends on other nodes' progress, and no watch channel reports that.
         tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
@@ -80,7 +80,7 @@ async fn take_step(
                 .await?;
             tracing::info!(
                 partition = partition.id().0,
-                "a partition has followed a change of the members"
+                "a partition has applied a membership change"
             );
             Ok(())
         }
@@ -125,10 +125,10 @@ impl ClusterState {
         }
         let cause = if !behind.is_empty() {
             format!(
-                "partitions {behind:?} have not followed yet, and will by themselves; keep node {node} running until `huntctl member list` shows none behind"
+                "partitions {behind:?} have not applied the change yet, and will do so automatically; keep node {node} running until `huntctl member list` shows none behind"
             )
         } else if stage == Stage::Removed && !self.partitions().quarantined().is_empty() {
-            "this node cannot see into the partitions that it has quarantined; repair them, or transfer the leadership of partition 0 to a node that runs them all".to_owned()
+            "this node cannot check the partitions that it has quarantined; repair them, or transfer the leadership of partition 0 to a node that runs them all".to_owned()
         } else {
             return Ok(());
         };

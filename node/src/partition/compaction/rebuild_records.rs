@@ -44,12 +44,10 @@ pub enum RebuildRecordsError {
     #[error(transparent)]
     OutOfReach(#[from] OpenError),
     /// The description in a snapshot does not decode.
-    #[error("bringing the state forward: {0}")]
+    #[error("rebuilding the snapshot: {0}")]
     Meta(#[source] io::Error),
     /// The state could not be written.
-    #[error(
-        "writing the state that was brought forward: {0}; check the disk, then restart the node"
-    )]
+    #[error("writing the rebuilt snapshot: {0}; check the disk, then restart the node")]
     Write(#[source] io::Error),
     /// The records could not be written.
     #[error(transparent)]
@@ -112,7 +110,7 @@ fn fill_gap(
             tracing::warn!(
                 partition = log.id().0,
                 ?gap,
-                "outcomes cannot be derived again: no snapshot and no log reach that far back; other nodes answer for them"
+                "apply results cannot be rebuilt: no snapshot or log reaches that far back; other nodes serve those reads"
             );
             return Ok(());
         }
@@ -122,7 +120,7 @@ fn fill_gap(
         partition = log.id().0,
         ?gap,
         from = next,
-        "deriving outcomes again"
+        "rebuilding apply results"
     );
     replay(log, &mut machine, next..gap.end, |applied| {
         let records: Vec<_> = applied

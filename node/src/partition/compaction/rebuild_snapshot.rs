@@ -38,7 +38,7 @@ fn write_snapshot(
     tracing::warn!(
         partition = log.id().0,
         ?range,
-        "the newest snapshot that can be read ends before the log that was purged; the state is brought forward from what is kept of that"
+        "the newest readable snapshot is older than the purge point; rebuilding it from the retained log"
     );
     let (mut machine, mut description) = newest_state(log, snapshots, rules)?;
     replay(log, &mut machine, range, |applied| {

@@ -113,12 +113,15 @@ impl RetentionTask {
             match self.round(&mut delay).await {
                 Ok(()) => attempts.note_success(),
                 Err(RoundError::Unreadable(error)) => {
-                    tracing::warn!(partition, %error, "the snapshots that history is to rest on cannot be read or copied; nothing is given up for now");
+                    tracing::warn!(partition, %error, "the snapshots that the retained history needs cannot be read or copied; retention deletes nothing for now");
                     attempts.back_off().await;
                 }
                 Err(RoundError::Ending) => {
                     // If storage or Raft has failed, it reports the cause itself.
-                    tracing::debug!(partition, "the retention ends with its partition");
+                    tracing::debug!(
+                        partition,
+                        "retention stops because its partition has stopped"
+                    );
                     return;
                 }
             }
@@ -285,7 +288,7 @@ impl RetentionTask {
         tracing::info!(
             partition = log.id().0,
             first_kept,
-            "history before this log index is given up, as the retention says"
+            "retention is deleting the history before this log index"
         );
         Ok(())
     }

@@ -24,7 +24,7 @@ pub struct DigestMismatch {
 /// Error when more than half of the voters report a digest that differs from this node's.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(
-    "a quorum contradicts this node: nodes {voters:?} of partition {partition} have other digests at log index {index} (here {ours}). Keep every data directory: if nodes were started on older copies, this one may hold events that they lack. Otherwise this node's state is wrong, and the log is not: start every node again; if it stops at an entry that carries this node's digest, set raft.ignore_digests_through as it says", index = .at.log_index, ours = .at.ours
+    "a quorum contradicts this node: nodes {voters:?} of partition {partition} have other digests at log index {index} (here {ours}). Keep every data directory: if nodes were started on older copies, this one may hold events that they lack. Otherwise this node's state is wrong, and the log is not: start every node again; if it stops at an entry that carries this node's digest, set raft.ignore_digests_through as its error says", index = .at.log_index, ours = .at.ours
 )]
 pub struct QuorumDisagrees {
     /// The partition.
@@ -76,7 +76,7 @@ impl DigestMismatches {
                 log_index = mismatch.log_index,
                 %mismatch.ours,
                 %mismatch.theirs,
-                "a replica has come to another state than this node"
+                "a replica's state differs from this node's"
             );
             seen.insert(node, mismatch);
             true

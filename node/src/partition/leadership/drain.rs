@@ -90,7 +90,7 @@ impl LeaderState {
             tracing::warn!(
                 partition = self.partition.0,
                 %error,
-                "this node is drained, and leads and takes writes since no node in service can"
+                "this node is drained, but leads and accepts writes because no node in service can"
             );
         }
     }

@@ -118,7 +118,7 @@ impl LeaderState {
                     partition = self.partition.0,
                     leader = lost.node_id.0,
                     silent_ms = silence.as_millis(),
-                    "the leader's connection broke and its lease is over: asking for votes"
+                    "the leader's connection broke and its lease has expired: asking for votes"
                 );
             }
             if self.group.ask_for_votes().await.is_err() {

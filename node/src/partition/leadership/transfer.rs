@@ -132,7 +132,7 @@ impl LeaderState {
             tracing::warn!(
                 partition = self.partition.0,
                 successor = target.0,
-                "appends in flight take long; another node may be elected instead of the one named"
+                "appends in flight are slow to finish; a node other than the requested one may be elected"
             );
         }
         if !self.group.transfer_leader(target).await? {

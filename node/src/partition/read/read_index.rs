@@ -110,7 +110,7 @@ impl ReadIndex {
                 .await
                 .unwrap_or_else(|_| {
                     Err(ReadIndexError::Leader(format!(
-                        "no answer within {} ms",
+                        "no response within {} ms",
                         limit.as_millis()
                     )))
                 });
@@ -165,7 +165,7 @@ impl Asker {
         })?;
         let log_id = response
             .read_log_id
-            .ok_or_else(|| ReadIndexError::Leader("its answer names no log id".to_owned()))?;
+            .ok_or_else(|| ReadIndexError::Leader("its response has no log id".to_owned()))?;
         Ok(log_id.index)
     }
 }
@@ -178,7 +178,7 @@ fn obstacle(leader: NodeId, status: &tonic::Status) -> String {
         _ if transport => format!("node {leader} was not reached: {}", status.message()),
         tonic::Code::FailedPrecondition => status.message().to_owned(),
         _ => format!(
-            "node {leader} could not confirm that it still leads: too few voters answer it, or another was elected"
+            "node {leader} could not confirm that it still leads: too few voters respond to it, or another node was elected"
         ),
     }
 }

@@ -31,7 +31,7 @@ pub enum ReadEventsError {
     Storage(#[from] ReadError),
     /// The record of an entry is missing.
     #[error(
-        "what was decided about log index {index} is not kept here; ask another node, or restart this one, which derives it again"
+        "this node has no apply result for log index {index}; use another node, or restart this one to rebuild it"
     )]
     NoRecord {
         /// The log index of the entry.

@@ -31,7 +31,7 @@ pub enum WriteError {
     #[error("this node is stopping")]
     Stopping,
     /// The command needs a feature level that is not in force yet.
-    #[error("the request needs feature level {need}, and level {have} is in force")]
+    #[error("the request needs feature level {need}, and level {have} is active")]
     FeatureLevel {
         /// The level in force.
         have: u32,
@@ -39,7 +39,7 @@ pub enum WriteError {
         need: u32,
     },
     /// The clocks are too far ahead of the log.
-    #[error("{0}: more than an entry may bring it forward")]
+    #[error("{0}: the jump is larger than one entry may make")]
     TimeJump(TimeJump),
     /// The entry was appended, and its outcome is unknown to this node.
     #[error("this node lost its leadership while the request was in flight")]

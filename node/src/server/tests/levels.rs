@@ -452,7 +452,7 @@ async fn peers_that_do_not_read_the_level_are_refused() {
     // 0 stands for a release that does not report its levels.
     let refused = ask(0).await.expect_err("it does not read level 2");
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
-    let in_force = format!("level {LATEST_LEVEL} is in force");
+    let in_force = format!("level {LATEST_LEVEL} is active");
     for part in ["up to 1", &in_force, RELEASE, "node 7"] {
         assert!(refused.message().contains(part), "{refused}");
     }

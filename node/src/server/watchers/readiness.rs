@@ -29,7 +29,7 @@ pub(in crate::server) async fn become_ready(
                 if !partition.replica().wait_level(founding, deadline).await {
                     tracing::warn!(
                         founding,
-                        "the feature level at which the cluster was formed is not in force yet"
+                        "the feature level at which the cluster was formed is not active yet"
                     );
                 }
                 tracing::info!(
@@ -72,9 +72,9 @@ pub(in crate::server) async fn watch_leader(partition: Arc<Partition>, health: H
         match partition.lead().silence_changed().await {
             Some(true) => {
                 let message = match partition.lead().quorum().is_lost() {
-                    true => "this node leads, and no quorum answers it",
+                    true => "this node is the leader, but cannot reach a quorum",
                     false => {
-                        "the leader has not been heard of for a while, and no other is elected"
+                        "the leader has been silent for a while, and no new one has been elected"
                     }
                 };
                 health.report(Condition::LeaderSilent, Some(partition.id()), message);

@@ -31,7 +31,7 @@ pub(in crate::server) async fn watch_members(cluster: Arc<ClusterState>, health:
             .filter(|_| followed.elapsed() > limits::PARTITIONS_BEHIND_WARNING);
         let message = late.map(|(node, partitions)| {
             let partitions: Vec<_> = partitions.iter().map(|id| id.0).collect();
-            format!("partitions {partitions:?} have not followed the last change of node {node}; see `huntctl member list`")
+            format!("partitions {partitions:?} have not applied the last membership change of node {node}; see `huntctl member list`")
         });
         health.set_warning(Condition::PartitionsBehind, message);
     }
@@ -49,7 +49,7 @@ pub(in crate::server) async fn watch_clock(clock: Arc<LogClock>, health: Health)
             health.warn(
                 Condition::ClockSkew,
                 format!(
-                    "this node's clock is {} ms ahead of the voters' median; set it right",
+                    "this node's clock is {} ms ahead of the voters' median; fix the clock",
                     skew.ahead_ms
                 ),
             );
@@ -61,7 +61,7 @@ pub(in crate::server) async fn watch_clock(clock: Arc<LogClock>, health: Health)
             Some((partition, jump)) => health.warn(
                 Condition::TimeJump,
                 format!(
-                    "{jump}, so that nothing is written to partition {partition}: set the clocks right, or accept the time with `huntctl cluster accept-time`"
+                    "{jump}, so nothing is written to partition {partition}: fix the clocks, or accept the time with `huntctl cluster accept-time`"
                 ),
             ),
         }
@@ -88,7 +88,7 @@ pub(in crate::server) async fn watch_jobs(
             Some((partition, reason)) => health.warn(
                 Condition::SnapshotFailed,
                 format!(
-                    "no snapshot of partition {partition} could be written: {reason}; the last one stays, and it is tried again"
+                    "no snapshot of partition {partition} could be written: {reason}; the previous one is kept, and the node will retry"
                 ),
             ),
             None => health.calm(Condition::SnapshotFailed),
@@ -98,7 +98,7 @@ pub(in crate::server) async fn watch_jobs(
             Some(job) => health.warn(
                 Condition::JobFailed,
                 format!(
-                    "the background job `{}` has failed, and is tried again; the log has the cause",
+                    "the background job `{}` has failed, and will be retried; the log has the cause",
                     job.name()
                 ),
             ),
@@ -128,12 +128,12 @@ pub(in crate::server) async fn watch_writes(
         let hangs = age > limits::WRITE_AGE_MAX;
         match (std::mem::replace(&mut hung, hangs), hangs) {
             (false, true) => {
-                let message = "the data directory's disk does not take what the log writes; nothing is lost, but this node falls behind: check the disk";
+                let message = "the data directory's disk is not completing log writes; nothing is lost, but this node falls behind: check the disk";
                 tracing::warn!("{message}");
                 health.warn(Condition::DiskHangs, message);
             }
             (true, false) => {
-                tracing::info!("the data directory's disk takes writes again");
+                tracing::info!("the data directory's disk completes writes again");
                 health.calm(Condition::DiskHangs);
             }
             _ => {}
@@ -144,7 +144,7 @@ pub(in crate::server) async fn watch_writes(
                 let id = partition.id();
                 tracing::warn!(
                     partition = id.0,
-                    "leadership goes to a node whose disk works"
+                    "handing leadership to a node whose disk works"
                 );
                 // This node may not see the next leader yet: Raft's core waits for the disk
                 // to store its next vote.

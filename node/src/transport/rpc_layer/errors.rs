@@ -68,13 +68,13 @@ pub(super) fn fault_of(code: Code, message: &str) -> Option<FieldFault> {
         Code::OutOfRange if message.contains("items") => (
             "batch",
             format!(
-                "its lists have so many items that they would take more than {} bytes here; send smaller batches",
+                "its lists have so many items that they would need more than {} bytes of memory; send smaller batches",
                 huntlog_proto::codec::DECODED_BYTES_MAX
             ),
         ),
         Code::Internal if GARBAGE.iter().any(|word| message.contains(word)) => (
             "message",
-            "it does not decode as the message that this method takes".to_owned(),
+            "it does not decode as the message that this method expects".to_owned(),
         ),
         _ => return None,
     };

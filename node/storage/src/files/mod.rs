@@ -133,7 +133,7 @@ pub(crate) fn with_descriptor<T>(mut attempt: impl FnMut() -> io::Result<T>) -> 
         match attempt() {
             Err(error) if lacks_descriptors(&error) => {
                 if !std::mem::replace(&mut waits, true) {
-                    tracing::warn!(%error, "the storage waits until a file can be opened");
+                    tracing::warn!(%error, "the storage is waiting for a free file descriptor");
                 }
                 std::thread::sleep(DESCRIPTOR_PAUSE);
             }

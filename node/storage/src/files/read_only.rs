@@ -24,7 +24,7 @@ impl ReadOnlyFiles {
 fn refused() -> io::Error {
     io::Error::new(
         io::ErrorKind::ReadOnlyFilesystem,
-        "the directory is only looked at",
+        "the directory is open read-only",
     )
 }
 

@@ -103,7 +103,7 @@ impl State {
             match spawn() {
                 Ok(queue) => self.queue = Some(queue),
                 Err(error) => {
-                    tracing::warn!(%error, "no thread can be made that removes files bit by bit");
+                    tracing::warn!(%error, "cannot start the thread that removes files incrementally");
                 }
             }
         }
@@ -132,7 +132,7 @@ fn run(files: &Receiver<Removed>) {
             && let Err(error) = cut_down(file, &removed.from)
         {
             let file = removed.path.display();
-            tracing::warn!(%file, %error, "a file cannot be removed bit by bit");
+            tracing::warn!(%file, %error, "a file cannot be removed incrementally");
         }
         // The file stays locked until it is unlinked, so that nobody can open it meanwhile.
         if let Err(error) = fs::remove_file(&removed.path)

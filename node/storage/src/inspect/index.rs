@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// Bytes of entries or records that are compared at a time.
 const STEP_BYTES: usize = 4 << 20;
 const CACHE_BYTES: u64 = 16 << 20;
-const REBUILT: &str = "nothing: the node builds the index anew from the segments, when it starts or when a lookup meets this, and derives the records again";
+const REBUILT: &str = "nothing: the node rebuilds the index and the apply records from the segments, when it starts or when a lookup hits the damage";
 
 /// Describes the index without opening it.
 pub(super) fn look_at(dir: &Path) -> io::Result<IndexInspection> {
@@ -107,7 +107,7 @@ pub(super) fn compare(
         Err(ReplayError::Index(fault)) => say(Severity::Repaired, fault.reason(), REBUILT),
         Ok(true) => say(
             Severity::Note,
-            "the index has not followed the log to its end, as after a crash".to_owned(),
+            "the index is behind the log, as after a crash".to_owned(),
             "nothing: the next start brings it up to date",
         ),
         // An unreadable log already has a finding.

@@ -37,7 +37,7 @@ impl Inspector<'_> {
         };
         for stray in strays {
             let name = format!("{DIR}/{stray}");
-            let what = "the file is no segment, and ignored";
+            let what = "the file is not a segment, and is ignored";
             self.say_path(Severity::Note, &name, what, "move it away");
         }
         // Scan the log as recovery does. If the scan fails before it finds where the synced
@@ -63,7 +63,7 @@ impl Inspector<'_> {
                 &cut.file,
                 Some(cut.position),
                 format!("torn tail: {}", cut.reason),
-                "nothing: the next start cuts it off, and nobody was told that it is durable",
+                "nothing: the next start cuts it off, and it was never acknowledged",
             );
         }
         // Walk the segments. The partition states from the walk are used only if the survey
@@ -106,12 +106,12 @@ impl Inspector<'_> {
         });
         if marked.is_some() && slots.is_some_and(|slots| slots.damaged()) {
             let what = "one of the two slots of the high-water mark is damaged; the other one counts, so that damage to the very last batch may look like a torn tail";
-            let what_to_do = "nothing: the node writes it anew";
+            let what_to_do = "nothing: the node rewrites it";
             self.say_path(Severity::Repaired, mark::NAME, what, what_to_do);
         }
         if version.in_use && marked.is_none() {
             let what = "the high-water mark is missing or damaged, as after a power cut, so that damage to the very last batch would look like a torn tail";
-            let what_to_do = "nothing: the next start writes it anew";
+            let what_to_do = "nothing: the next start rewrites it";
             self.say_path(Severity::Note, mark::NAME, what, what_to_do);
         }
         marked.map(|mark| mark.position).unwrap_or_default()
@@ -235,8 +235,7 @@ impl Inspector<'_> {
             let what = format!("{reason}; synced entries of this segment cannot be read");
             self.add_finding(Severity::Refused, file, Some(offset), what, REJOIN);
         } else {
-            let what_to_do =
-                "nothing: the next start cuts it off, and nobody was told that it is durable";
+            let what_to_do = "nothing: the next start cuts it off, and it was never acknowledged";
             let what = format!("torn tail: {reason}");
             self.add_finding(Severity::Note, file, Some(offset), what, what_to_do);
         }

@@ -78,7 +78,7 @@ pub enum InspectError {
         path: String,
     },
     /// A node has the directory open.
-    #[error("{path} is in use by a node{}; stop it first, what it writes meanwhile would look like damage", holder.map(|p| format!(" (pid {p})")).unwrap_or_default())]
+    #[error("{path} is in use by a node{}; stop it first, because concurrent writes would look like damage", holder.map(|p| format!(" (pid {p})")).unwrap_or_default())]
     InUse {
         /// The lock file.
         path: String,
@@ -418,12 +418,12 @@ impl<'a> Inspector<'a> {
         let index = crate::index::DIR;
         if used && !self.inspection.index.present {
             let what = "the index is missing";
-            let what_to_do = "nothing: the next start builds it anew from the segments, and derives the records again";
+            let what_to_do = "nothing: the next start rebuilds the index and the apply records from the segments";
             self.say_path(Severity::Repaired, index, what, what_to_do);
         }
         if self.inspection.index.rebuild_marked {
             let what = "a lookup found the index damaged";
-            let what_to_do = "nothing: the next start builds it anew from the segments, and derives the records again";
+            let what_to_do = "nothing: the next start rebuilds the index and the apply records from the segments";
             self.say_path(Severity::Repaired, crate::index::REBUILD, what, what_to_do);
         }
         // The worst findings come first.

@@ -94,7 +94,7 @@ pub(crate) fn recover(
     for stray in strays {
         tracing::warn!(
             stray = %context.files.path(DIR).join(stray).display(),
-            "this file is no segment and is ignored; move it away"
+            "this file is not a segment and is ignored; move it away"
         );
     }
     let (mark, marked) = open_mark(context, known.in_use)?;
@@ -121,7 +121,7 @@ pub(crate) fn recover(
             file = cut.file,
             position = cut.position,
             reason = cut.reason,
-            "cut a torn tail, which nobody was told is durable"
+            "cut a torn tail, which was never acknowledged"
         );
     }
 
@@ -171,13 +171,13 @@ fn open_mark(context: &Context<'_>, in_use: bool) -> Result<(Mark, Position), Op
     if high_water.is_some() && slots.damaged() {
         tracing::warn!(
             %file,
-            "one of the two slots of the high-water mark is damaged; the other one counts, and it is written anew"
+            "one of the two slots of the high-water mark is damaged; the other one counts, and it is rewritten"
         );
     }
     if in_use && high_water.is_none() {
         tracing::warn!(
             %file,
-            "the high-water mark is missing or damaged, as after a power cut; it is written anew"
+            "the high-water mark is missing or damaged, as after a power cut; it is rewritten"
         );
     }
     let marked = high_water.map(|high_water| high_water.position);

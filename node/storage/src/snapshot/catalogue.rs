@@ -205,7 +205,7 @@ impl Catalogue {
         {
             self.snapshots.lock().remove(&sort_key(&old));
             if let Err(error) = files.remove_gradually(&old.name()) {
-                tracing::warn!(file = %old.path.display(), %error, "a snapshot that is surplus keeps its space until the next start");
+                tracing::warn!(file = %old.path.display(), %error, "an obsolete snapshot could not be removed, and stays until the next start");
             }
         }
         Ok(())

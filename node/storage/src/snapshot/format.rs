@@ -206,7 +206,7 @@ impl Decoder {
             if u64_at(&part, 8) != self.state_bytes {
                 return Err((
                     self.position,
-                    "the state has another length than the end says",
+                    "the state's length differs from the length recorded at the end",
                 ));
             }
             self.position += size as u64;

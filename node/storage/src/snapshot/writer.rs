@@ -100,7 +100,7 @@ impl TemporaryFile {
         match self.catalogue.files.space() {
             Ok(space) if space.free_bytes < needed_bytes => {
                 let what = format!(
-                    "only {} bytes are free on the disk; {more_bytes} are still to come, and the last {SNAPSHOT_ROOM_LEFT_BYTES} are the log's",
+                    "only {} bytes are free on the disk; {more_bytes} are still to come, and the last {SNAPSHOT_ROOM_LEFT_BYTES} are reserved for the log",
                     space.free_bytes
                 );
                 Err(self.failed("write")(io::Error::new(

@@ -9,7 +9,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node has not finished starting"
-          description: "It serves nobody yet. Its standard error and `/readyz` show the progress. Rebuilding the index of a large log takes minutes, during which the client port does not answer."
+          description: "It serves no requests yet. Its standard error and `/readyz` show the progress. Rebuilding the index of a large log takes minutes, during which the client port does not respond."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#starting
       - alert: HuntlogForming
@@ -19,7 +19,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node belongs to no cluster yet"
-          description: "It serves nobody until the cluster is formed, or until it is added to one. Start all initial members, or name them with `huntctl cluster init`. Add a node to an existing cluster with `huntctl member add`."
+          description: "It serves no requests until the cluster is formed, or until it is added to one. Start all initial members, or name them with `huntctl cluster init`. Add a node to an existing cluster with `huntctl member add`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#forming
       - alert: HuntlogNoLeader
@@ -28,8 +28,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No node leads with a quorum behind it"
-          description: "The partition's appends and linearizable reads are refused. Nothing that was acknowledged is lost. Bring a majority of the voters up, and let them reach each other. If they are, check their disks, and that `raft.election_max_ms` is twice their round trip."
+          summary: "No node is leader with a quorum"
+          description: "The partition's appends and linearizable reads are refused. Nothing that was acknowledged is lost. Start a majority of the voters, and make sure that they can reach each other. If that is already so, check their disks, and that `raft.election_max_ms` is twice their round trip."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#no_leader
       - alert: HuntlogLeaderSilent
@@ -59,7 +59,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node is drained, or is stopping"
-          description: "It takes no clients and does not lead, so the others carry its load. Put it back into service once its maintenance is over."
+          description: "It accepts no clients and does not lead, so the others carry its load. Put it back into service once its maintenance is over."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#draining
       - alert: HuntlogClockSkew
@@ -69,7 +69,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node's clock is far from the others'"
-          description: "Hunts start and end by the median of the clocks, which is wrong once a majority of them is. Synchronise the clock of that machine."
+          description: "Hunts start and end by the median of the clocks, which is wrong if a majority of the clocks are wrong. Synchronise the clock of that machine."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#clock_skew
       - alert: HuntlogTimeJump
@@ -79,7 +79,7 @@ groups:
           severity: critical
         annotations:
           summary: "The clocks are too far ahead of the log's time"
-          description: "Every write is refused, because the step would end hunts and cannot be undone. Set the clocks right. If they are right, accept their time with `huntctl cluster accept-time --until TIME`."
+          description: "Every write is refused, because the jump would end hunts and cannot be undone. Fix the clocks. If they are correct, accept their time with `huntctl cluster accept-time --until TIME`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#time_jump
       - alert: HuntlogDiskNearlyFull
@@ -89,7 +89,7 @@ groups:
           severity: critical
         annotations:
           summary: "A node's disk has less than 1 GiB left, or only minutes"
-          description: "The node stops when the disk is full, and all nodes keep the same amount. Free space or enlarge the disk, or set `retention.max_bytes` and restart the node. Delete nothing in the data directory."
+          description: "The node stops when the disk is full, and all nodes store the same amount of data. Free space or enlarge the disk, or set `retention.max_bytes` and restart the node. Delete nothing in the data directory."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#disk_nearly_full
       - alert: HuntlogDiskHangs
@@ -99,7 +99,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node's disk does not complete writes"
-          description: "The node falls behind, and commits depend on the disks of the others. A leader gives way. Look for errors of the device in the kernel's log, and for a backup that has frozen the file system."
+          description: "The node falls behind, and commits depend on the disks of the others. A leader hands over leadership. Look for errors of the device in the kernel's log, and for a backup that has frozen the file system."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#disk_hangs
       - alert: HuntlogSegmentDamaged
@@ -109,7 +109,7 @@ groups:
           severity: critical
         annotations:
           summary: "A part of a node's log is damaged on disk"
-          description: "That history has one copy less, and the node may refuse its next start. Replace the node with `huntctl member replace` while the others have the data. The command below lists the damage once the node is stopped."
+          description: "That history has one copy fewer, and the node may refuse its next start. Replace the node with `huntctl member replace` while the others have the data. The command below lists the damage once the node is stopped."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#segment_damaged
       - alert: HuntlogDataDirUnusable
@@ -119,7 +119,7 @@ groups:
           severity: critical
         annotations:
           summary: "A running node's data directory is gone, read-only or out of inodes"
-          description: "The node stops when it needs a new file. If the directory was deleted, its copy of the log ends with the process. Put the directory back, or repair the file system. If the data is gone, replace the node with `huntctl member replace`, and do not restart it before."
+          description: "The node stops when it needs a new file. If the directory was deleted, its copy of the log ends with the process. Put the directory back, or repair the file system. If the data is gone, replace the node with `huntctl member replace`, and do not restart it first."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#data_dir_unusable
       - alert: HuntlogSnapshotFailed
@@ -129,7 +129,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node could not write its last snapshot"
-          description: "Its next start replays more of the log, and its retention frees nothing. Free disk space or raise the limit of open files. The node tries again by itself, or when asked."
+          description: "Its next start replays more of the log, and its retention frees nothing. Free disk space or raise the limit of open files. The node retries automatically, or on request."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#snapshot_failed
       - alert: HuntlogJobFailed
@@ -138,8 +138,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node's retention, scrub or list of members has failed"
-          description: "Until the job succeeds, the disk fills, damage stays unseen, or the next start asks the wrong peers. Remove the cause that the log names. The node tries again by itself."
+          summary: "A node's background job has failed: retention, scrub or saving the member list"
+          description: "Until the job succeeds, the disk fills, damage goes undetected, or the next start contacts the wrong peers. Remove the cause that the log names. The node retries automatically."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#job_failed
       - alert: HuntlogPartitionQuarantined
@@ -149,7 +149,7 @@ groups:
           severity: critical
         annotations:
           summary: "A node has stopped a partition, because its state differs from another node's"
-          description: "The partition has one replica less, and stops if a majority of them does. The node serves its other partitions, but its retention frees no more disk space. Keep the data directories, and report it with a bundle. The node's message says how to tell which side is wrong, and how to repair it."
+          description: "The partition has one replica fewer, and becomes unavailable if a majority of its replicas stop. The node serves its other partitions, but its retention frees no more disk space. Keep the data directories, and report it with a bundle. The node's message says how to tell which side is wrong, and how to repair it."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#partition_quarantined
       - alert: HuntlogPartitionsBehind
@@ -158,7 +158,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A change of the members has not reached all partitions"
+          summary: "A membership change has not reached all partitions"
           description: "These partitions keep their old members, and may still need a removed node. Keep old and new nodes running. The change finishes by itself once each partition has a leader, and a new voter has caught up in it."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#partitions_behind
@@ -179,7 +179,7 @@ groups:
           severity: critical
         annotations:
           summary: "The next failure of a voter stops all writes"
-          description: "The cluster works, with exactly a quorum. Postpone all maintenance. Bring the missing voters back, or replace them unless they report forked logs; give a cluster of two a third one."
+          description: "The cluster works, with exactly a quorum. Postpone all maintenance. Bring the missing voters back, or replace them unless they report forked logs; give a cluster of two a third voter."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#failure_tolerance_zero
       - alert: HuntlogDigestsIgnored
@@ -198,8 +198,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node does not answer"
-          description: "The cluster survives one failure less, and clients of that address have to use another. Check the address. If the process runs, its `/readyz` says whether it is still starting. If it has ended, its exit status says whether another start can help; otherwise replace the node. If it reports forked logs, keep its directory: it holds events that the others lack."
+          summary: "A node does not respond"
+          description: "The cluster survives one failure fewer, and clients of that address have to use another. Check the address. If the process runs, its `/readyz` says whether it is still starting. If it has exited, its exit status says whether a restart can help; otherwise replace the node. If it reports forked logs, keep its directory: it holds events that the others lack."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#node_down
       - alert: HuntlogNodeRestarts
@@ -208,8 +208,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node comes and goes"
-          description: "Each end breaks the connections of its clients, and may cost an election. Read its supervisor's log, and look for kills for lack of memory."
+          summary: "A node keeps going down and coming back"
+          description: "Each outage breaks the connections of its clients, and may cost an election. Read its supervisor's log, and look for kills for lack of memory."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#node_restarts
       - alert: HuntlogPartialAnswer
@@ -218,7 +218,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node answers, but not with all its metrics"
+          summary: "A node responds, but some of its metrics are missing"
           description: "Most conditions cannot be seen on that node. If it refuses the doctor, give a certificate or a token with the role `operator`. If its release has no diagnostics, upgrade it. Otherwise it is overloaded or stalled."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#partial_answer
@@ -249,7 +249,7 @@ groups:
           severity: warning
         annotations:
           summary: "The leader changes often"
-          description: "Each election holds appends up for some hundred milliseconds. Look for a slow disk, a lossy network or a starved process. Raise `raft.election_min_ms` and `raft.election_max_ms` if such pauses are normal."
+          description: "Each election delays appends by a few hundred milliseconds. Look for a slow disk, a lossy network or a starved process. Raise `raft.election_min_ms` and `raft.election_max_ms` if such pauses are normal."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#leader_changes
       - alert: HuntlogLeadersUneven
@@ -258,8 +258,8 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "A voter leads at least two partitions more than another"
-          description: "That node reaches its limits first, and its failure holds up more hunts. If `cluster.balance_after_seconds` is 0, set it or move leaders with `huntctl leader transfer`. Otherwise check whether the node with the fewest lags."
+          summary: "A voter leads at least two partitions more than another voter"
+          description: "That node reaches its limits first, and its failure holds up more hunts. If `cluster.balance_after_seconds` is 0, set it or move leaders with `huntctl leader transfer`. Otherwise check whether the node that leads the fewest partitions is lagging."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#leaders_uneven
       - alert: HuntlogPeerUnreachable
@@ -268,7 +268,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node cannot reach a peer that runs"
+          summary: "A node cannot reach a running peer"
           description: "The cluster may not survive the failure of another node. Check routes and firewalls between the peer addresses, in both directions."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#peer_unreachable
@@ -299,7 +299,7 @@ groups:
           severity: warning
         annotations:
           summary: "The number of voters is even"
-          description: "The cluster survives no more failures than with one voter less, and waits for one disk more. Promote one more node, or remove one."
+          description: "The cluster survives no more failures than with one voter fewer, and each commit waits for one more disk. Promote one more node, or remove one."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#even_voters
       - alert: HuntlogLearnerWaiting
@@ -319,7 +319,7 @@ groups:
           severity: warning
         annotations:
           summary: "Nodes run different releases"
-          description: "The features of the newer release cannot be used. Finish the upgrade, or take it back."
+          description: "The features of the newer release cannot be used. Finish the upgrade, or roll it back."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#version_skew
       - alert: HuntlogUpgradeNotFinalized
@@ -328,8 +328,8 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "All nodes read a higher feature level than the one in force"
-          description: "The features and limits of the new release are not in force. Finalize the upgrade once you no longer want to go back. It cannot be undone."
+          summary: "All nodes support a higher feature level than the active one"
+          description: "The features and limits of the new release are not active. Finalize the upgrade once you no longer want to go back. It cannot be undone."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#upgrade_not_finalized
       - alert: HuntlogSettingsDiffer
@@ -348,7 +348,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "A node without a retention lacks history that another has"
+          summary: "A node without a retention limit lacks history that another node has"
           description: "The oldest events have fewer copies than there are nodes. Keep the nodes that have these events for as long as you need the events."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#history_differs
@@ -368,7 +368,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Appends are refused for lack of room"
+          summary: "Appends are refused because of overload"
           description: "Producers have to wait and retry. No refused append is applied. Lower the load, send larger batches or use more connections. Look for a slow disk."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#overloaded
@@ -379,7 +379,7 @@ groups:
           severity: warning
         annotations:
           summary: "Appends keep ending without a known outcome"
-          description: "Producers have to repeat them with the same sequence, and are held up. Find out why leaders lose their quorum, or why followers lose their leader."
+          description: "Producers have to retry them with the same sequence, and are held up. Find out why leaders lose their quorum, or why followers lose their leader."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#unknown_outcomes
       - alert: HuntlogSubscriberLagging
@@ -389,7 +389,7 @@ groups:
           severity: warning
         annotations:
           summary: "A subscriber is far behind, and is not catching up"
-          description: "Its handler acts late, and a retention may delete events before it has them. Speed that handler up, or divide the hunts among several subscriptions."
+          description: "Its handler acts late, and retention may delete events before it receives them. Speed that handler up, or divide the hunts among several subscriptions."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#subscriber_lagging
       - alert: HuntlogGroupLagging
@@ -399,7 +399,7 @@ groups:
           severity: warning
         annotations:
           summary: "A group has not settled an event that is more than a minute old"
-          description: "Its handlers act late, and a retention may delete events before it has them. Start workers if it has none, or more if they are busy. Resume it if it is paused. If keys fail, `huntctl group keys` has the reasons."
+          description: "Its handlers act late, and retention may delete events before the group receives them. Start workers if it has none, or more if they are busy. Resume it if it is paused. If keys fail, `huntctl group keys` has the reasons."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#group_lagging
       - alert: HuntlogGroupKeysHeld
@@ -409,7 +409,7 @@ groups:
           severity: warning
         annotations:
           summary: "Keys of a group wait for an operator"
-          description: "None of their events is delivered. Other keys go on. Read the reasons with `huntctl group keys`. Mend the handler and `release` the key, or `skip` the event. After PARKED_FULL, `replay` or `discard` the parked events too; a replay waits until its key is released."
+          description: "None of their events is delivered. Other keys go on. Read the reasons with `huntctl group keys`. Fix the handler and `release` the key, or `skip` the event. After PARKED_FULL, `replay` or `discard` the parked events too; a replay waits until its key is released."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#group_keys_held
       - alert: HuntlogGroupEventsParked
@@ -419,7 +419,7 @@ groups:
           severity: warning
         annotations:
           summary: "A group has parked events"
-          description: "No handler has dealt with them. With 10,000 of them in a partition, keys are held instead. Read the reasons with `huntctl group parked list`. Mend the handler and `replay` them, or `discard` them."
+          description: "No handler has dealt with them. With 10,000 of them in a partition, keys are held instead. Read the reasons with `huntctl group parked list`. Fix the handler and `replay` them, or `discard` them."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#group_events_parked
       - alert: HuntlogGroupStalled
@@ -428,8 +428,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "A group has its limit of unfinished keys, and reads no further"
-          description: "Keys that do not fail get nothing either. No event is dropped. Fix the handler, then run `huntctl group release GROUP --all`."
+          summary: "A group has reached its limit of unfinished keys, and reads no further"
+          description: "Healthy keys get no deliveries either. No event is dropped. Fix the handler, then run `huntctl group release GROUP --all`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#group_stalled
       - alert: HuntlogGroupGap
@@ -439,7 +439,7 @@ groups:
           severity: warning
         annotations:
           summary: "Retention has deleted events that a group had not settled, or had parked"
-          description: "No handler will get them. The group goes on after them. `huntctl group get` names the loss. Keep history for longer than a group can lag. `huntctl group acknowledge-loss` ends the warning."
+          description: "No handler will get them. The group continues after them. `huntctl group get` names the loss. Keep history for longer than a group can lag. `huntctl group acknowledge-loss` ends the warning."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#group_gap
       - alert: HuntlogGroupDiffers
@@ -449,7 +449,7 @@ groups:
           severity: warning
         annotations:
           summary: "Some partitions lack a group, or have other settings for it"
-          description: "Workers stop where the group is missing, and events are treated differently where it differs. A change has failed in the middle. Run the same command again."
+          description: "Workers stop where the group is missing, and events are treated differently where it differs. A change failed partway. Run the same command again."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#group_differs
       - alert: HuntlogSubscribersDropped
@@ -458,8 +458,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Subscribers or readers were disconnected for taking nothing"
-          description: "Their handlers hang. They lose nothing if they resume at the offset that they were told. Find the handler that stops for 30 seconds or more."
+          summary: "Subscribers or readers were disconnected for not reading their streams"
+          description: "Their handlers hang. They lose nothing if they resume at the offset given in the error. Find the handler that stops for 30 seconds or more."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#subscribers_dropped
       - alert: HuntlogFoldsRefused
@@ -468,8 +468,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Questions about the past of hunts were refused"
-          description: "Moments, histories and what-ifs fail, because too many wait or a hunt is too large. Appends and reads of the present go on. Find the caller that asks. Spread its questions over the nodes, and let a slider fetch one history instead of many moments."
+          summary: "Queries about the past of hunts were refused"
+          description: "Moments, histories and what-ifs fail, because too many are queued or a hunt is too large. Appends and reads of the present go on. Find the caller. Spread its queries over the nodes, and have a time slider fetch one history instead of many moments."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#folds_refused
       - alert: HuntlogNearLimit
@@ -488,7 +488,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "A node takes plain connections from other machines"
+          summary: "A node accepts plaintext connections from other machines"
           description: "Anyone who reaches its ports can read and change everything. Keep the network private, or turn TLS on by two rolling restarts."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#insecure
@@ -498,7 +498,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node takes plain connections beside TLS"
+          summary: "A node accepts plaintext connections as well as TLS"
           description: "Callers can avoid all checks by leaving TLS out. Once all nodes and clients use TLS, restart the nodes one by one with `tls.mode` set to `required`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#tls_permissive
@@ -509,7 +509,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node's certificate, or a CA in use, has less than 14 days and a sixth of its lifetime left"
-          description: "From then on the node, or the callers of that CA, cannot connect. Issue a new one with `huntctl cert issue`, and put it in the place of the old one. No restart is needed."
+          description: "Once it expires, the node, or the callers of that CA, cannot connect. Issue a new one with `huntctl cert issue`, and put it in the place of the old one. No restart is needed."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#certificate_expires
       - alert: HuntlogCertificateExpiresSoon
@@ -529,7 +529,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node's certificate, key or CA on disk cannot be used"
-          description: "The node goes on with those it read before, but would not start again. Correct the file that the message names."
+          description: "The node keeps using the previous ones, but would fail to restart. Correct the file that the message names."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#certificate_reload_failed
       - alert: HuntlogAccessReloadFailed
@@ -539,7 +539,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node's access file on disk cannot be used"
-          description: "The node enforces the rules it read before, and would not start again. Correct the line that the message names. `huntctl access check` finds such faults beforehand."
+          description: "The node keeps enforcing the previous rules, but would fail to restart. Correct the line that the message names. `huntctl access check` finds such errors beforehand."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#access_reload_failed
       - alert: HuntlogTokenIgnored
@@ -548,7 +548,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A token in a node's access file stands under another identity than the one it was made for"
+          summary: "A token in a node's access file is listed under a different identity from the one it was made for"
           description: "The node refuses that token. Move the line that the message names, with its comment, to the right identity. `huntctl token new NAME --access FILE` puts it there."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#token_ignored
@@ -569,7 +569,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node cannot write its audit log"
-          description: "It refuses administrative calls, and refused callers are not recorded. Appends go on. Free space, or correct the directory of `audit.path`. The node tries again by itself."
+          description: "It refuses administrative calls, and refused callers are not recorded. Appends go on. Free space, or correct the directory of `audit.path`. The node retries automatically."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#audit_unavailable
       - alert: HuntlogHandshakesRefused
@@ -579,7 +579,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node keeps refusing TLS handshakes"
-          description: "A client or a peer is locked out, or a stranger is trying to enter. Find the address and the reason in the audit log, and run `huntctl cert check` with the files of that caller."
+          description: "A client or a peer is locked out, or an unknown caller is trying to connect. Find the address and the reason in the audit log, and run `huntctl cert check` with the files of that caller."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#handshakes_refused
       - alert: HuntlogRequestsDenied
@@ -588,7 +588,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node keeps refusing callers without an identity or a right"
+          summary: "A node keeps refusing callers without an identity or a permission"
           description: "A client cannot do its work, or is trying what it should not. Find the caller in the audit log. `huntctl access check` shows the rule that decides."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#requests_denied
@@ -609,7 +609,7 @@ groups:
           severity: warning
         annotations:
           summary: "At its present rate a node's disk is full within a day"
-          description: "The node stops when the disk is full, and all nodes keep the same amount. Enlarge the disk, or set `retention.max_bytes` and restart the node."
+          description: "The node stops when the disk is full, and all nodes store the same amount of data. Enlarge the disk, or set `retention.max_bytes` and restart the node."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#disk_filling
       - alert: HuntlogSyncSlow
@@ -649,7 +649,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node's scrub has read nothing for three days"
-          description: "Damage to old segments stays unseen until the data is needed. Look for the scrub's warnings in the log. A restart begins a new pass."
+          description: "Damage to old segments goes undetected until the data is needed. Look for the scrub's warnings in the log. A restart begins a new pass."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#scrub_stalled
       - alert: HuntlogMemoryNearLimit
@@ -668,7 +668,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node has nearly as many files and connections open as it may"
+          summary: "A node is near its limit of open files and connections"
           description: "At the limit it accepts no connection and writes no snapshot. Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the node."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#descriptors_near_limit

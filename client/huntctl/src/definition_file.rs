@@ -153,7 +153,7 @@ mod tests {
             ),
             (
                 "hints = [{ id = ' h' }]",
-                "f: line 6: clue `b`: hints[0].id: a space at either end is not seen, leave it out",
+                "f: line 6: clue `b`: hints[0].id: a leading or trailing space is invisible: leave it out",
             ),
             (
                 "match = 'fuzzy'",

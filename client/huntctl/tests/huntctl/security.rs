@@ -219,7 +219,7 @@ fn a_token_goes_to_the_identity_that_it_was_made_for() {
         file,
         &(fresh.clone() + &home.expect("token new board --out t0", 0, "")),
     );
-    home.expect(check, 2, "made for `board`, but stands under `admin`");
+    home.expect(check, 2, "made for `board`, but is listed under `admin`");
     home.expect(
         "token new admin --access certs/access.toml",
         2,

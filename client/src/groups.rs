@@ -17,9 +17,7 @@ macro_rules! calls {
             pub async fn $name(&self, request: v1::$request) -> Result<v1::$response, CallError> {
                 $(let mut request = request;
                 self.fill_consistency(&mut request.$consistency);)?
-                self.ask(Repeat::Idempotent, request, |attempt, request| async move {
-                    attempt.groups().$name(request).await
-                })
+                self.ask(Repeat::Idempotent, request, rpc!(groups.$name))
                 .await
             }
         )*}
@@ -56,9 +54,7 @@ impl Client {
         if request.request_id == 0 {
             request.request_id = self.cluster().next_seed();
         }
-        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
-            attempt.groups().control_group(request).await
-        })
-        .await
+        self.ask(Repeat::Idempotent, request, rpc!(groups.control_group))
+            .await
     }
 }

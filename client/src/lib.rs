@@ -33,6 +33,13 @@
 //! - **Finding the leader**, and continuing reads and subscriptions at another node when a
 //!   node fails.
 
+/// The closure that makes one attempt at a call of `$method`.
+macro_rules! rpc {
+    ($service:ident.$method:ident) => {
+        |attempt, request| async move { attempt.$service().$method(request).await }
+    };
+}
+
 /// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
 macro_rules! planted {
     ($bug:ident) => {

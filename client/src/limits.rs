@@ -129,7 +129,7 @@ const _: () = assert!(BATCH_BYTES < MESSAGE_BYTES);
 /// remembers a session, so a session outlives every batch in progress.
 pub const TIMEOUT: Duration = Duration::from_mins(30);
 
-/// The most deliveries that a worker can have in hand in one partition.
+/// The most deliveries that a worker can have in flight in one partition.
 pub const WORKER_CREDIT: u32 = 4_096;
 
 /// The most deliveries whose effects share a batch.

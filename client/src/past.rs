@@ -51,9 +51,7 @@ impl Client {
         }
         self.fill_consistency(&mut request.consistency);
         self.at(self.locate(&request.hunt).await?)
-            .ask(Repeat::Idempotent, request, |attempt, request| async move {
-                attempt.hunts().what_if(request).await
-            })
+            .ask(Repeat::Idempotent, request, rpc!(hunts.what_if))
             .await
     }
 }

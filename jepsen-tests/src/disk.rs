@@ -293,14 +293,21 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_power_cut_takes_what_was_not_synced_and_leaves_what_was() {
+    fn disk_of(size_bytes: u64) -> Option<(TempDir, LoopDisk)> {
         if let Some(reason) = LoopDisk::unavailable() {
             println!("skipped: no loop disks here: {reason}");
-            return;
+            return None;
         }
         let dir = TempDir::with_prefix("huntlog-test-").expect("a directory");
-        let disk = LoopDisk::create(&dir.path().join("mount"), 16 << 20).expect("a disk");
+        let disk = LoopDisk::create(&dir.path().join("mount"), size_bytes).expect("a disk");
+        Some((dir, disk))
+    }
+
+    #[test]
+    fn a_power_cut_takes_what_was_not_synced_and_leaves_what_was() {
+        let Some((_dir, disk)) = disk_of(16 << 20) else {
+            return;
+        };
         let path = |name: &str| disk.mount_point().join(name);
         let (synced, unsynced) = (path("synced"), path("unsynced"));
         for path in [&synced, &unsynced] {
@@ -352,12 +359,9 @@ mod tests {
 
     #[test]
     fn what_a_killed_process_left_behind_is_found_and_removed() {
-        if let Some(reason) = LoopDisk::unavailable() {
-            println!("skipped: no loop disks here: {reason}");
+        let Some((_dir, disk)) = disk_of(8 << 20) else {
             return;
-        }
-        let dir = TempDir::with_prefix("huntlog-test-").expect("a directory");
-        let disk = LoopDisk::create(&dir.path().join("mount"), 8 << 20).expect("a disk");
+        };
         let (mount_point, image) = (disk.mount_point().to_owned(), disk.dir.path().join(IMAGE));
         LoopDisk::remove_leftovers();
         assert!(image.exists(), "a disk in use is no leftover");
@@ -372,12 +376,9 @@ mod tests {
 
     #[test]
     fn a_disk_that_is_filled_again_has_the_room_it_was_told_last() {
-        if let Some(reason) = LoopDisk::unavailable() {
-            println!("skipped: no loop disks here: {reason}");
+        let Some((_dir, disk)) = disk_of(32 << 20) else {
             return;
-        }
-        let dir = TempDir::with_prefix("huntlog-test-").expect("a directory");
-        let disk = LoopDisk::create(&dir.path().join("mount"), 32 << 20).expect("a disk");
+        };
         let fits = |bytes: u64| {
             let file = File::create(disk.mount_point().join("probe")).expect("made");
             let all = rustix::fs::FallocateFlags::empty();
@@ -393,12 +394,9 @@ mod tests {
 
     #[test]
     fn a_dropped_disk_leaves_nothing_mounted() {
-        if let Some(reason) = LoopDisk::unavailable() {
-            println!("skipped: no loop disks here: {reason}");
+        let Some((_dir, disk)) = disk_of(8 << 20) else {
             return;
-        }
-        let dir = TempDir::with_prefix("huntlog-test-").expect("a directory");
-        let disk = LoopDisk::create(&dir.path().join("mount"), 8 << 20).expect("a disk");
+        };
         let (mount_point, image) = (disk.mount_point().to_owned(), disk.dir.path().join(IMAGE));
         let mounted = |path: &Path| {
             let mounts = fs::read_to_string("/proc/self/mounts").expect("readable");

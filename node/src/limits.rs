@@ -145,7 +145,7 @@ const _: () = assert!(EVENT_BYTES_MAX <= DEFINITION_BYTES_MAX);
 /// Responses below this size do not count towards the limits on unread responses, because they
 /// take no more memory than the open requests themselves.
 pub const UNSENT_BYTES_COUNTED_MIN: usize = 64 * KIB;
-/// Maximum size of the untaken answers of one connection: those that the client has not
+/// Maximum size of the unsent responses of one connection: those that the client has not
 /// received yet. An answer that would exceed it is refused.
 pub const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 32 * MIB;
 /// Maximum size of all answers that a node's clients have not read yet. Pages of events
@@ -706,7 +706,7 @@ pub const WORKER_NAME_BYTES_MAX: usize = 64;
 pub const GROUP_FILTER_VALUES_MAX: usize = 128;
 /// The longest reason that is kept of a failure, a hold or a pause.
 pub const GROUP_REASON_BYTES_MAX: usize = 200;
-/// The most deliveries that a worker has in hand, in one partition.
+/// The most deliveries that a worker has in flight, in one partition.
 pub const WORKER_CREDIT_MAX: u32 = 4_096;
 /// The number of a worker's settlements that are not in the log yet, at which deliveries wait.
 pub const UNCONFIRMED_MAX: usize = 8_192;
@@ -723,8 +723,8 @@ pub const WORK_MESSAGE_BYTES_MAX: usize = 8 * MIB;
 pub const BATCH_ACKS_MAX: usize = 256;
 /// The most keys in one progress commit.
 pub const PROGRESS_KEYS_MAX: usize = 8_192;
-/// The least time between two reports, and also the longest wait of a report for an entry. So a
-/// settlement is proposed within twice this time.
+/// The least time between two progress commits, and also the longest wait of a progress commit for
+/// an entry. So a settlement is proposed within twice this time.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval at which a floor is written that has only passed events of no interest.
 pub const IDLE_FLOOR_INTERVAL: Duration = Duration::from_secs(10);
@@ -749,7 +749,7 @@ pub const LAG_READ_BYTES_MAX: usize = 32 * MIB;
 /// The least time between two counts of a group's lag for the metrics.
 pub const LAG_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The most that a report or a worker's message says of one key.
+/// The most that a progress commit or a worker's message says of one key.
 const KEY_REPORT_BYTES_MAX: usize = 2 * ID_BYTES_MAX + GROUP_REASON_BYTES_MAX + 72;
 const _: () = assert!(PROGRESS_KEYS_MAX * KEY_REPORT_BYTES_MAX + MIB / 2 <= COMMAND_BYTES_MAX);
 const _: () = assert!(SETTLEMENTS_MAX * KEY_REPORT_BYTES_MAX <= WORK_MESSAGE_BYTES_MAX);

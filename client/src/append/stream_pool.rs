@@ -1,4 +1,4 @@
-//! A connection's stream pool to the cluster. It chooses the node for each partition's appends,
+//! A connection's pool of append streams. It chooses the node for each partition's appends,
 //! changes to another node when necessary, and limits the batches in flight.
 
 use std::collections::BTreeMap;

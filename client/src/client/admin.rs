@@ -9,17 +9,14 @@ use crate::error::CallError;
 impl Client {
     /// Returns the answering node's view of itself and its cluster. To ask one particular
     /// node, use a client with that endpoint alone and with
-    /// [`ClientOptions::follow_leader`] off.
+    /// [`follow_leader`](crate::ClientOptions::follow_leader) off.
     ///
     /// # Errors
     /// No answer in time.
     pub async fn status(&self) -> Result<v1::GetStatusResponse, CallError> {
-        self.ask(
-            Repeat::Idempotent,
-            v1::GetStatusRequest {},
-            |attempt, request| async move { attempt.admin().get_status(request).await },
-        )
-        .await
+        let request = v1::GetStatusRequest {};
+        self.ask(Repeat::Idempotent, request, rpc!(admin.get_status))
+            .await
     }
 
     /// Returns the health, the metrics and the configuration of the node that answers.
@@ -27,12 +24,9 @@ impl Client {
     /// # Errors
     /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
     pub async fn diagnostics(&self) -> Result<v1::GetDiagnosticsResponse, CallError> {
-        self.ask(
-            Repeat::Idempotent,
-            v1::GetDiagnosticsRequest {},
-            |attempt, request| async move { attempt.debug().get_diagnostics(request).await },
-        )
-        .await
+        let request = v1::GetDiagnosticsRequest {};
+        self.ask(Repeat::Idempotent, request, rpc!(debug.get_diagnostics))
+            .await
     }
 
     /// Returns one page of the answering node's recent log lines.
@@ -43,10 +37,8 @@ impl Client {
         &self,
         request: v1::ListLogLinesRequest,
     ) -> Result<v1::ListLogLinesResponse, CallError> {
-        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
-            attempt.debug().list_log_lines(request).await
-        })
-        .await
+        self.ask(Repeat::Idempotent, request, rpc!(debug.list_log_lines))
+            .await
     }
 
     /// Returns the last `count` lines of the answering node's audit log, oldest first.
@@ -55,10 +47,8 @@ impl Client {
     /// Refused, or no answer in time.
     pub async fn audit_lines(&self, count: u32) -> Result<v1::ListAuditLinesResponse, CallError> {
         let message = v1::ListAuditLinesRequest { page_size: count };
-        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
-            attempt.debug().list_audit_lines(request).await
-        })
-        .await
+        self.ask(Repeat::Idempotent, message, rpc!(debug.list_audit_lines))
+            .await
     }
 
     /// Makes the answering node read its certificates and its access file again. The answer
@@ -67,22 +57,16 @@ impl Client {
     /// # Errors
     /// Refused, or no answer in time.
     pub async fn reload_node(&self) -> Result<v1::ReloadNodeResponse, CallError> {
-        self.ask(
-            Repeat::Idempotent,
-            v1::ReloadNodeRequest {},
-            |attempt, request| async move { attempt.admin().reload_node(request).await },
-        )
-        .await
+        let request = v1::ReloadNodeRequest {};
+        self.ask(Repeat::Idempotent, request, rpc!(admin.reload_node))
+            .await
     }
 
     /// Returns a description of the answering node's host.
     pub async fn describe_host(&self) -> Result<v1::DescribeHostResponse, CallError> {
-        self.ask(
-            Repeat::Idempotent,
-            v1::DescribeHostRequest {},
-            |attempt, request| async move { attempt.debug().describe_host(request).await },
-        )
-        .await
+        let request = v1::DescribeHostRequest {};
+        self.ask(Repeat::Idempotent, request, rpc!(debug.describe_host))
+            .await
     }
 
     /// Returns one page of the sessions of [the client's partition](Self::partition).
@@ -95,10 +79,8 @@ impl Client {
     ) -> Result<v1::ListSessionsResponse, CallError> {
         self.fill_consistency(&mut request.consistency);
         request.partition = self.partition();
-        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
-            attempt.admin().list_sessions(request).await
-        })
-        .await
+        self.ask(Repeat::Idempotent, request, rpc!(admin.list_sessions))
+            .await
     }
 
     /// Transfers leadership to `to_node_id`, or to the most up-to-date follower if
@@ -121,10 +103,7 @@ impl Client {
             0 => Repeat::OnlyIfNotApplied,
             _ => Repeat::Idempotent,
         };
-        self.ask(repeat, message, |attempt, request| async move {
-            attempt.admin().transfer_leader(request).await
-        })
-        .await
+        self.ask(repeat, message, rpc!(admin.transfer_leader)).await
     }
 
     /// Forms a cluster of nodes that do not belong to one yet. Idempotent. Only the node
@@ -138,10 +117,8 @@ impl Client {
         members: Vec<v1::NodeAddress>,
     ) -> Result<v1::InitClusterResponse, CallError> {
         let message = v1::InitClusterRequest { members };
-        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
-            attempt.admin().init_cluster(request).await
-        })
-        .await
+        self.ask(Repeat::Idempotent, message, rpc!(admin.init_cluster))
+            .await
     }
 
     /// Returns the members, as the leader knows them.
@@ -153,9 +130,7 @@ impl Client {
             partition: MEMBERS_PARTITION,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, |attempt, request| async move {
-                attempt.admin().list_members(request).await
-            })
+            .ask(Repeat::Idempotent, message, rpc!(admin.list_members))
             .await
     }
 
@@ -176,9 +151,7 @@ impl Client {
             force,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, |attempt, request| async move {
-                attempt.admin().add_member(request).await
-            })
+            .ask(Repeat::Idempotent, message, rpc!(admin.add_member))
             .await
     }
 
@@ -198,9 +171,7 @@ impl Client {
             force,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, |attempt, request| async move {
-                attempt.admin().promote_member(request).await
-            })
+            .ask(Repeat::Idempotent, message, rpc!(admin.promote_member))
             .await
     }
 
@@ -219,24 +190,20 @@ impl Client {
             force,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, |attempt, request| async move {
-                attempt.admin().remove_member(request).await
-            })
+            .ask(Repeat::Idempotent, message, rpc!(admin.remove_member))
             .await
     }
 
     /// Takes the answering node out of service, or puts it back if `undo` is true.
     /// Idempotent. To choose the node, use a client with that endpoint alone and with
-    /// [`ClientOptions::follow_leader`] off.
+    /// [`follow_leader`](crate::ClientOptions::follow_leader) off.
     ///
     /// # Errors
     /// Refused, or no answer in time.
     pub async fn drain_node(&self, undo: bool) -> Result<v1::DrainNodeResponse, CallError> {
         let message = v1::DrainNodeRequest { undo };
-        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
-            attempt.admin().drain_node(request).await
-        })
-        .await
+        self.ask(Repeat::Idempotent, message, rpc!(admin.drain_node))
+            .await
     }
 
     /// Ends an upgrade: activates the highest feature level that any member supports. Refused
@@ -250,9 +217,7 @@ impl Client {
             partition: MEMBERS_PARTITION,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, |attempt, request| async move {
-                attempt.admin().finalize_upgrade(request).await
-            })
+            .ask(Repeat::Idempotent, message, rpc!(admin.finalize_upgrade))
             .await
     }
 
@@ -270,10 +235,8 @@ impl Client {
             partition: self.partition(),
             until: Some(until),
         };
-        self.ask(Repeat::Idempotent, message, |attempt, request| async move {
-            attempt.admin().accept_time(request).await
-        })
-        .await
+        self.ask(Repeat::Idempotent, message, rpc!(admin.accept_time))
+            .await
     }
 
     /// Takes a snapshot on the answering node.

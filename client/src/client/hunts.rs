@@ -22,9 +22,7 @@ impl Client {
         let at = request.at;
         let answer = self
             .at(request.partition)
-            .ask(Repeat::Idempotent, request, |attempt, request| async move {
-                attempt.hunts().get_hunt(request).await
-            })
+            .ask(Repeat::Idempotent, request, rpc!(hunts.get_hunt))
             .await?;
         check_moment_honoured(at, answer.as_of).map(|()| answer)
     }
@@ -40,10 +38,8 @@ impl Client {
         self.fill_consistency(&mut request.consistency);
         request.every_partition = self.pin.is_none() && self.partitions().await? > 1;
         request.partition = self.partition();
-        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
-            attempt.hunts().list_hunts(request).await
-        })
-        .await
+        self.ask(Repeat::Idempotent, request, rpc!(hunts.list_hunts))
+            .await
     }
 
     /// Returns one player of a hunt.
@@ -59,9 +55,7 @@ impl Client {
         let at = request.at;
         let answer = self
             .at(request.partition)
-            .ask(Repeat::Idempotent, request, |attempt, request| async move {
-                attempt.hunts().get_player(request).await
-            })
+            .ask(Repeat::Idempotent, request, rpc!(hunts.get_player))
             .await?;
         check_moment_honoured(at, answer.as_of).map(|()| answer)
     }
@@ -76,9 +70,7 @@ impl Client {
     ) -> Result<v1::ListPlayersResponse, CallError> {
         self.fill_consistency(&mut request.consistency);
         self.at(self.locate(&request.hunt).await?)
-            .ask(Repeat::Idempotent, request, |attempt, request| async move {
-                attempt.hunts().list_players(request).await
-            })
+            .ask(Repeat::Idempotent, request, rpc!(hunts.list_players))
             .await
     }
 
@@ -95,9 +87,7 @@ impl Client {
         let at = request.at;
         let answer = self
             .at(request.partition)
-            .ask(Repeat::Idempotent, request, |attempt, request| async move {
-                attempt.hunts().get_scoreboard(request).await
-            })
+            .ask(Repeat::Idempotent, request, rpc!(hunts.get_scoreboard))
             .await?;
         check_moment_honoured(at, answer.as_of).map(|()| answer)
     }

@@ -113,10 +113,8 @@ impl Client {
     /// INVALID, or no answer in time.
     pub async fn locate_hunt(&self, hunt: String) -> Result<v1::LocateHuntResponse, CallError> {
         let request = v1::LocateHuntRequest { hunt };
-        self.ask(Repeat::Idempotent, request, |attempt, request| async move {
-            attempt.hunts().locate_hunt(request).await
-        })
-        .await
+        self.ask(Repeat::Idempotent, request, rpc!(hunts.locate_hunt))
+            .await
     }
 
     /// Returns the producer of a named session. Opening the session in a partition fences every

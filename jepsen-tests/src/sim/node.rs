@@ -14,7 +14,7 @@ use huntlog_node::config::{
     TlsConfig, TlsMode,
 };
 use huntlog_node::platform::{
-    BindError, ByteStream, Dial, HostStorageError, Listen, NodeId, Platform, Port as NodePort,
+    BindError, ByteStream, Dial, Listen, NodeId, Platform, PlatformStorageError, Port as NodePort,
 };
 use huntlog_node::server::Node;
 use huntlog_node::telemetry::Metrics;
@@ -192,7 +192,7 @@ impl Platform for SimPlatform {
         &self,
         _node: &NodeConfig,
         options: Options,
-    ) -> Result<(Storage, OpenReport), HostStorageError> {
+    ) -> Result<(Storage, OpenReport), PlatformStorageError> {
         Ok(self.disk.open(options)?)
     }
 }

@@ -1,6 +1,8 @@
 //! Tests of the answers to gRPC requests: every refusal has a code, a reason and a
 //! disposition, and changes nothing.
 
+use std::collections::HashMap;
+
 use huntlog_client::event;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
 use huntlog_client::proto::event_outcome::Outcome;
@@ -123,7 +125,7 @@ pub(crate) fn expect(
     code: Code,
     reason: &str,
     disposition: Option<&str>,
-) -> std::collections::HashMap<String, String> {
+) -> HashMap<String, String> {
     assert_eq!(status.code(), code, "{status:?}");
     let info = status
         .get_details_error_info()
@@ -137,6 +139,11 @@ pub(crate) fn expect(
         status.message()
     );
     info.metadata
+}
+
+/// Like [`expect`], for a write that was certainly not applied.
+pub(crate) fn not_applied(status: &Status, code: Code, reason: &str) -> HashMap<String, String> {
+    expect(status, code, reason, Some("NOT_APPLIED"))
 }
 
 fn fields_at_fault(status: &Status) -> Vec<String> {
@@ -170,33 +177,18 @@ async fn sessions_sequences_and_epochs_are_answered_as_tabled() {
     // The same sequence with another payload.
     let other = wire.batch("s", 1, vec![event::hunt_started(HUNT)]);
     let status = wire.send(other).await.expect_err("another payload");
-    expect(
-        &status,
-        Code::FailedPrecondition,
-        "PAYLOAD_MISMATCH",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::FailedPrecondition, "PAYLOAD_MISMATCH");
 
     // A gap in the sequences.
     let gap = wire.batch("s", 5, vec![event::hunt_started(HUNT)]);
     let status = wire.send(gap).await.expect_err("a gap");
-    let metadata = expect(
-        &status,
-        Code::FailedPrecondition,
-        "SEQUENCE_GAP",
-        Some("NOT_APPLIED"),
-    );
+    let metadata = not_applied(&status, Code::FailedPrecondition, "SEQUENCE_GAP");
     assert_eq!(metadata["expected"], "2");
 
     // A session that nobody opened.
     let unknown = wire.batch("nobody", 1, vec![event::hunt_started(HUNT)]);
     let status = wire.send(unknown).await.expect_err("nobody opened it");
-    expect(
-        &status,
-        Code::FailedPrecondition,
-        "SESSION_UNKNOWN",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::FailedPrecondition, "SESSION_UNKNOWN");
 
     // A later opening of the session fences the batch (I4). An opening with the same
     // nonce is idempotent: it returns the same epoch.
@@ -222,22 +214,16 @@ async fn sessions_sequences_and_epochs_are_answered_as_tabled() {
         .into_inner();
     assert_eq!(same.epoch, reopened.epoch);
     let status = wire.send(stale).await.expect_err("fenced");
-    expect(
-        &status,
-        Code::FailedPrecondition,
-        "FENCED",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::FailedPrecondition, "FENCED");
 
     // A producer with a fenced epoch cannot take the session back by opening it again.
     let mut back = request.clone();
     (back.nonce, back.epoch) = (vec![3; 16].into(), wire.epoch);
     let status = wire.events.open_session(back).await;
-    expect(
+    not_applied(
         &status.expect_err("fenced"),
         Code::FailedPrecondition,
         "FENCED",
-        Some("NOT_APPLIED"),
     );
 
     // A batch with a failed expectation uses up its sequence.
@@ -251,12 +237,7 @@ async fn sessions_sequences_and_epochs_are_answered_as_tabled() {
         .send(wrong.clone())
         .await
         .expect_err("the revision is 2");
-    let metadata = expect(
-        &status,
-        Code::FailedPrecondition,
-        "REVISION_MISMATCH",
-        Some("NOT_APPLIED"),
-    );
+    let metadata = not_applied(&status, Code::FailedPrecondition, "REVISION_MISMATCH");
     assert_eq!(
         (metadata["expected"].as_str(), metadata["actual"].as_str()),
         ("7", "2")
@@ -273,12 +254,7 @@ async fn sessions_sequences_and_epochs_are_answered_as_tabled() {
         .open_session(request)
         .await
         .expect_err("no name");
-    expect(
-        &status,
-        Code::InvalidArgument,
-        "INVALID",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::InvalidArgument, "INVALID");
     assert_eq!(fields_at_fault(&status), ["session", "nonce"]);
 }
 
@@ -364,12 +340,7 @@ async fn rules_of_a_hunt_reject_and_malformed_batches_are_refused() {
         ],
     );
     let status = wire.send(faulty).await.expect_err("faulty");
-    expect(
-        &status,
-        Code::InvalidArgument,
-        "INVALID",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::InvalidArgument, "INVALID");
     let fields = fields_at_fault(&status);
     for field in [
         "batch.events[0].kind",
@@ -396,45 +367,25 @@ async fn rules_of_a_hunt_reject_and_malformed_batches_are_refused() {
         .send(wire.batch("s", 2, Vec::new()))
         .await
         .expect_err("empty");
-    expect(
-        &status,
-        Code::InvalidArgument,
-        "INVALID",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::InvalidArgument, "INVALID");
     let many = vec![event::hunt_opened(HUNT); 4_097];
     let status = wire
         .send(wire.batch("s", 2, many))
         .await
         .expect_err("too many");
-    expect(
-        &status,
-        Code::InvalidArgument,
-        "INVALID",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::InvalidArgument, "INVALID");
     let status = wire
         .events
         .append(AppendRequest::default())
         .await
         .expect_err("no batch");
-    expect(
-        &status,
-        Code::InvalidArgument,
-        "INVALID",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::InvalidArgument, "INVALID");
     let large = event::custom(HUNT, "", "chat", vec![0; (1 << 20) + 1]);
     let status = wire
         .send(wire.batch("s", 2, vec![large]))
         .await
         .expect_err("too large");
-    expect(
-        &status,
-        Code::InvalidArgument,
-        "INVALID",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::InvalidArgument, "INVALID");
     // A batch above the transport's size limit never reaches a handler, but is still refused as
     // INVALID.
     let huge = vec![event::custom(HUNT, "", "chat", vec![0; 1_000_000]); 7];
@@ -442,12 +393,7 @@ async fn rules_of_a_hunt_reject_and_malformed_batches_are_refused() {
         .send(wire.batch("s", 2, huge))
         .await
         .expect_err("too large");
-    expect(
-        &status,
-        Code::InvalidArgument,
-        "INVALID",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&status, Code::InvalidArgument, "INVALID");
     assert_eq!(fields_at_fault(&status), ["batch"]);
     let status = wire
         .events

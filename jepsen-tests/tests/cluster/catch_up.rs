@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use huntlog_client::proto::Event;
-use huntlog_client::{Appended, Client, ClientOptions, Producer, Ticket, event};
+use huntlog_client::{Appended, Client, Producer, Ticket, event};
 use huntlog_jepsen::{Cluster, Injection, binary, memory};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::process::Command;
@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::failover::{Acknowledged, HUNT, Load, accepted_offset, open_hunt};
 use crate::members::{ask, start_waiting, start_waiting_with, with_node};
-use crate::support::{check_all_nodes, check_all_nodes_from, end_offset};
+use crate::support::{check_all_nodes, check_all_nodes_from, end_offset, patient_client};
 
 const MIB: u64 = 1 << 20;
 
@@ -95,14 +95,6 @@ fn check_peaks(cluster: &mut Cluster, ids: &[u64], when: &str) {
     }
 }
 
-fn client(cluster: &Cluster) -> Client {
-    let options = ClientOptions {
-        timeout: Duration::from_secs(120),
-        ..ClientOptions::default()
-    };
-    Client::connect(cluster.endpoints(), options).expect("addresses")
-}
-
 fn positions(events: usize, payload_bytes: usize) -> Vec<Event> {
     vec![event::custom(HUNT, "", "position", vec![7; payload_bytes]); events]
 }
@@ -165,7 +157,7 @@ pub(crate) async fn fill(
     make: fn(u64) -> Vec<Event>,
 ) -> Acknowledged {
     const FILLERS: u64 = 4;
-    let client = client(cluster);
+    let client = patient_client(cluster);
     open_hunt(&client).await;
     let progress = bar(batches, "batches written");
     let mut tasks = JoinSet::new();
@@ -191,7 +183,7 @@ pub(crate) async fn fill(
 /// Makes the state large, with players and sessions.
 async fn populate(cluster: &Cluster, players: u64, sessions: u64) {
     const BATCH: usize = 4096;
-    let client = client(cluster);
+    let client = patient_client(cluster);
     let progress = bar(players + sessions, "players and sessions");
     let mut filler = Filler::open(&client, "registrar").await;
     for first in (0..players).step_by(BATCH) {

@@ -10,7 +10,7 @@ use huntlog_client::proto::{
     HuntDefinition, ReadRequest, SubscribeRequest, append_stream_response::Result as Answer,
     event_outcome::Outcome, subscribe_request::Start,
 };
-use huntlog_client::{Client, ClientOptions, Producer, event};
+use huntlog_client::{Client, Producer, event};
 use huntlog_jepsen::{Cluster, binary, channel};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 
 use crate::failover::Acknowledged;
 use crate::hostile::resident_bytes;
-use crate::support::check_all_nodes;
+use crate::support::{check_all_nodes, patient_client};
 use crate::upgrade::old_release;
 
 const HUNT: &str = "fan";
@@ -160,14 +160,6 @@ async fn stand_by(producer: Producer, stop: watch::Receiver<bool>) -> (Duration,
     (longest, acknowledged)
 }
 
-fn connect(cluster: &Cluster) -> Client {
-    let options = ClientOptions {
-        timeout: Duration::from_secs(60),
-        ..ClientOptions::default()
-    };
-    Client::connect(cluster.endpoints(), options).expect("addresses")
-}
-
 fn player(number: usize) -> String {
     format!("p{number}")
 }
@@ -223,7 +215,7 @@ async fn who_unlocks_all_clues_for_all_players_at_once_harms_nobody() {
     let mut cluster = Cluster::prepare(3, config).expect("files");
     cluster.start_all().expect("started");
     cluster.wait_ready().await.expect("ready");
-    let client = connect(&cluster);
+    let client = patient_client(&cluster);
     let players = set_up(&client, PLAYERS).await;
 
     let bystander = Bystander::start(&client, "bystander").await;
@@ -271,7 +263,7 @@ async fn a_cluster_that_holds_such_an_entry_goes_on() {
     }
     cluster.start_all().expect("started");
     cluster.wait_ready().await.expect("ready");
-    let players = set_up(&connect(&cluster), PLAYERS).await;
+    let players = set_up(&patient_client(&cluster), PLAYERS).await;
     let request = solving(&players, PLAYERS);
     let leader = cluster.leader().await.expect("a leader");
     let mut client = plain_client(&cluster, leader).await;

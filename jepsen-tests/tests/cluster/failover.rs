@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::{Clue, EventOutcome, HuntDefinition};
-use huntlog_client::{Client, ClientOptions, event, partition_of};
+use huntlog_client::{Client, event, partition_of};
 use huntlog_jepsen::Cluster;
 use huntlog_jepsen::history::producer_name;
 use tokio::task::JoinSet;
 
-use crate::support::check_all_nodes;
+use crate::support::{check_all_nodes, patient_client};
 
 pub(crate) const HUNT: &str = "pier";
 
@@ -35,11 +35,7 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) async fn start(cluster: &Cluster, sessions: u32) -> Self {
-        let options = ClientOptions {
-            timeout: Duration::from_secs(60),
-            ..ClientOptions::default()
-        };
-        let client = Client::connect(cluster.endpoints(), options).expect("addresses");
+        let client = patient_client(cluster);
         let hunts = hunt_of_each(cluster.partitions());
         open_hunts(&client, &hunts).await;
         let stop = Arc::new(AtomicBool::new(false));

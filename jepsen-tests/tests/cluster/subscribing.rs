@@ -2,21 +2,17 @@
 
 use std::time::Duration;
 
-use huntlog_client::{Client, ClientOptions, Start};
+use huntlog_client::Start;
 use huntlog_jepsen::Cluster;
 
 use crate::failover::Load;
-use crate::support::{check_all_nodes, end_offset};
+use crate::support::{check_all_nodes, end_offset, patient_client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscription_goes_on_when_its_node_dies() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
-    let options = ClientOptions {
-        timeout: Duration::from_secs(60),
-        ..ClientOptions::default()
-    };
-    let client = Client::connect(cluster.endpoints(), options).expect("addresses");
+    let client = patient_client(&cluster);
     let (seen, mut progress) = tokio::sync::watch::channel(0);
     let subscriber = tokio::spawn(async move {
         let mut subscription = client.subscribe(Start::Offset(0), None);

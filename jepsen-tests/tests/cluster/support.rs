@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use huntlog_client::proto::event_service_client::EventServiceClient;
 use huntlog_client::proto::{CommittedEvent, Consistency, ReadRequest, Stale, consistency::Level};
+use huntlog_client::{Client, ClientOptions};
 use huntlog_jepsen::history::producer_name;
 use huntlog_jepsen::{Cluster, NodeProcess, OPENRAFT_CORE_ENDED, binary};
 use prost::Message as _;
@@ -251,4 +252,13 @@ async fn held_by(cluster: &Cluster, id: u64, ranges: &[Range<u64>]) -> Held {
 /// The path of the recorded hunt, if one is given.
 pub(crate) fn recorded_hunt() -> Option<PathBuf> {
     std::env::var_os("TEST_RECORDED_HUNT").map(Into::into)
+}
+
+/// Connects with a timeout that outlasts failovers and catching up.
+pub(crate) fn patient_client(cluster: &Cluster) -> Client {
+    let options = ClientOptions {
+        timeout: Duration::from_secs(120),
+        ..ClientOptions::default()
+    };
+    Client::connect(cluster.endpoints(), options).expect("addresses")
 }

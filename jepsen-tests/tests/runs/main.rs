@@ -18,10 +18,13 @@ fn harness() -> Command {
     command
 }
 
-fn refused(arguments: &[&str], code: i32) -> String {
-    let output = harness().args(arguments).output().expect("it starts");
+fn refused(words: &str, last: &[&str]) -> String {
+    let output = harness()
+        .args(words.split(' ').chain(last.iter().copied()))
+        .output()
+        .expect("it starts");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {said}");
+    assert_eq!(output.status.code(), Some(2), "{words} {last:?}: {said}");
     said
 }
 
@@ -47,55 +50,23 @@ fn said(output: &Output) -> String {
 
 #[test]
 fn unknown_names_are_answered_with_the_known_ones() {
-    let workload = refused(
-        &[
-            "run",
-            "--workload",
-            "chess",
-            "--nemesis",
-            "none",
-            "--out",
-            "x",
-        ],
-        2,
-    );
+    let workload = refused("run --workload chess --nemesis none --out x", &[]);
     assert!(
         workload.contains("chess") && workload.contains("log, claim, sessions, membership, mixed"),
         "{workload}"
     );
-    let nemesis = refused(
-        &[
-            "run",
-            "--workload",
-            "log",
-            "--nemesis",
-            "fire",
-            "--out",
-            "x",
-        ],
-        2,
-    );
+    let nemesis = refused("run --workload log --nemesis fire --out x", &[]);
     assert!(
         nemesis.contains("fire") && nemesis.contains("kill-leader"),
         "{nemesis}"
     );
-    let nodes = [
-        "run",
-        "--workload",
-        "log",
-        "--nemesis",
-        "none",
-        "--nodes",
-        "4",
-        "--out",
-        "x",
-    ];
-    assert!(refused(&nodes, 2).contains("3 or 5"));
+    let nodes = "run --workload log --nemesis none --nodes 4 --out x";
+    assert!(refused(nodes, &[]).contains("3 or 5"));
 }
 
 #[test]
 fn a_table_of_no_runs_is_wrong_usage() {
-    let said = refused(&["matrix", "--times", "0", "--out", "x"], 2);
+    let said = refused("matrix --times 0 --out x", &[]);
     assert!(said.contains("--times"), "{said}");
 }
 
@@ -185,9 +156,9 @@ fn a_file_that_is_no_history_is_named_by_line() {
     let dir = TempDir::new().expect("a directory");
     let file = dir.path().join("history.jsonl");
     let path = file.display().to_string();
-    assert!(refused(&["check", &path], 2).contains(&path));
+    assert!(refused("check", &[&path]).contains(&path));
     fs::write(&file, "{\"index\":0}\n").expect("written");
-    let said = refused(&["check", &path], 2);
+    let said = refused("check", &[&path]);
     assert!(said.contains("line 1 is no event of a history"), "{said}");
 }
 
@@ -250,7 +221,7 @@ fn sessions_that_route_write_to_every_partition() {
 #[test]
 fn the_only_partition_cannot_be_singled_out() {
     let nemesis = "--nemesis=one-partition-quorum";
-    let said = refused(&["run", "--workload", "log", nemesis, "--out", "x"], 2);
+    let said = refused("run --workload log --out x", &[nemesis]);
     assert!(said.contains("--partitions 2 or more"), "{said}");
 }
 

@@ -27,7 +27,7 @@
 //! | `names` | a hash index of hunts and sessions by name, for the fold |
 //! | `level` | feature levels: which release reads which log |
 //! | `digest` | detection of replicas that diverge |
-//! | `history` | the records of apply's decisions, and committed events for readers |
+//! | `record`, `committed` | the records of apply's decisions; committed events for readers |
 //! | `past` | a hunt at any moment, what-if, and amendments |
 //! | `snapshot` | the whole state as bytes, and back |
 //! | `limits` | the bounds of every table |

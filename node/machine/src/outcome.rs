@@ -72,7 +72,7 @@ pub enum BatchResult {
     /// applied now.
     DuplicateDropped {
         /// The index of the entry that applied the batch. With this index,
-        /// [`record::batch_outcome`](crate::committed::batch_outcome) reads the outcome
+        /// [`record::batch_outcome`](crate::record::batch_outcome) reads the outcome
         /// from the log. The index is always known for the session's last batch.
         ///
         /// `None` if the index is no longer known. Such a batch was either applied, or

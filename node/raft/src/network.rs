@@ -336,13 +336,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = self.client(Purpose::Control)?;
         let message = vote_request_to_proto(&request, self.header(), self.partition);
-        let response = self
-            .within(
-                RPCTypes::Vote,
-                limits::PEER_ANSWER_TIMEOUT,
-                client.vote(message),
-            )
-            .await?;
+        let (limit, call) = (limits::PEER_ANSWER_TIMEOUT, client.vote(message));
+        let response = self.within(RPCTypes::Vote, limit, call).await?;
         vote_response_from_proto(response).map_err(|error| malformed(&error).into())
     }
 
@@ -353,14 +348,9 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = self.client(Purpose::Control)?;
         let message = vote_request_to_proto(&request, self.header(), self.partition);
-        let response = self
-            .within(
-                RPCTypes::Vote,
-                // Time out early: openraft would count a late pre-vote towards the next round.
-                self.lease,
-                client.pre_vote(message),
-            )
-            .await?;
+        // Time out early: openraft would count a late pre-vote towards the next round.
+        let (limit, call) = (self.lease, client.pre_vote(message));
+        let response = self.within(RPCTypes::Vote, limit, call).await?;
         vote_response_from_proto(response).map_err(|error| malformed(&error).into())
     }
 

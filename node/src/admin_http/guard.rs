@@ -63,7 +63,7 @@ impl Guard {
         })
     }
 
-    /// Refuses requests that a web page has made a browser send. The `Platform` header reveals a
+    /// Refuses requests that a web page has made a browser send. The `Host` header reveals a
     /// page that points its own name at this port (DNS rebinding), and the `Origin` header reveals
     /// any other page.
     fn check_browser(&self, request: &Request) -> Result<(), (StatusCode, &'static str)> {

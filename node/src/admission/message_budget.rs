@@ -15,12 +15,12 @@ const UNIT_BYTES: usize = 1024;
 #[expect(clippy::cast_possible_truncation, reason = "a message is a few MiB")]
 const MESSAGE_UNITS: u32 = limits::READ_MESSAGE_BYTES_MAX.div_ceil(UNIT_BYTES) as u32;
 
-/// A byte budget shared by many deliveries.
+/// A byte budget shared by many page queues.
 ///
 /// Read-ahead may use half of the budget. The other half is reserved for clients that have read
 /// all their messages, so that slow clients do not delay fast ones.
 ///
-/// A delivery waits for the budget only after its client has read everything. The delivery
+/// A page queue waits for the budget only after its client has read everything. The page queue
 /// holds none of the budget then, so waiting cannot deadlock: room appears once other clients
 /// read their messages or are disconnected.
 #[derive(Clone)]

@@ -175,7 +175,7 @@ impl Drop for PageQueue {
     }
 }
 
-/// A handle that can end a delivery, and notices when the client has gone.
+/// A handle that can end a page queue, and notices when the client has gone.
 pub(crate) struct PageQueueWatch {
     shared: Arc<Shared>,
 }

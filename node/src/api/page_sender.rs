@@ -18,7 +18,7 @@ use crate::partition::{AppliedMark, EventReader, Flow, ReadEventsError, Replica}
 use crate::status::ApiError;
 use crate::wire::Visibility;
 
-/// The reason why a delivery was interrupted.
+/// The reason why a page queue was interrupted.
 #[derive(Debug)]
 pub(super) enum Interruption {
     /// The client went away, or it stalled and has been told so.

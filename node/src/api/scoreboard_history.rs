@@ -59,7 +59,7 @@ pub(super) async fn start_history(
     }
     let place = context.to_read(partition)?.folds().reserve_history();
     let place = place.ok_or(ApiError::TooMuch {
-        resource: Resource::PeerHistory,
+        resource: Resource::ScoreboardHistories,
     })?;
     let present = question.as_of;
     let (mut past, mut builder) = question

@@ -163,7 +163,7 @@ fn has_same_rights(now: &Identity, then: &Identity) -> bool {
     }
 }
 
-/// The passes of all open connections.
+/// The authentication state of all open connections.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionAuths(Mutex<Vec<Weak<ConnectionAuth>>>);
 

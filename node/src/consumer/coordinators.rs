@@ -22,7 +22,7 @@ type CoordinatorId = (PartitionId, Arc<str>);
 /// The coordinators that run on a node.
 pub(crate) struct Coordinators {
     running: watch::Sender<BTreeMap<CoordinatorId, Arc<Coordinator>>>,
-    /// The number of coordinators that have events in memory. They shard the node's budget equally.
+    /// The number of coordinators that have events in memory. They share the node's budget equally.
     readers: AtomicUsize,
     /// The most that one coordinator keeps in memory.
     look_ahead_bytes: usize,
@@ -69,7 +69,7 @@ impl Coordinators {
         running.expect("the sender is part of this")[&id].clone()
     }
 
-    /// Hosts the groups of `partition` whenever this node leads it. Returns when Raft stops.
+    /// Coordinates the groups of `partition` whenever this node leads it. Returns when Raft stops.
     pub(crate) async fn coordinate_groups(
         self: Arc<Self>,
         context: Arc<NodeContext>,

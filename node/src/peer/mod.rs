@@ -146,6 +146,16 @@ fn replica_reports(partitions: &Running) -> Vec<peer::ReplicaReport> {
     reports.collect()
 }
 
+/// Checks that a request's sender is the node in its `$vote`, and calls `$method` on its Raft
+/// group.
+macro_rules! pass_to_raft {
+    ($server:ident, $request:ident.$vote:ident, $method:ident) => {{
+        let (caller, it) = (Caller::of(&$request), $request.into_inner());
+        let raft = $server.raft_for(&caller, &it.header, &it.$vote, it.partition);
+        raft.await?.$method(it).await.map(Response::new)
+    }};
+}
+
 #[tonic::async_trait]
 impl PeerService for PeerServer {
     type AppendStreamStream =
@@ -195,33 +205,21 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::AppendEntriesRequest>,
     ) -> Result<Response<peer::AppendEntriesResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
-        let raft = self
-            .raft_for(&caller, &request.header, &request.vote, request.partition)
-            .await?;
-        raft.append_entries(request).await.map(Response::new)
+        pass_to_raft!(self, request.vote, append_entries)
     }
 
     async fn vote(
         &self,
         request: Request<peer::VoteRequest>,
     ) -> Result<Response<peer::VoteResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
-        let raft = self
-            .raft_for(&caller, &request.header, &request.vote, request.partition)
-            .await?;
-        raft.vote(request).await.map(Response::new)
+        pass_to_raft!(self, request.vote, vote)
     }
 
     async fn pre_vote(
         &self,
         request: Request<peer::VoteRequest>,
     ) -> Result<Response<peer::VoteResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
-        let raft = self
-            .raft_for(&caller, &request.header, &request.vote, request.partition)
-            .await?;
-        raft.pre_vote(request).await.map(Response::new)
+        pass_to_raft!(self, request.vote, pre_vote)
     }
 
     async fn install_snapshot(
@@ -247,16 +245,7 @@ impl PeerService for PeerServer {
         &self,
         request: Request<peer::TransferLeaderRequest>,
     ) -> Result<Response<peer::TransferLeaderResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
-        let raft = self
-            .raft_for(
-                &caller,
-                &request.header,
-                &request.from_leader,
-                request.partition,
-            )
-            .await?;
-        raft.transfer_leader(request).await.map(Response::new)
+        pass_to_raft!(self, request.from_leader, transfer_leader)
     }
 
     async fn read_index(

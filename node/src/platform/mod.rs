@@ -41,7 +41,7 @@ pub trait Listen: fmt::Debug + Send + Sync + 'static {
 
 /// The reason why a data directory could not be opened.
 #[derive(Debug, thiserror::Error)]
-pub enum HostStorageError {
+pub enum PlatformStorageError {
     /// The directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
@@ -126,7 +126,7 @@ pub trait Platform: Send + Sync + 'static {
         &self,
         node: &NodeConfig,
         options: Options,
-    ) -> Result<(Storage, OpenReport), HostStorageError> {
+    ) -> Result<(Storage, OpenReport), PlatformStorageError> {
         data_dir::prepare(&node.data_dir)?;
         Ok(Storage::open(&node.data_dir, options)?)
     }

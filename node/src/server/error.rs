@@ -11,7 +11,7 @@ use crate::cluster::{
     StaleDirectory,
 };
 use crate::partition::{PartitionStartError, QuorumDisagrees};
-use crate::platform::{BindError, DataDirError, HostStorageError};
+use crate::platform::{BindError, DataDirError, PlatformStorageError};
 
 /// Error that keeps a node from starting, or has stopped it.
 #[derive(Debug, thiserror::Error)]
@@ -91,11 +91,11 @@ impl NodeError {
     }
 }
 
-impl From<HostStorageError> for NodeError {
-    fn from(error: HostStorageError) -> Self {
+impl From<PlatformStorageError> for NodeError {
+    fn from(error: PlatformStorageError) -> Self {
         match error {
-            HostStorageError::DataDir(error) => error.into(),
-            HostStorageError::Open(error) => error.into(),
+            PlatformStorageError::DataDir(error) => error.into(),
+            PlatformStorageError::Open(error) => error.into(),
         }
     }
 }

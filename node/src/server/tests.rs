@@ -44,7 +44,7 @@ pub(crate) struct Nodes {
     running: BTreeMap<NodeId, Node>,
     /// Adjustment of every node's configuration.
     adjust: fn(&mut Config),
-    /// The platforms of the nodes that do not run on [`OsPlatform`].
+    /// The platforms of the nodes that do not run on `OsPlatform`.
     platforms: BTreeMap<NodeId, Arc<dyn Platform>>,
 }
 

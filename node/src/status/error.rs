@@ -327,7 +327,7 @@ pub(crate) enum Resource {
     /// Requests about the past that wait for a fold.
     Folds,
     /// `GetScoreboardHistory` streams.
-    PeerHistory,
+    ScoreboardHistories,
 }
 
 impl Resource {
@@ -344,7 +344,7 @@ impl Resource {
             Self::PartitionAppends => "this partition's appends in flight have used up their share of the connection or stream".to_owned(),
             Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
             Self::Folds => format!("{} queries about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
-Self::PeerHistory => format!("this node is sending {} scoreboard histories, its limit", limits::HISTORIES_MAX),
+Self::ScoreboardHistories => format!("this node is sending {} scoreboard histories, its limit", limits::HISTORIES_MAX),
 Self::Watchers => format!(
                 "this node accepts at most {} watchers of the cluster, and {} on one connection",
                 limits::CLUSTER_WATCHERS_MAX,

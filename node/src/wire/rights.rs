@@ -205,7 +205,8 @@ impl<'a> Visibility<'a> {
         self.public
     }
 
-    /// Returns the sight of events that `view` has applied. The public sees none without a view.
+    /// Returns the visibility of events that `view` has applied. The public sees none without a
+    /// view.
     pub(crate) fn within(self, view: Option<&'a View>) -> Self {
         Self { view, ..self }
     }

@@ -57,7 +57,7 @@ pub(crate) struct Attach {
     pub(crate) announces_starts: bool,
 }
 
-/// Checks a list of deliveries that a worker has in hand.
+/// Checks a list of deliveries that a worker has in flight.
 fn check_receipts(faults: &mut Faults, receipts: &[v1::Receipt], path: &str) -> Vec<Receipt> {
     let receipts = faults.at_most(receipts, limits::WORKER_CREDIT_MAX as usize, path);
     let check = |(at, receipt)| check_receipt(faults, receipt, format_args!("{path}[{at}]"));

@@ -12,7 +12,7 @@ const SECOND_MIN: i128 = -62_135_596_800;
 #[derive(Debug, thiserror::Error)]
 pub enum TimeError {
     /// A time without an offset from UTC: it means a different moment in each time zone.
-    #[error("{0:?} has no UTC offset; write {0}Z for UTC, or such as {0}+02:00")]
+    #[error("{0:?} has no UTC offset; write {0}Z for UTC, or an offset as in {0}+02:00")]
     NoOffset(String),
     /// Before the year 1.
     #[error("{0:?} is before the year 1")]

@@ -112,7 +112,7 @@ pub(crate) enum HuntCommand {
         #[command(flatten)]
         at: AtArgument,
     },
-    /// Show a what-if, ask, and append the corrections that apply it. For a draft, --file
+    /// Change a hunt's rules, and correct its scores after confirmation. For a draft, --file
     /// replaces the definition.
     Amend(AmendArguments),
     /// Freeze the public's view of the hunt, including the scoreboard.

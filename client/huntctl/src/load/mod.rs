@@ -111,7 +111,7 @@ fn summary_lines(summary: &Value) -> Vec<String> {
     let events = &summary["events"];
     let mut lines = vec![
         format!(
-            "events: {} sent, {} acknowledged, {} retried, {} answered as duplicates, {} rejected by the rules",
+            "events: {} sent, {} acknowledged, {} retried, {} acknowledged as duplicates, {} rejected by the rules",
             events["sent"],
             events["acknowledged"],
             events["retried"],

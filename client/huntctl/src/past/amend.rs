@@ -33,7 +33,7 @@ pub(crate) async fn amend(
     } = arguments;
     if !yes && (format == Format::Json || !std::io::stdin().is_terminal()) {
         return Err(Failure::Usage(
-            "cannot ask for confirmation without a terminal, or with -o json; nothing was changed; review `hunt whatif`, then give --yes".to_owned(),
+            "confirmation needs a terminal and table output; nothing was changed; review `hunt whatif`, then give --yes".to_owned(),
         ));
     }
     let file = change

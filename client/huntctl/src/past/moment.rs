@@ -22,7 +22,7 @@ pub(crate) enum Clock {
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct AtArgument {
     /// A past moment: a time such as 2026-11-20T10:00Z, a time after the hunt's start such as
-    /// +90m (pauses count), offset:N (after the events below N), or rev:N.
+    /// +90m (pauses count), offset:N (just before event N), or rev:N.
     #[arg(long, value_name = "MOMENT")]
     pub at: Option<At>,
     /// The clock that times refer to.

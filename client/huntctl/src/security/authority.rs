@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use huntlog_load::bench::{FIRST_ACCESS, tls_configuration};
 use huntlog_tls::issue::{Authority, valid_for};
 use huntlog_tls::{Authorities, Certificate, Chain, Holder, in_utc};
 use serde_json::{Value, json};
@@ -14,15 +15,6 @@ use crate::failure::Failure;
 use crate::output::{self, Format};
 
 const ACCESS_FILE: &str = "access.toml";
-const FIRST_ACCESS: &str = r#"# The identities that the nodes admit. Keep this file the same on every node, and check it
-# with `huntctl access check`.
-
-[[identity]]
-name = "admin"
-roles = ["producer", "reader", "operator", "admin"]
-lifecycle = true
-answers = true
-"#;
 
 /// Returns the files of the certificate and of the key called `stem`.
 fn files_of(dir: &Path, stem: &str) -> [PathBuf; 2] {
@@ -86,14 +78,6 @@ fn write_cluster_files(dir: &Path, nodes: &[NodeHosts], days: u16) -> Result<Vec
     Ok(all.into_iter().map(|(stem, _)| stem).collect())
 }
 
-/// Returns the sections of a node's configuration that name its files in `dir`.
-fn config_lines(dir: &Path, id: u64) -> String {
-    let [cert, key] = files_of(dir, &stem_of(&Holder::Node(id)));
-    let [cert, key, ca, access] = [cert, key, dir.join("ca.pem"), dir.join(ACCESS_FILE)]
-        .map(|file| toml::Value::from(file.display().to_string()));
-    format!("[tls]\ncert = {cert}\nkey = {key}\nca = {ca}\n[security]\naccess_file = {access}\n")
-}
-
 pub(super) fn init_directory(
     format: Format,
     dir: &Path,
@@ -105,7 +89,7 @@ pub(super) fn init_directory(
     let written: Vec<_> = written.collect::<Result<_, _>>()?;
     let configs: BTreeMap<_, _> = nodes
         .iter()
-        .map(|node| (node.id, config_lines(dir, node.id)))
+        .map(|node| (node.id, tls_configuration(dir, node.id)))
         .collect();
     if format == Format::Json {
         return output::json(&json!({

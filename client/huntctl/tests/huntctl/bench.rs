@@ -10,6 +10,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
 
+use crate::assert_says;
+
 fn command(arguments: &[&str]) -> Command {
     let mut command = crate::isolated_huntctl();
     command
@@ -41,92 +43,62 @@ fn name(path: &Path) -> &str {
 
 #[tokio::test]
 async fn what_cannot_be_is_refused_before_anything_runs() {
-    let refusals: [(&[&str], &str); 27] = [
-        (&["append", "--spawn", "2"], "1, 3 or 5 nodes"),
-        (&["append", "--spawn-port", "7000"], "--spawn"),
+    let refusals = [
+        ("append --spawn 2", "1, 3 or 5 nodes"),
+        ("append --spawn-port 7000", "--spawn"),
+        ("append --spawn 3 --spawn-port 65530", "three ports a node"),
         (
-            &["append", "--spawn", "3", "--spawn-port", "65530"],
-            "three ports a node",
-        ),
-        (
-            &["append", "--spawn", "3", "--endpoints", "127.0.0.1:1"],
+            "append --spawn 3 --endpoints 127.0.0.1:1",
             "leave --endpoints out",
         ),
         (
-            &["append", "--spawn", "3", "--metrics", "127.0.0.1:1"],
+            "append --spawn 3 --metrics 127.0.0.1:1",
             "cannot be used with",
         ),
-        (&["append", "--batch", "0"], "1..=4096"),
-        (
-            &["append", "--batch", "4096", "--event-bytes", "1024"],
-            "4 MiB",
-        ),
-        (
-            &["append", "--rate", "10", "--in-flight", "2"],
-            "cannot be used with",
-        ),
-        (&["append", "--in-flight", "33"], "1..=32"),
-        (&["append", "--connections", "2"], "above --sessions"),
-        (
-            &["append", "--rate", "10", "--duration", "1s"],
-            "--rate is too low",
-        ),
+        ("append --batch 0", "1..=4096"),
+        ("append --batch 4096 --event-bytes 1024", "4 MiB"),
+        ("append --rate 10 --in-flight 2", "cannot be used with"),
+        ("append --in-flight 33", "1..=32"),
+        ("append --connections 2", "above --sessions"),
+        ("append --rate 10 --duration 1s", "--rate is too low"),
         (
             // At this rate a batch is due only about every ten seconds, so none falls into the
             // measured second.
-            &[
-                "append",
-                "--rate",
-                "13",
-                "--warm-up",
-                "10s",
-                "--duration",
-                "1s",
-            ],
+            "append --rate 13 --warm-up 10s --duration 1s",
             "--rate is too low",
         ),
         (
-            &["append", "--hunts", "10000", "--players", "100000"],
+            "append --hunts 10000 --players 100000",
             "players to register",
         ),
-        (&["append", "--event-bytes", "1048577"], "1..=1048448"),
-        (&["read", "--event-bytes", "100"], "--spawn"),
+        ("append --event-bytes 1048577", "1..=1048448"),
+        ("read --event-bytes 100", "--spawn"),
+        ("append --sessions 100000 --in-flight 32", "1 GiB"),
+        ("append --duration 0s", "zero"),
+        ("e2e --event-bytes 8", "at least 16"),
+        ("read --spawn 3 --from 5", "cannot be used with"),
+        ("failover", "it needs --spawn"),
+        ("failover --spawn 1", "at least 3"),
+        ("failover --spawn 3 --runs 2", "--kills"),
+        ("restart", "it needs --spawn"),
         (
-            &["append", "--sessions", "100000", "--in-flight", "32"],
-            "1 GiB",
-        ),
-        (&["append", "--duration", "0s"], "zero"),
-        (&["e2e", "--event-bytes", "8"], "at least 16"),
-        (
-            &["read", "--spawn", "3", "--from", "5"],
-            "cannot be used with",
-        ),
-        (&["failover"], "it needs --spawn"),
-        (&["failover", "--spawn", "1"], "at least 3"),
-        (&["failover", "--spawn", "3", "--runs", "2"], "--kills"),
-        (&["restart"], "it needs --spawn"),
-        (
-            &["append", "--assert", "p98<5ms"],
+            "append --assert p98<5ms",
             "--assert: this benchmark has no figure 'p98'",
         ),
         (
-            &["disk", "--assert", "kept<1"],
+            "disk --assert kept<1",
             "--assert: this benchmark has no figure 'kept'",
         ),
-        (&["disk", "--bytes", "0"], "1..=1048576"),
-        (
-            &["disk", "--endpoints", "127.0.0.1:1"],
-            "leave --endpoints out",
-        ),
+        ("disk --bytes 0", "1..=1048576"),
+        ("disk --endpoints 127.0.0.1:1", "leave --endpoints out"),
     ];
     for (arguments, words) in refusals {
-        let output = huntctl(&[&["bench"], arguments].concat()).await;
+        let output = huntctl(&Vec::from_iter(
+            ["bench"].into_iter().chain(arguments.split(' ')),
+        ))
+        .await;
         assert_eq!(code(&output), Some(2), "{arguments:?}: {}", stderr(&output));
-        assert!(
-            stderr(&output).contains(words),
-            "{arguments:?}: {}",
-            stderr(&output)
-        );
+        assert_says(&output, words);
     }
 }
 
@@ -164,11 +136,7 @@ async fn an_unreachable_cluster_is_told_as_such() {
     let arguments = ["--endpoints", "127.0.0.1:1", "--timeout", "300ms"];
     let output = huntctl(&[&arguments[..], &["bench", "append"]].concat()).await;
     assert_eq!(code(&output), Some(4), "{}", stderr(&output));
-    assert!(
-        stderr(&output).contains("127.0.0.1:1"),
-        "{}",
-        stderr(&output)
-    );
+    assert_says(&output, "127.0.0.1:1");
 }
 
 #[tokio::test]
@@ -177,12 +145,8 @@ async fn metrics_that_were_named_have_to_answer() {
     let output = huntctl(&arguments).await;
     assert_eq!(code(&output), Some(4), "{}", stderr(&output));
     let words = "cannot read the nodes' metrics";
-    assert!(stderr(&output).contains(words), "{}", stderr(&output));
-    assert!(
-        stderr(&output).contains("127.0.0.1:2"),
-        "{}",
-        stderr(&output)
-    );
+    assert_says(&output, words);
+    assert_says(&output, "127.0.0.1:2");
 }
 
 #[tokio::test]
@@ -271,7 +235,7 @@ async fn a_killed_leader_costs_no_event_and_a_broken_condition_is_told() {
     let output = huntctl(&[&kills[..], &condition].concat()).await;
     assert_eq!(code(&output), Some(3), "{}", stderr(&output));
     let words = "--assert: recovery_median<1us: it is";
-    assert!(stderr(&output).contains(words), "{}", stderr(&output));
+    assert_says(&output, words);
 }
 
 #[tokio::test]

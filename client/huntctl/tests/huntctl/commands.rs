@@ -11,6 +11,8 @@ use tokio::process::Command;
 
 use crate::peer::Peers;
 
+use crate::assert_says;
+
 fn command(peers: &Peers, arguments: &[&str]) -> Command {
     let mut command = crate::isolated_huntctl();
     command
@@ -249,11 +251,7 @@ async fn reading_begins_with_what_is_kept() {
     let first = stdout(&output).lines().next().map(str::to_owned);
     let first: Value = serde_json::from_str(&first.expect("three lines")).expect("JSON");
     assert_eq!(first["offset"], 40);
-    assert!(
-        stderr(&output).contains("from offset 40"),
-        "{}",
-        stderr(&output)
-    );
+    assert_says(&output, "from offset 40");
     let output = huntctl(&peers, &["event", "read", "--from", "0"]).await;
     assert_eq!(code(&output), 3, "what is asked for is gone");
 }
@@ -346,11 +344,7 @@ async fn a_replay_that_was_killed_is_taken_up_again() {
     let sessions = peers.state().sessions().count();
     let other = huntctl(&peers, &["replay", &file, "--hunt", "gph"]).await;
     assert_eq!(code(&other), 3);
-    assert!(
-        stderr(&other).contains("exists already"),
-        "{}",
-        stderr(&other)
-    );
+    assert_says(&other, "exists already");
     assert_eq!(peers.state().log.len(), before);
     assert_eq!(peers.state().sessions().count(), sessions);
 }
@@ -508,11 +502,7 @@ async fn exit_codes_tell_usage_refused_and_unavailable_apart() {
     let file = space.write("hunt.json", r#"{"clues":[{"id":"c","answer":["typo"]}]}"#);
     let output = huntctl(&peers, &["hunt", "create", "h", "--file", &file]).await;
     assert_eq!(code(&output), 2);
-    assert!(
-        stderr(&output).contains("unknown field `answer`"),
-        "{}",
-        stderr(&output)
-    );
+    assert_says(&output, "unknown field `answer`");
     for (arguments, expected) in [
         (&["hunt"][..], 2),
         (&["hunt", "create", "h", "--file", "missing.json"], 2),
@@ -547,11 +537,7 @@ async fn exit_codes_tell_usage_refused_and_unavailable_apart() {
     let arguments = ["--timeout", "300ms", "event", "append", event];
     let output = huntctl(&peers, &arguments).await;
     assert_eq!(code(&output), 4);
-    assert!(
-        stderr(&output).contains("NOT_APPLIED"),
-        "{}",
-        stderr(&output)
-    );
+    assert_says(&output, "NOT_APPLIED");
     let help = huntctl(&peers, &["--help"]).await;
     assert!(stdout(&help).contains("Exit codes:"), "{}", stdout(&help));
 }

@@ -18,3 +18,9 @@ fn isolated_huntctl() -> Command {
         .env("XDG_CONFIG_HOME", "/dev/null");
     command
 }
+
+#[track_caller]
+fn assert_says(output: &std::process::Output, words: &str) {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.contains(words), "expected {words:?}: {stderr}");
+}

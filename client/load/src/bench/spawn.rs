@@ -28,8 +28,11 @@ const POLL: Duration = Duration::from_millis(5);
 /// The validity of the certificates, in days: long enough that no node warns of their expiry.
 const CERTIFICATE_DAYS: u16 = 365;
 
-/// The one identity of a spawned cluster with TLS.
-const ACCESS: &str = r#"[[identity]]
+/// The access file of a new cluster, with the one identity `admin`.
+pub const FIRST_ACCESS: &str = r#"# The identities that the nodes admit. Keep this file the same on every node, and check it
+# with `huntctl access check`.
+
+[[identity]]
 name = "admin"
 roles = ["producer", "reader", "operator", "admin"]
 lifecycle = true
@@ -382,16 +385,13 @@ fn write_certificates(
         let issued = authority.issue(&Holder::Node(*id), &["127.0.0.1"], validity())?;
         issued.write(dir, &format!("node{id}"))?;
     }
-    Ok(fs::write(dir.join("access.toml"), ACCESS)?)
+    Ok(fs::write(dir.join("access.toml"), FIRST_ACCESS)?)
 }
 
-fn tls_configuration(dir: &Path, id: u64) -> String {
-    let [cert, key, ca, access] = [
-        &format!("node{id}.pem"),
-        &format!("node{id}.key"),
-        "ca.pem",
-        "access.toml",
-    ]
-    .map(|name| toml::Value::from(dir.join(name).display().to_string()));
+/// Returns the sections of a node's configuration that name its certificate files in `dir`.
+pub fn tls_configuration(dir: &Path, id: u64) -> String {
+    let [cert, key] = ["pem", "key"].map(|extension| format!("node{id}.{extension}"));
+    let [cert, key, ca, access] = [&cert, &key, "ca.pem", "access.toml"]
+        .map(|name| toml::Value::from(dir.join(name).display().to_string()));
     format!("[tls]\ncert = {cert}\nkey = {key}\nca = {ca}\n[security]\naccess_file = {access}\n")
 }

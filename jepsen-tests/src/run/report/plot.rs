@@ -15,19 +15,19 @@ const P50: RGBColor = RGBColor(40, 80, 160);
 const P99: RGBColor = RGBColor(120, 60, 150);
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+type Drawn = Result<(), DrawingAreaErrorKind<std::io::Error>>;
 
 /// Draws the plot as SVG.
 pub(super) fn draw(seconds: &[Second], windows: &[Window]) -> Result<String, String> {
     let mut svg = String::new();
-    {
-        let root = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
-        let drawn = root.fill(&WHITE).map_err(|error| error.to_string());
-        let (above, below) = root.split_vertically(SIZE.1 / 2);
-        drawn
-            .and_then(|()| latency(&above, seconds, windows))
-            .and_then(|()| throughput(&below, seconds, windows))
-            .and_then(|()| root.present().map_err(|error| error.to_string()))?;
-    }
+    let root = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
+    let (above, below) = root.split_vertically(SIZE.1 / 2);
+    root.fill(&WHITE)
+        .and_then(|()| latency(&above, seconds, windows))
+        .and_then(|()| throughput(&below, seconds, windows))
+        .and_then(|()| root.present())
+        .map_err(|error| error.to_string())?;
+    drop((root, above, below));
     Ok(svg)
 }
 
@@ -46,7 +46,7 @@ fn shades(windows: &[Window], height: Range<f64>) -> Vec<Rectangle<(f64, f64)>> 
         .collect()
 }
 
-fn latency(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Result<(), String> {
+fn latency(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Drawn {
     let slowest = seconds
         .iter()
         .filter_map(|second| second.latencies_ms.last());
@@ -57,18 +57,14 @@ fn latency(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Result<()
         .margin(8)
         .x_label_area_size(24)
         .y_label_area_size(64)
-        .build_cartesian_2d(0.0..float(seconds.len()), (bottom..top).log_scale())
-        .map_err(|error| error.to_string())?;
+        .build_cartesian_2d(0.0..float(seconds.len()), (bottom..top).log_scale())?;
     chart
         .configure_mesh()
         .x_labels(20)
         .max_light_lines(1)
         .x_label_formatter(&|second: &f64| format!("{second:.0}"))
-        .draw()
-        .map_err(|error| error.to_string())?;
-    chart
-        .draw_series(shades(windows, bottom..top))
-        .map_err(|error| error.to_string())?;
+        .draw()?;
+    chart.draw_series(shades(windows, bottom..top))?;
     for (name, colour, percent) in [("p50", P50, 50), ("p99", P99, 99)] {
         let points = seconds
             .iter()
@@ -79,8 +75,7 @@ fn latency(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Result<()
                 (float(at) + 0.5, value.max(bottom))
             });
         chart
-            .draw_series(LineSeries::new(points, &colour))
-            .map_err(|error| error.to_string())?
+            .draw_series(LineSeries::new(points, &colour))?
             .label(name)
             .legend(move |(x, y)| PathElement::new(vec![(x, y), (x + 16, y)], colour));
     }
@@ -90,10 +85,9 @@ fn latency(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Result<()
         .background_style(WHITE.mix(0.8))
         .border_style(BLACK)
         .draw()
-        .map_err(|error| error.to_string())
 }
 
-fn throughput(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Result<(), String> {
+fn throughput(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Drawn {
     let count = |number: u64| float(usize::try_from(number).unwrap_or(usize::MAX));
     let most = seconds
         .iter()
@@ -105,19 +99,15 @@ fn throughput(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Result
         .margin(8)
         .x_label_area_size(32)
         .y_label_area_size(64)
-        .build_cartesian_2d(0.0..float(seconds.len()), 0.0..top)
-        .map_err(|error| error.to_string())?;
+        .build_cartesian_2d(0.0..float(seconds.len()), 0.0..top)?;
     chart
         .configure_mesh()
         .x_labels(20)
         .x_desc("seconds since the start")
         .max_light_lines(1)
         .x_label_formatter(&|second: &f64| format!("{second:.0}"))
-        .draw()
-        .map_err(|error| error.to_string())?;
-    chart
-        .draw_series(shades(windows, 0.0..top))
-        .map_err(|error| error.to_string())?;
+        .draw()?;
+    chart.draw_series(shades(windows, 0.0..top))?;
     type Counted = fn(&Second) -> u64;
     let lines: [(&str, RGBColor, Counted); 2] = [
         ("writes acknowledged", OK, |second| second.ok),
@@ -131,8 +121,7 @@ fn throughput(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Result
             .enumerate()
             .map(|(at, second)| (float(at) + 0.5, count(counted(second))));
         chart
-            .draw_series(LineSeries::new(points, &colour))
-            .map_err(|error| error.to_string())?
+            .draw_series(LineSeries::new(points, &colour))?
             .label(name)
             .legend(move |(x, y)| PathElement::new(vec![(x, y), (x + 16, y)], colour));
     }
@@ -142,7 +131,6 @@ fn throughput(area: &Area<'_>, seconds: &[Second], windows: &[Window]) -> Result
         .background_style(WHITE.mix(0.8))
         .border_style(BLACK)
         .draw()
-        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

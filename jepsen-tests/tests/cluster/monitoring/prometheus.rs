@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
@@ -98,12 +97,10 @@ impl Prometheus {
 
     /// Calls the HTTP API. Returns `None` while Prometheus is starting.
     pub(super) async fn call_api(&self, path: &str) -> Option<Value> {
-        let mut stream = TcpStream::connect(&self.address).await.ok()?;
+        let stream = TcpStream::connect(&self.address).await.ok()?;
         // HTTP/1.0 avoids chunked encoding in the response.
-        let request = format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.ok()?;
+        let request = format!("GET /api/v1/{path} HTTP/1.0");
+        let answer = huntlog_jepsen::http_exchange(stream, &request).await.ok()?;
         let mut answer: Value = serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()?;
         assert_eq!(answer["status"], "success", "{answer}");
         Some(answer["data"].take())

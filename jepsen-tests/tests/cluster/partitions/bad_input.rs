@@ -8,7 +8,7 @@ use huntlog_jepsen::Cluster;
 use tonic::Code;
 
 use super::client_of;
-use crate::answers::expect;
+use crate::answers::not_applied;
 use crate::failover::{hunt_of_each, open_hunts};
 use crate::hostile::{open, request};
 use crate::members::{ask, waits, with_node};
@@ -124,12 +124,7 @@ async fn a_client_that_knows_only_partition_0_is_told_where_other_hunts_are() {
             .append(batch_for(&hunts[3], 1))
             .await
             .expect_err("elsewhere");
-        let told = expect(
-            &refused,
-            Code::FailedPrecondition,
-            "NOT_HERE",
-            Some("NOT_APPLIED"),
-        );
+        let told = not_applied(&refused, Code::FailedPrecondition, "NOT_HERE");
         assert_eq!(
             [&told["hunt"], &told["partition"], &told["partitions"]],
             [hunts[3].as_str(), "3", "4"]
@@ -157,10 +152,5 @@ async fn a_client_that_knows_only_partition_0_is_told_where_other_hunts_are() {
     let mut beyond = batch_for(&hunts[0], 3);
     beyond.partition = 4;
     let refused = events.append(beyond).await.expect_err("there are four");
-    expect(
-        &refused,
-        Code::NotFound,
-        "UNKNOWN_PARTITION",
-        Some("NOT_APPLIED"),
-    );
+    not_applied(&refused, Code::NotFound, "UNKNOWN_PARTITION");
 }

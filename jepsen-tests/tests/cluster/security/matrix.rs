@@ -513,19 +513,7 @@ async fn a_node_that_was_never_a_member_cannot_lead_even_where_the_leader_is_dea
     let root = callers.client(to, "root");
     root.at(1).transfer_leader(to).await.expect("transferred");
     let receiver = root.status().await.expect("a status");
-    let takeover = peer::AppendEntriesRequest {
-        header: Some(peer::Header {
-            protocol_version: 1,
-            cluster_id: receiver.cluster_id,
-            from_node_id: 9,
-            from_node_uuid: "spare".to_owned(),
-            to_node_id: to,
-            to_node_uuid: receiver.node_uuid,
-            feature_level_max: receiver.feature_level_max,
-        }),
-        vote: vote_of(9, 100),
-        ..Default::default()
-    };
+    let takeover = heartbeat_of_stranger(receiver, to);
     let mut peer = PeerServiceClient::new(peer_channel(&callers, 9, to).await);
     for _ in ["under a leader", "after its death"] {
         let refusal = peer
@@ -543,19 +531,7 @@ async fn a_node_without_a_leader_audits_the_non_member_that_it_follows() {
     let (leader, to) = (callers.leader, callers.follower);
     let receiver = callers.client(to, "root").status().await.expect("a status");
     callers.cluster.node(leader).kill().await.expect("killed");
-    let heartbeat = peer::AppendEntriesRequest {
-        header: Some(peer::Header {
-            protocol_version: 1,
-            cluster_id: receiver.cluster_id,
-            from_node_id: 9,
-            from_node_uuid: "spare".to_owned(),
-            to_node_id: to,
-            to_node_uuid: receiver.node_uuid,
-            feature_level_max: receiver.feature_level_max,
-        }),
-        vote: vote_of(9, 100),
-        ..Default::default()
-    };
+    let heartbeat = heartbeat_of_stranger(receiver, to);
     let channel = peer_channel(&callers, 9, to).await;
     let is_taken = async || {
         PeerServiceClient::new(channel.clone())
@@ -610,4 +586,24 @@ async fn the_streams_that_a_node_has_forwarded_end_with_its_removal() {
     callers.cluster.node(removed).kill().await.expect("killed");
     root.remove_member(removed, true).await.expect("removed");
     wait_for_end(subscription.into_inner(), "its node is removed").await;
+}
+
+/// Returns a heartbeat to node `to` from node 9, which was never a member.
+fn heartbeat_of_stranger(
+    receiver: huntlog_proto::v1::GetStatusResponse,
+    to: u64,
+) -> peer::AppendEntriesRequest {
+    peer::AppendEntriesRequest {
+        header: Some(peer::Header {
+            protocol_version: 1,
+            cluster_id: receiver.cluster_id,
+            from_node_id: 9,
+            from_node_uuid: "spare".to_owned(),
+            to_node_id: to,
+            to_node_uuid: receiver.node_uuid,
+            feature_level_max: receiver.feature_level_max,
+        }),
+        vote: vote_of(9, 100),
+        ..Default::default()
+    }
 }

@@ -1,5 +1,5 @@
 //! Redacted answers and the public view. Forwarded reads need a purged log, so their test is
-//! in `node/src/node/tests/sight.rs`.
+//! in `node/src/server/tests/visibility.rs`.
 
 use huntlog_client::{CallError, event};
 use huntlog_proto::v1::{self, event::Kind};

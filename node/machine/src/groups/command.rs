@@ -129,9 +129,10 @@ impl Selection {
 /// are applied in the order of the fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Settle {
-    /// The term of the leader that made the report. The report is void in any other term.
+    /// The term of the leader that made the progress commit. The progress commit is void in any
+    /// other term.
     pub term: u64,
-    /// The group's version that the leader knew. The report is void at any other version.
+    /// The group's version that the leader knew. The progress commit is void at any other version.
     pub version: u64,
     /// The new floor. `keys` must name every key that is not listed yet and has an unsettled event
     /// below it.
@@ -369,7 +370,7 @@ impl Selection {
 }
 
 impl Settle {
-    /// Whether the report can change who owns a key.
+    /// Whether the progress commit can change who owns a key.
     #[must_use]
     pub fn moves_shards(&self) -> bool {
         !(self.drained.is_empty() && self.left.is_empty() && self.joined.is_empty())

@@ -34,7 +34,7 @@ pub enum GroupRefusal {
     /// The group has its maximum number of listed keys.
     #[error("the group has reached its limit of unfinished keys")]
     KeysFull = 6,
-    /// The report was made in another term, or before an operator's change.
+    /// The progress commit was made in another term, or before an operator's change.
     #[error("the progress commit is outdated")]
     Outdated = 7,
 }
@@ -229,8 +229,8 @@ impl ConsumerGroup {
         Ok(changed)
     }
 
-    /// Changes a key for an operator. The key stays listed: only a report, which knows the key's
-    /// events, may leave a key to the floor.
+    /// Changes a key for an operator. The key stays listed: only a progress commit, which knows the
+    /// key's events, may leave a key to the floor.
     fn change_key(
         &mut self,
         key: Key,

@@ -48,7 +48,7 @@ pub(crate) struct Groups {
     pub(crate) by_name: OrdMap<Arc<str>, Arc<ConsumerGroup>>,
 }
 
-/// One group's state in one partition. Clones shard their data, copy-on-write.
+/// One group's state in one partition. Clones share their data, copy-on-write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerGroup {
     /// The group's name.

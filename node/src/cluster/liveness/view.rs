@@ -31,7 +31,7 @@ struct Report {
 
 impl Liveness {
     pub(super) fn note_hello(&self, answer: &peer::HelloResponse) {
-        self.note_roster(answer.roster.clone().map(CommittedMembership::from_proto));
+        self.note_membership(answer.roster.clone().map(CommittedMembership::from_proto));
         let mut answering = self.answering.lock();
         let report = answering.entry(NodeId(answer.node_id)).or_default();
         let uptime = Duration::from_millis(answer.uptime_ms);
@@ -71,7 +71,7 @@ impl Liveness {
     }
 
     /// Keeps `committed`, if it is newer than the known one.
-    pub(in crate::cluster) fn note_roster(&self, committed: Option<CommittedMembership>) {
+    pub(in crate::cluster) fn note_membership(&self, committed: Option<CommittedMembership>) {
         let index = |committed: &Option<CommittedMembership>| {
             committed.as_ref().map(|committed| committed.log_index)
         };

@@ -55,7 +55,7 @@ pub async fn follow_members(
         if partition.id() == PartitionId(0) && own.partitions > 1 {
             cluster
                 .liveness()
-                .note_roster(CommittedMembership::of(state.committed_members()));
+                .note_membership(CommittedMembership::of(state.committed_members()));
         }
         // These are the voters of partition 0, unless it is quarantined.
         if let Some(first) = partitions.all().values().next() {

@@ -31,7 +31,7 @@ pub struct QuorumDisagrees {
     pub partition: PartitionId,
     /// The voters that differ.
     pub voters: Vec<NodeId>,
-    /// The contradiction with the last of these voters.
+    /// The mismatch with the last of these voters.
     pub at: DigestMismatch,
 }
 
@@ -74,8 +74,9 @@ impl DigestMismatches {
             tracing::error!(
                 node = node.0,
                 log_index = mismatch.log_index,
-                %mismatch.ours,
-                %mismatch.theirs,
+                // Debug bundles keep these fields by name.
+                contradiction.ours = %mismatch.ours,
+                contradiction.theirs = %mismatch.theirs,
                 "a replica's state differs from this node's"
             );
             seen.insert(node, mismatch);

@@ -30,9 +30,7 @@ pub enum ReadEventsError {
     #[error(transparent)]
     Storage(#[from] ReadError),
     /// The record of an entry is missing.
-    #[error(
-        "this node has no apply result for log index {index}; use another node, or restart this one to rebuild it"
-    )]
+    #[error("this node has no apply result for log index {index} until it is restarted")]
     NoRecord {
         /// The log index of the entry.
         index: u64,

@@ -39,7 +39,7 @@ pub enum WriteError {
         need: u32,
     },
     /// The clocks are too far ahead of the log.
-    #[error("{0}: the jump is larger than one entry may make")]
+    #[error("{0}: the jump needs an operator's approval")]
     TimeJump(TimeJump),
     /// The entry was appended, and its outcome is unknown to this node.
     #[error("this node lost its leadership while the request was in flight")]

@@ -34,6 +34,16 @@ async fn start(levels: &[LevelRange]) -> Nodes {
     Nodes::start_on(platforms.collect()).await
 }
 
+fn unknown_level(failure: &NodeError) -> Option<u32> {
+    match failure {
+        NodeError::Apply {
+            source: ApplyError::LevelUnknown { level, .. },
+            ..
+        } => Some(*level),
+        _ => None,
+    }
+}
+
 impl Nodes {
     /// Starts a cluster of one that the first release has formed, and this one runs.
     pub(crate) async fn start_upgraded() -> Self {
@@ -258,19 +268,7 @@ async fn a_node_that_does_not_read_the_level_ends_and_names_the_release_that_doe
         "{raised:?}"
     );
     let failure = nodes.failure(NodeId(3)).await;
-    assert!(
-        matches!(
-            &failure,
-            NodeError::Apply {
-                source: ApplyError::LevelUnknown {
-                    level: LATEST_LEVEL,
-                    ..
-                },
-                ..
-            }
-        ),
-        "{failure}"
-    );
+    assert_eq!(unknown_level(&failure), Some(LATEST_LEVEL), "{failure}");
     assert!(failure.to_string().contains(RELEASE), "{failure}");
     nodes.stop(NodeId(3)).await;
     // After a restart the node fails at the same entry, before it is up. The error says
@@ -303,19 +301,7 @@ async fn a_snapshot_of_a_later_level_is_refused_or_raises_the_data_version() {
 
     nodes.start_node(NodeId(3), 3).await;
     let failure = nodes.failure(NodeId(3)).await;
-    assert!(
-        matches!(
-            &failure,
-            NodeError::Apply {
-                source: ApplyError::LevelUnknown {
-                    level: LATEST_LEVEL,
-                    ..
-                },
-                ..
-            }
-        ),
-        "{failure}"
-    );
+    assert_eq!(unknown_level(&failure), Some(LATEST_LEVEL), "{failure}");
     assert_eq!(
         nodes.data_version(NodeId(3)),
         FIRST_LEVEL,

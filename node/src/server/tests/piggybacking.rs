@@ -1,4 +1,4 @@
-//! The reports of groups ride in entries that are proposed anyway.
+//! Progress commits are piggybacked on entries that are proposed anyway.
 
 use super::*;
 

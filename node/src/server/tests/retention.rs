@@ -4,7 +4,7 @@ use huntlog_storage::{OpenReport, Options, Storage};
 
 use super::*;
 use crate::config::NodeConfig;
-use crate::platform::HostStorageError;
+use crate::platform::PlatformStorageError;
 
 const PARTITIONS: u32 = 4;
 pub(super) const SEGMENT_BYTES: u64 = 4096;
@@ -16,7 +16,7 @@ impl Platform for SmallSegments {
         &self,
         node: &NodeConfig,
         mut options: Options,
-    ) -> Result<(Storage, OpenReport), HostStorageError> {
+    ) -> Result<(Storage, OpenReport), PlatformStorageError> {
         options.segment_bytes = SEGMENT_BYTES;
         OsPlatform.open_storage(node, options)
     }

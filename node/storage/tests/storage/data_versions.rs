@@ -4,7 +4,7 @@
 //! A release that changes the format adds a directory here and keeps the old ones. These
 //! directories have no index, since opening rebuilds it.
 
-use crate::samples::{append, entries, entry, id, read_all, small_segments, vote, wait};
+use crate::samples::{append, entries, entry, id, read_all, sized, small_segments, vote, wait};
 use bytes::Bytes;
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{FIRST_DATA_VERSION, Identity, IndexReport, Options, Storage};
@@ -53,17 +53,9 @@ fn write_directory() -> tempfile::TempDir {
     storage.save_identity(&identity()).unwrap();
     let log = storage.partition(PartitionId(0));
     wait(&storage, |done| log.save_vote(vote(2), done)).unwrap();
-    append(
-        &storage,
-        &log,
-        (0..30).map(|index| entry(2, index, 100)).collect(),
-    );
+    append(&storage, &log, sized(2, 0..30, 100));
     wait(&storage, |done| log.truncate_after(Some(id(2, 19)), done)).unwrap();
-    append(
-        &storage,
-        &log,
-        (20..40).map(|index| entry(3, index, 100)).collect(),
-    );
+    append(&storage, &log, sized(3, 20..40, 100));
     wait(&storage, |done| log.purge(id(2, 9), done)).unwrap();
     wait(&storage, |done| log.release_history(5, done)).unwrap();
     append(

@@ -1,6 +1,8 @@
 //! An inspection shows how a node would start from a directory, and does not change it.
 
-use crate::samples::{append, done, entries, entry, id, identify, small_segments, vote, wait};
+use crate::samples::{
+    append, append_range, done, entries, entry, id, identify, sized, small_segments, vote, wait,
+};
 use bytes::Bytes;
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{
@@ -444,11 +446,7 @@ const DAMAGES: &[Damage] = &[
         |dir| {
             let other = tempfile::tempdir().unwrap();
             let (storage, _) = Storage::open(other.path(), small_segments()).unwrap();
-            append(
-                &storage,
-                &storage.partition(PartitionId(0)),
-                entries(1, 0..500),
-            );
+            append_range(&storage, 0..500);
             storage.close().unwrap();
             fs::remove_dir_all(dir.join("index")).unwrap();
             copy_into(&other.path().join("index"), &dir.join("index"));
@@ -725,11 +723,7 @@ fn what_was_given_up_is_not_missed() {
     take_snapshot(&storage, id(6, 44));
     wait(&storage, |done| log.purge(id(6, 49), done)).unwrap();
     wait(&storage, |done| log.release_history(45, done)).unwrap();
-    append(
-        &storage,
-        &log,
-        (60..70).map(|index| entry(6, index, 180)).collect(),
-    );
+    append(&storage, &log, sized(6, 60..70, 180));
     storage.close().unwrap();
     let found = look(dir.path(), true);
     assert!(found.findings.is_empty(), "{:?}", found.findings);
@@ -745,11 +739,7 @@ fn what_was_given_up_is_not_missed() {
     let log = storage.partition(PartitionId(0));
     log.save_committed(Some(id(6, 64)));
     wait(&storage, |done| log.purge(id(8, 99), done)).unwrap();
-    append(
-        &storage,
-        &log,
-        (100..105).map(|index| entry(8, index, 180)).collect(),
-    );
+    append(&storage, &log, sized(8, 100..105, 180));
     take_snapshot(&storage, id(8, 102));
     storage.close().unwrap();
     let found = look(dir.path(), true);

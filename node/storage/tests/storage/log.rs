@@ -1,7 +1,7 @@
 //! The log on real files: append, read, truncate, purge, votes, reopening.
 
 use crate::samples::{
-    append, done, entries, entry, id, identify, read_all, small_segments, vote, wait,
+    append, done, entries, entry, id, identify, read_all, sized, small_segments, vote, wait,
 };
 use bytes::Bytes;
 use huntlog_ids::PartitionId;
@@ -83,11 +83,7 @@ fn reads_stop_at_their_byte_limit_after_at_least_one_entry() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     let log = storage.partition(PartitionId(0));
-    append(
-        &storage,
-        &log,
-        (0..20).map(|index| entry(1, index, 100)).collect(),
-    );
+    append(&storage, &log, sized(1, 0..20, 100));
     assert_eq!(log.read(3..20, 1).unwrap(), [entry(1, 3, 100)]);
     assert_eq!(log.read(3..20, 350).unwrap().len(), 3);
     assert_eq!(
@@ -102,11 +98,7 @@ fn reads_stop_at_their_byte_limit_after_at_least_one_entry() {
     assert_eq!(log.read(3..20, 1).unwrap(), [entry(1, 3, 100)]);
     assert_eq!(log.read(3..20, 350).unwrap().len(), 3);
     // The first entries are read from the disk, the others from memory.
-    append(
-        &storage,
-        &log,
-        (20..30).map(|index| entry(1, index, 100)).collect(),
-    );
+    append(&storage, &log, sized(1, 20..30, 100));
     let read = log.read(15..30, usize::MAX).unwrap();
     assert_eq!(
         read,

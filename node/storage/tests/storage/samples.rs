@@ -102,3 +102,14 @@ pub(crate) fn read_all(log: &PartitionLog) -> Vec<LogEntry> {
     }
     all
 }
+
+/// Appends entries of term 1 to partition 0.
+pub(crate) fn append_range(storage: &Storage, indexes: std::ops::Range<u64>) {
+    let log = storage.partition(huntlog_storage::PartitionId(0));
+    append(storage, &log, entries(1, indexes));
+}
+
+/// Returns entries of `bytes` each.
+pub(crate) fn sized(term: u64, indexes: std::ops::Range<u64>, bytes: usize) -> Vec<LogEntry> {
+    indexes.map(|index| entry(term, index, bytes)).collect()
+}

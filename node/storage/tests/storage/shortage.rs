@@ -1,7 +1,9 @@
 //! Failures of non-essential disk operations: the storage keeps running, and nothing is left
 //! behind.
 
-use crate::samples::{append, entries, entry, id, identify, read_all, small_segments, vote, wait};
+use crate::samples::{
+    append, append_range, entry, id, identify, read_all, small_segments, vote, wait,
+};
 use bytes::Bytes;
 use huntlog_ids::PartitionId;
 use huntlog_storage::{
@@ -26,11 +28,6 @@ fn segments(files: &SimFiles) -> usize {
         .iter()
         .filter(|name| name.ends_with(".segment"))
         .count()
-}
-
-fn append_range(storage: &Storage, indexes: std::ops::Range<u64>) {
-    let log = storage.partition(PartitionId(0));
-    append(storage, &log, entries(1, indexes));
 }
 
 fn snapshot(storage: &Storage, index: u64, bytes: usize) -> io::Result<SnapshotInfo> {

@@ -1,6 +1,6 @@
 //! Snapshots: written, sent, received, damaged, pruned.
 
-use crate::samples::{append, done, entries, id, small_segments};
+use crate::samples::{append_range, done, entries, id, small_segments};
 use bytes::Bytes;
 use huntlog_ids::PartitionId;
 use huntlog_storage::{RawSnapshot, SimFiles, SimIndex, SnapshotError, SnapshotInfo, Storage};
@@ -43,11 +43,7 @@ fn raw_bytes(raw: &RawSnapshot) -> Vec<u8> {
 fn a_snapshot_is_found_after_reopening_and_travels_to_a_peer() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let storage = open(here.path());
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..10),
-    );
+    append_range(&storage, 0..10);
     assert_eq!(storage.snapshots().newest(PartitionId(0)), None);
     for bytes in [0, 1, 256 << 10, 1_000_000] {
         let info = build(&storage, 9, bytes);
@@ -95,11 +91,7 @@ fn a_snapshot_is_found_after_reopening_and_travels_to_a_peer() {
 fn a_damaged_cut_short_or_foreign_transfer_never_becomes_visible() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let storage = open(here.path());
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..10),
-    );
+    append_range(&storage, 0..10);
     let info = build(&storage, 9, 3000);
     let bytes = raw_bytes(&storage.snapshots().open_raw(&info).unwrap());
     let peer = open(there.path());
@@ -154,11 +146,7 @@ fn a_damaged_cut_short_or_foreign_transfer_never_becomes_visible() {
 fn a_damaged_snapshot_is_named_when_read_and_can_be_set_aside() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..10),
-    );
+    append_range(&storage, 0..10);
     let (older, newer) = (build(&storage, 4, 2000), build(&storage, 9, 2000));
     let pristine = std::fs::read(&newer.path).unwrap();
     for position in (0..pristine.len()).step_by(13) {
@@ -205,11 +193,7 @@ fn a_damaged_snapshot_is_named_when_read_and_can_be_set_aside() {
 fn an_unfinished_snapshot_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..10),
-    );
+    append_range(&storage, 0..10);
     let mut writer = storage
         .snapshots()
         .create(PartitionId(0), id(1, 9), Bytes::new())
@@ -258,11 +242,7 @@ fn a_snapshot_is_never_far_ahead_of_what_is_synced_of_it() {
         let files = SimFiles::new(seed);
         let opened = Storage::open_simulated(&files, &SimIndex::new(), small_segments());
         let storage = opened.unwrap().0;
-        append(
-            &storage,
-            &storage.partition(PartitionId(0)),
-            entries(1, 0..10),
-        );
+        append_range(&storage, 0..10);
         (storage, files)
     };
     let unsynced = |files: &SimFiles| {
@@ -330,11 +310,7 @@ fn a_snapshot_waits_for_the_log_and_is_dropped_if_the_log_never_reaches_it() {
 fn old_snapshots_thin_out_and_one_being_read_stays_readable() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..200),
-    );
+    append_range(&storage, 0..200);
     let mut readers = Vec::new();
     for index in 0..100 {
         let info = build(&storage, index, 500);
@@ -362,11 +338,7 @@ fn old_snapshots_thin_out_and_one_being_read_stays_readable() {
 fn a_duplicate_stands_in_for_its_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let mut storage = open(dir.path());
-    append(
-        &storage,
-        &storage.partition(PartitionId(0)),
-        entries(1, 0..10),
-    );
+    append_range(&storage, 0..10);
     let mut info = build(&storage, 9, 600_000);
     // The second round duplicates the duplicate.
     for _ in 0..2 {

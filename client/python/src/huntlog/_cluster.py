@@ -1,0 +1,289 @@
+"""Connections to the nodes: discovery, the choice of a node, and retries."""
+
+import asyncio
+import random
+import re
+import time
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Any, Generic, TypeVar
+
+import grpc
+from google.protobuf.message import Message
+
+from . import _limits as limits
+from ._config import Config
+from .errors import Error, NotApplied, from_status, timed_out
+from .v1 import admin_service_pb2 as admin
+from .v1 import hunt_service_pb2 as hunts
+
+T = TypeVar("T")
+M = TypeVar("M", bound=Message)
+
+_CHANNEL_OPTIONS = [
+    ("grpc.max_receive_message_length", limits.MESSAGE_BYTES),
+    # Otherwise a new channel inherits the reconnect backoff of the one that it replaces.
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.keepalive_time_ms", 10_000),
+    ("grpc.keepalive_timeout_ms", 5_000),
+]
+# gRPC has no status code for a failed handshake.
+_TLS_FAILURE = re.compile("CERTIFICATE_VERIFY_FAILED|WRONG_VERSION_NUMBER|Verification Check")
+
+
+class Backoff:
+    """The pauses between the attempts of one call, and the timeout of the next attempt."""
+
+    def __init__(self) -> None:
+        self.timeout = limits.ATTEMPT_TIMEOUT[0]
+        self._delay = limits.BACKOFF[0]
+
+    async def wait(self, error: Error) -> None:
+        if error.reason == "DEADLINE":
+            self.timeout = min(2 * self.timeout, limits.ATTEMPT_TIMEOUT[1])
+        await asyncio.sleep(max(error.retry_after, self._delay * random.uniform(0.5, 1)))
+        self._delay = min(2 * self._delay, limits.BACKOFF[1])
+
+
+@dataclass
+class Node:
+    address: str
+    channel: grpc.aio.Channel | None = None
+    headers: tuple[tuple[str, str], ...] = ()
+    connecting: asyncio.Lock = field(default_factory=asyncio.Lock)
+    # After failures, nodes take turns in the order of this time.
+    turn: float = 0.0
+    # Until this time, a hint that this node leads is ignored.
+    avoided_until: float = 0.0
+    penalty: float = 0.0
+
+
+class Cluster:
+    def __init__(self, config: Config) -> None:
+        self.config = config
+        self.timeout = config.timeout
+        self.closed = False
+        self.last_error: Error | None = None
+        self._nodes = {address: Node(address) for address in config.endpoints}
+        self._preferred: dict[int, Node] = {}
+        self._id = ""
+        self._partitions = 0
+        self._located: dict[str, int] = {}
+
+    async def partitions(self) -> range:
+        if not self._partitions:
+            await self.retry(lambda timeout: self.connect(0, timeout))
+        return range(self._partitions)
+
+    async def locate(self, hunt: str) -> int:
+        if self._partitions == 1:
+            return 0
+        if (partition := self._located.get(hunt)) is None:
+            request = hunts.LocateHuntRequest(hunt=hunt)
+            located = await self.call(
+                0, "HuntService/LocateHunt", request, hunts.LocateHuntResponse
+            )
+            if len(self._located) >= limits.LOCATED_HUNTS:
+                del self._located[next(iter(self._located))]
+            partition = self._located[hunt] = located.partition
+        return partition
+
+    async def call(self, partition: int, method: str, request: Message, response: type[M]) -> M:
+        """Makes an idempotent call."""
+
+        async def attempt(timeout: float) -> M:
+            node = await self.connect(partition, timeout)
+            return await self.send(node, partition, method, request, response, timeout)
+
+        return await self.retry(attempt)
+
+    async def retry(self, attempt: Callable[[float], Awaitable[T]]) -> T:
+        """Repeats `attempt` after transient errors, until the client's timeout."""
+        backoff, last = Backoff(), None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self.timeout):
+                while True:
+                    try:
+                        return await attempt(backoff.timeout)
+                    except Error as error:
+                        if not error.transient:
+                            raise
+                        last = self.last_error = error
+                    await backoff.wait(last)
+        raise timed_out(self.timeout, last)
+
+    async def connect(self, partition: int, timeout: float) -> Node:
+        """Returns a connected node, the leader if it is known. Raises only `NotApplied`.
+
+        Connecting is a step of its own because a write that fails on a connection has an unknown
+        outcome, while one that found no connection was certainly not applied.
+        """
+        node = self._preferred.get(partition) or min(self._nodes.values(), key=lambda it: it.turn)
+        try:
+            with self.observe(node):
+                async with asyncio.timeout(timeout), node.connecting:
+                    if self.closed:
+                        raise Error("the client is closed", "CLOSED")
+                    ready = grpc.ChannelConnectivity.READY
+                    if node.channel is None or node.channel.get_state() != ready:
+                        await self._reconnect(node)
+        except Error as error:
+            if _TLS_FAILURE.search(error.message) and not self._id:
+                # Only the first connection fails fast: later, a certificate may be in renewal.
+                untried = any(not it.turn for it in self._nodes.values())
+                raise NotApplied(error.message, "TLS_REFUSED", transient=untried) from None
+            raise NotApplied._from(error) from None
+        return node
+
+    async def _reconnect(self, node: Node) -> None:
+        if old := node.channel:
+            node.channel = None
+            await old.close()
+        # Each connection reads the files again, so renewed credentials need no restart.
+        try:
+            tls, token = self.config.read_tls(), self.config.read_token()
+        except (OSError, ValueError) as error:
+            raise Error(f"cannot read the credentials: {error}", transient=True) from error
+        node.headers = (("authorization", f"Bearer {token}"),) if token else ()
+        if tls:
+            channel = grpc.aio.secure_channel(node.address, tls, _CHANNEL_OPTIONS)
+        else:
+            channel = grpc.aio.insecure_channel(node.address, _CHANNEL_OPTIONS)
+        try:
+            stub = channel.unary_unary(*_method("AdminService/GetStatus", admin.GetStatusResponse))
+            self._learn(node, await stub(admin.GetStatusRequest(), metadata=node.headers))
+        except BaseException:
+            await channel.close()
+            raise
+        node.channel = channel
+
+    def _learn(self, node: Node, status: admin.GetStatusResponse) -> None:
+        if not status.cluster_id:
+            raise Error(f"{node.address} has not joined a cluster", "STARTING", transient=True)
+        # The first response decides the cluster, so that a wrong endpoint never gets a write.
+        self._id = self._id or status.cluster_id
+        if status.cluster_id != self._id:
+            message = f"{node.address} belongs to cluster {status.cluster_id}, not {self._id}"
+            raise Error(message, "WRONG_CLUSTER", transient=True)
+        node.headers += (("huntlog-cluster-id", self._id),)
+        self._partitions = status.partition_count or 1
+        for partition in status.partitions[:1]:
+            for member in partition.members:
+                self._discover(member.client_address)
+
+    def _discover(self, address: str) -> Node | None:
+        has_room = len(self._nodes) < len(self.config.endpoints) + limits.DISCOVERED_NODES
+        if address and address not in self._nodes and has_room and self.config.allows(address):
+            self._nodes[address] = Node(address)
+        return self._nodes.get(address)
+
+    async def send(
+        self,
+        node: Node,
+        partition: int,
+        method: str,
+        request: Message,
+        response: type[M],
+        timeout: float,
+    ) -> M:
+        """Makes one attempt at the node that `connect` has just returned."""
+        assert node.channel
+        with self.observe(node):
+            stub = node.channel.unary_unary(*_method(method, response))
+            call = stub(request, timeout=timeout, metadata=node.headers)
+            result: M = await call
+            self.note_success(node, partition, await call.initial_metadata())
+        return result
+
+    def note_success(self, node: Node, partition: int, headers: Iterable[Any]) -> None:
+        leader = self._discover(dict(tuple(headers)).get("huntlog-leader", ""))
+        if leader is None or leader.avoided_until > time.monotonic():
+            leader = node
+        self._preferred[partition] = leader
+        node.penalty = 0.0
+
+    @contextmanager
+    def observe(self, node: Node) -> Iterator[None]:
+        """Turns each way in which a call can fail into an `Error`, and avoids a failing node."""
+        try:
+            yield
+            return
+        except Error as raised:
+            error = raised
+        except grpc.aio.AioRpcError as status:
+            error = from_status(node.address, status)
+            if status.code() == grpc.StatusCode.DEADLINE_EXCEEDED:
+                error.reason = "DEADLINE"
+        except TimeoutError:
+            error = Error(f"{node.address} did not respond in time", "DEADLINE", transient=True)
+        except asyncio.CancelledError:
+            # gRPC also raises this, in a task that nobody cancelled, if a channel is closed.
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            raise Error(f"the call to {node.address} was aborted", transient=True) from None
+        if error.transient and error.reason not in ("OVERLOADED", "QUOTA"):
+            self._avoid(node, is_silent=error.reason in ("", "DEADLINE", "WRONG_CLUSTER"))
+        raise error from None
+
+    def _avoid(self, node: Node, is_silent: bool) -> None:
+        self._preferred = {key: it for key, it in self._preferred.items() if it is not node}
+        node.turn = now = time.monotonic()
+        if is_silent:
+            shortest, longest = limits.AVOID_SILENT
+            growth = 2 if node.avoided_until <= now else 1  # Calls that fail together count once.
+            node.penalty = min(max(growth * node.penalty, shortest), longest)
+            node.turn, node.avoided_until = now + shortest, now + node.penalty
+
+    async def close(self) -> None:
+        self.closed = True
+        for node in list(self._nodes.values()):
+            async with node.connecting:
+                if node.channel:
+                    await node.channel.close()
+
+
+class Stream(Generic[M]):
+    """A streaming call to one node. Without a `request`, the client streams too."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        node: Node,
+        partition: int,
+        method: str,
+        response: type[M],
+        request: Message | None = None,
+    ) -> None:
+        assert node.channel
+        self._cluster, self._node, self._partition = cluster, node, partition
+        self._is_new = True
+        channel, codec = node.channel, _method(method, response)
+        self._call: Any = (
+            channel.stream_stream(*codec)(metadata=node.headers)
+            if request is None
+            else channel.unary_stream(*codec)(request, metadata=node.headers)
+        )
+
+    async def read(self, timeout: float) -> M | None:
+        """Returns the next message, or None if the node has ended the stream without an error."""
+        with self._cluster.observe(self._node):
+            async with asyncio.timeout(timeout):
+                message = await self._call.read()
+                if self._is_new:
+                    self._is_new = False
+                    headers = await self._call.initial_metadata()
+                    self._cluster.note_success(self._node, self._partition, headers)
+        return None if message is grpc.aio.EOF else message
+
+    async def write(self, message: Message) -> None:
+        # If the stream has ended, `read` says why.
+        with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
+            await self._call.write(message)
+
+    def cancel(self) -> None:
+        self._call.cancel()
+
+
+def _method(name: str, response: type[M]) -> tuple[str, Callable[[Any], bytes], Callable[..., M]]:
+    return f"/huntlog.v1.{name}", lambda request: request.SerializeToString(), response.FromString

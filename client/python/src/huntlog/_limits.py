@@ -1,0 +1,32 @@
+"""Every bound of the library. Times are in seconds."""
+
+# The cluster's limits.
+BATCH_EVENTS = 4096
+BATCH_BYTES = 4 << 20
+BATCH_ACKS = 256
+NAME_BYTES = 128
+CREDIT = 4096
+REASON_BYTES = 200
+DELAY = 86_400.0
+
+# Appends are combined only up to this size, so the batch also fits once its answers are hashed.
+COMBINED_BYTES = 1 << 20
+# A producer's unresolved appends, each with an estimate for its future and its timer.
+BUFFER_BYTES = 32 << 20
+APPEND_OVERHEAD_BYTES = 2048
+MESSAGE_BYTES = 32 << 20
+LOCATED_HUNTS = 65_536
+DISCOVERED_NODES = 32
+
+# A hung node keeps its connections, so only a timeout detects it. The timeout doubles whenever
+# it expires, so that a slow request succeeds in the end.
+ATTEMPT_TIMEOUT = (2.0, 30.0)
+BACKOFF = (0.01, 0.25)
+# The time for which a node that does not respond is avoided. It doubles, since a client may
+# never be able to reach the address that a leader advertises.
+AVOID_SILENT = (2.0, 60.0)
+RENEWAL_INTERVAL = 1.0
+# An idle subscription or worker hears from its node every second.
+STREAM_SILENCE = 3.0
+
+assert BATCH_BYTES + APPEND_OVERHEAD_BYTES <= BUFFER_BYTES

@@ -1,0 +1,222 @@
+"""A session in one partition. On the client's side, exactly-once depends on this module alone.
+
+- One batch is in flight. The appends that arrive meanwhile are combined into the next one.
+- Once an attempt has an unknown outcome, the batch is resent unchanged until the cluster decides
+  it, whether or not its callers still wait. Later refusals do not make it `NotApplied`.
+- If that cannot go on, the batch fails as `OutcomeUnknown` and is never sent again. The session
+  is then reopened: the new epoch fences any copy that is still in the network.
+- Only a batch whose every attempt was refused can be split or numbered anew.
+"""
+
+import asyncio
+import os
+import time
+from collections import deque
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+
+from . import _limits as limits
+from ._cluster import Backoff, Cluster
+from .errors import Error, NotApplied, OutcomeUnknown, timed_out
+from .events import Outcome
+from .v1 import event_service_pb2 as pb
+
+# These refusals are the batch's recorded result: they use up its sequence, and they hold for
+# all of its attempts.
+_DECIDED = ("REVISION_MISMATCH", "NOT_HERE", "ACK_STALE")
+
+
+def _new_future() -> Future[list[Outcome]]:
+    future: Future[list[Outcome]] = Future()
+    future.set_running_or_notify_cancel()  # A caller that gives up cannot cancel the write.
+    return future
+
+
+@dataclass
+class Owner:
+    """The state that a producer's sessions share."""
+
+    name: str
+    fenced: Error | None = None
+
+
+@dataclass(eq=False)
+class Append:
+    """The events of one call, which stay together."""
+
+    batch: pb.Batch
+    size: int
+    timeout: float
+    deadline: float
+    future: Future[list[Outcome]] = field(default_factory=_new_future)
+    timer: asyncio.TimerHandle | None = None
+    is_expired: bool = False
+    may_be_applied: bool = False
+
+    def resolve(self, result: list[Outcome] | Error) -> None:
+        if self.timer:
+            self.timer.cancel()
+        if isinstance(result, Error):
+            kind = OutcomeUnknown if self.may_be_applied else NotApplied
+            self.future.set_exception(kind._from(result))
+        else:
+            self.future.set_result(result)
+
+
+class Session:
+    def __init__(self, cluster: Cluster, partition: int, owner: Owner) -> None:
+        self.owner = owner
+        self._cluster = cluster
+        self._partition = partition
+        self._queue: deque[Append] = deque()
+        self._task: asyncio.Task[None] | None = None
+        self._epoch = 0
+        self._last_sequence = 0
+        # Set while the session has to be opened. Retries of one opening share the nonce.
+        self._nonce: bytes | None = os.urandom(16)
+        self._combine_max = limits.BATCH_EVENTS
+        self._last_error: Error | None = None
+
+    def add(self, append: Append) -> None:
+        delay = append.deadline - time.monotonic()
+        append.timer = asyncio.get_running_loop().call_later(delay, self._expire, append)
+        self._queue.append(append)
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._run())
+
+    def close(self) -> None:
+        if self._task:
+            self._task.cancel()
+        self._resolve_all(Error("the producer was closed before a node responded", "CLOSED"))
+
+    def _expire(self, append: Append) -> None:
+        append.is_expired = True
+        cause = timed_out(append.timeout, self._last_error)
+        if append.may_be_applied:
+            error, future = OutcomeUnknown._from(cause), append.future
+            error.pending = append.future = _new_future()
+            future.set_exception(error)
+        else:
+            self._queue.remove(append)
+            append.resolve(cause)
+
+    def _resolve_all(self, error: Error) -> None:
+        while self._queue:
+            self._queue.popleft().resolve(error)
+
+    async def _run(self) -> None:
+        backoff = Backoff()
+        while self._queue:
+            try:
+                if self._nonce:
+                    await self._open(backoff.timeout)
+                else:
+                    await self._send_next(backoff)
+                    backoff, self._last_error = Backoff(), None
+            except Error as error:
+                if error.transient:
+                    self._last_error = error
+                    await backoff.wait(error)
+                else:
+                    if error.reason == "FENCED":
+                        self.owner.fenced = error
+                    self._resolve_all(error)
+            except Exception as error:
+                # Whatever has failed, the batch in flight must not be combined anew.
+                self._nonce = os.urandom(16)
+                self._resolve_all(Error(f"the session has failed: {error!r}"))
+
+    async def _open(self, timeout: float) -> None:
+        node = await self._cluster.connect(self._partition, timeout)
+        if self.owner.fenced:
+            # Opening the session in another partition would fence the producer's successor.
+            raise Error._from(self.owner.fenced)
+        request = pb.OpenSessionRequest(
+            partition=self._partition, session=self.owner.name, nonce=self._nonce, epoch=self._epoch
+        )
+        method, response = "EventService/OpenSession", pb.OpenSessionResponse
+        opened = await self._cluster.send(node, self._partition, method, request, response, timeout)
+        self._epoch, self._last_sequence, self._nonce = opened.epoch, opened.last_sequence, None
+
+    def _combine(self) -> tuple[list[Append], pb.AppendRequest]:
+        """Returns the first appends of the queue that fit into a batch, and their request."""
+        appends: list[Append] = []
+        request = pb.AppendRequest(partition=self._partition)
+        batch, size = request.batch, 0
+        for append in self._queue:
+            size += append.size
+            if appends and (
+                len(appends) >= self._combine_max
+                or size > limits.COMBINED_BYTES
+                or len(batch.events) + len(append.batch.events) > limits.BATCH_EVENTS
+                or len(batch.acks) + len(append.batch.acks) > limits.BATCH_ACKS
+                # A condition applies to a whole batch, and is checked before its first event.
+                or batch.expected_revisions
+                or append.batch.expected_revisions
+            ):
+                break
+            batch.MergeFrom(append.batch)
+            append.may_be_applied = True
+            appends.append(append)
+        batch.session, batch.epoch = self.owner.name, self._epoch
+        batch.sequence = self._last_sequence + 1
+        return appends, request
+
+    async def _send_next(self, backoff: Backoff) -> None:
+        """Sends one batch until it is decided, or certainly not applied."""
+        node = await self._cluster.connect(self._partition, backoff.timeout)
+        if self.owner.fenced:
+            raise Error._from(self.owner.fenced)
+        if not self._queue:
+            return
+        appends, request = self._combine()
+        method, is_unknown = "EventService/Append", False
+        while True:
+            try:
+                if is_unknown:
+                    node = await self._cluster.connect(self._partition, backoff.timeout)
+                response = await self._cluster.send(
+                    node, self._partition, method, request, pb.AppendResponse, backoff.timeout
+                )
+            except Error as error:
+                is_unknown |= not isinstance(error, NotApplied)
+                if not (is_unknown and error.transient):
+                    return self._refused(appends, error, is_unknown)
+                self._last_error = error
+                await backoff.wait(error)
+            else:
+                return self._applied(appends, response)
+
+    def _applied(self, appends: list[Append], response: pb.AppendResponse) -> None:
+        self._last_sequence += 1
+        self._combine_max = min(2 * self._combine_max, limits.BATCH_EVENTS)
+        # The cluster always keeps the outcomes of a session's last batch, even for a duplicate.
+        outcomes = [Outcome(self._partition, outcome) for outcome in response.outcomes]
+        is_whole = len(outcomes) == sum(len(append.batch.events) for append in appends)
+        start = 0
+        for append in appends:
+            self._queue.popleft()
+            end = start + len(append.batch.events)
+            append.resolve(
+                outcomes[start:end] if is_whole else Error("the response lacks outcomes")
+            )
+            start = end
+
+    def _refused(self, appends: list[Append], error: Error, is_unknown: bool) -> None:
+        if error.reason in _DECIDED:
+            self._last_sequence += 1
+            is_unknown = False
+        elif is_unknown or error.reason in ("SESSION_UNKNOWN", "SEQUENCE_GAP", "PAYLOAD_MISMATCH"):
+            self._nonce = os.urandom(16)
+
+        # Halving the batch finds the append at fault, and lets the others through.
+        is_retried = error.transient or error.reason == "SESSION_UNKNOWN"
+        if not is_retried and len(appends) > 1:
+            self._combine_max, is_retried = len(appends) // 2, True
+        for append in appends:
+            append.may_be_applied = is_unknown
+            if is_unknown or append.is_expired or not is_retried:
+                self._queue.remove(append)
+                append.resolve(error)
+        if error.transient or error.reason == "FENCED":
+            raise error

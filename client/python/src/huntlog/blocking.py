@@ -1,0 +1,165 @@
+"""The blocking API. Each class runs the methods of its asyncio counterpart on the I/O thread."""
+
+import functools
+import inspect
+from collections.abc import Callable, Coroutine, Iterable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar, Unpack
+
+from . import _loop
+from ._config import Options
+from .client import AsyncClient
+from .events import Outcome
+from .handler import Delivery, Output, output_events
+from .producer import AsyncProducer
+from .reader import AsyncReader, Names
+from .v1.event_pb2 import CommittedEvent, Event
+from .v1.event_service_pb2 import ExpectedRevision
+from .worker import AsyncWorker
+
+P = ParamSpec("P")
+T = TypeVar("T")
+W = TypeVar("W")
+
+
+def _blocking(
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
+    @functools.wraps(method)
+    def call(self: Any, /, *a: P.args, **k: P.kwargs) -> T:
+        return _loop.run(method, self._async, *a, **k)
+
+    return call
+
+
+def _wrapping(
+    method: Callable[Concatenate[Any, P], T], wrap: Callable[[T], W]
+) -> Callable[Concatenate[Any, P], W]:
+    @functools.wraps(method)
+    def call(self: Any, /, *a: P.args, **k: P.kwargs) -> W:
+        return wrap(method(self, *a, **k))
+
+    return call
+
+
+def _direct(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+    @functools.wraps(method)
+    def call(self: Any, /, *a: P.args, **k: P.kwargs) -> T:
+        return method(self._async, *a, **k)
+
+    return call
+
+
+class _Closing:
+    _async: Any
+
+    def close(self) -> None:
+        """Flushes and closes. In a forked child, it leaves the parent's work alone."""
+        if _loop.is_started():
+            _loop.run(self._async.close)
+        else:
+            # Without the I/O thread, the coroutine has nothing to wait for.
+            with suppress(StopIteration):
+                self._async.close().send(None)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Producer(_Closing):
+    """Appends events exactly once. Share one among all threads of a process."""
+
+    def __init__(self, producer: AsyncProducer) -> None:
+        self._async: AsyncProducer = producer
+
+    append = _blocking(AsyncProducer.append)
+    flush = _blocking(AsyncProducer.flush)
+
+    def submit(
+        self, *events: Event, expect: Iterable[ExpectedRevision] = (), timeout: float | None = None
+    ) -> Future[list[Outcome]]:
+        """Like `append`, but returns a future as soon as the buffer has taken the events."""
+        return _loop.run(self._async._submit, events, expect, timeout)
+
+
+class Reader(_Closing):
+    """An iterator over committed events. See `AsyncReader`."""
+
+    def __init__(self, reader: AsyncReader) -> None:
+        self._async: AsyncReader = reader
+
+    close = _direct(AsyncReader.close)
+
+    @property
+    def cursor(self) -> str:
+        """The position after the last event returned, like "0:12,1:7". Pass it as `start`."""
+        return self._async.cursor
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> CommittedEvent:
+        while (event := self._async._pop()) is None:
+            if not _loop.run(self._async._fill):
+                raise StopIteration
+        return event
+
+
+class Worker:
+    """A member of a consumer group, in all partitions. It runs once."""
+
+    def __init__(self, worker: AsyncWorker) -> None:
+        self._async = worker
+
+    stop = _direct(AsyncWorker.stop)
+
+    def run(self, handler: Callable[[Delivery], Output]) -> None:
+        """Runs `handler` in a pool of threads, until `stop` or a permanent `Error`.
+
+        KeyboardInterrupt acts like `stop`; a second one does not wait for the handlers.
+        """
+        if inspect.iscoroutinefunction(handler):
+            raise TypeError("an async handler needs the worker of an AsyncClient")
+        pool = ThreadPoolExecutor(self._async._concurrency, "huntlog-handler")
+
+        def call(delivery: Delivery) -> list[Event]:
+            try:
+                return output_events(handler(delivery))
+            except StopIteration as error:  # An asyncio future cannot hold it.
+                raise RuntimeError("the handler raised StopIteration") from error
+
+        def launch(delivery: Delivery) -> tuple[Future[list[Event]], Callable[[], object]]:
+            future = pool.submit(call, delivery)
+            return future, future.cancel
+
+        work = _loop.submit(self._async._work, launch)
+        try:
+            work.result()
+        except KeyboardInterrupt:
+            self.stop()
+            work.result()
+            raise
+        finally:
+            work.cancel()
+            pool.shutdown(wait=False)
+
+
+class Client(_Closing):
+    """A client of one cluster, safe to share among threads. See `AsyncClient` for its settings."""
+
+    def __init__(self, endpoints: Names | None = None, **options: Unpack[Options]) -> None:
+        self._async = AsyncClient(endpoints, **options)
+
+    producer = _wrapping(_direct(AsyncClient.producer), Producer)
+    worker = _wrapping(_direct(AsyncClient.worker), Worker)
+    read = _wrapping(_blocking(AsyncClient.read), Reader)
+    subscribe = _wrapping(_blocking(AsyncClient.subscribe), Reader)
+    locate = _blocking(AsyncClient.locate)
+    hunt = _blocking(AsyncClient.hunt)
+    player = _blocking(AsyncClient.player)
+    scoreboard = _blocking(AsyncClient.scoreboard)
+    scoreboard_history = _blocking(AsyncClient.scoreboard_history)

@@ -1,0 +1,96 @@
+"""The exceptions of failed calls, and their conversion from gRPC statuses."""
+
+from collections.abc import Mapping
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Self
+
+import grpc
+from google.rpc import error_details_pb2, status_pb2
+
+if TYPE_CHECKING:
+    from .events import Outcome
+
+_TRANSIENT_CODES = {
+    grpc.StatusCode.ABORTED,
+    grpc.StatusCode.CANCELLED,
+    grpc.StatusCode.DEADLINE_EXCEEDED,
+    grpc.StatusCode.INTERNAL,
+    grpc.StatusCode.RESOURCE_EXHAUSTED,
+    grpc.StatusCode.UNAVAILABLE,
+    grpc.StatusCode.UNKNOWN,
+}
+
+
+class Error(Exception):
+    """A failed call. A failed write is always a `NotApplied` or an `OutcomeUnknown`.
+
+    `reason` is a stable name such as "NOT_FOUND", or empty if no node responded. `metadata` has
+    the details that error.proto lists for it. `transient` says whether a retry can help.
+    """
+
+    def __init__(
+        self,
+        message: str,
+        reason: str = "",
+        metadata: Mapping[str, str] | None = None,
+        *,
+        transient: bool = False,
+        retry_after: float = 0.0,
+    ) -> None:
+        super().__init__(message)
+        self.message = message
+        self.reason = reason
+        self.metadata = dict(metadata or {})
+        self.transient = transient
+        self.retry_after = retry_after
+
+    def __str__(self) -> str:
+        return f"{self.reason}: {self.message}" if self.reason else self.message
+
+    @classmethod
+    def _from(cls, cause: "Error") -> Self:
+        return cls(
+            cause.message,
+            cause.reason,
+            cause.metadata,
+            transient=cause.transient,
+            retry_after=cause.retry_after,
+        )
+
+
+class NotApplied(Error):
+    """The write was not applied and never will be, so appending its events again is safe."""
+
+
+class OutcomeUnknown(Error):
+    """The write may have been applied, or may yet be. Appending it again can duplicate it.
+
+    After a timeout the producer keeps resending the batch, and `pending` gets its final result.
+    `pending` is None if the producer can no longer find out, for example because it is fenced.
+    """
+
+    pending: "Future[list[Outcome]] | None" = None
+
+
+def from_status(address: str, status: grpc.aio.AioRpcError) -> Error:
+    """Returns a `NotApplied` only if a node says so: a broken connection proves nothing."""
+    info, retry = error_details_pb2.ErrorInfo(), error_details_pb2.RetryInfo()
+    for key, value in status.trailing_metadata() or ():
+        if key == "grpc-status-details-bin" and isinstance(value, bytes):
+            for detail in status_pb2.Status.FromString(value).details:
+                if not detail.Unpack(info):
+                    detail.Unpack(retry)
+    kind = NotApplied if info.metadata.get("disposition") == "NOT_APPLIED" else Error
+    if not info.reason:
+        message = f"{address}: {status.code().name}: {status.details()}"
+        return Error(message, transient=status.code() in _TRANSIENT_CODES)
+    # The other endpoints may belong to the right cluster.
+    transient = retry.HasField("retry_delay") or info.reason in ("WRONG_CLUSTER", "DEADLINE")
+    delay = retry.retry_delay.ToTimedelta().total_seconds()
+    message = status.details() or ""
+    return kind(message, info.reason, info.metadata, transient=transient, retry_after=delay)
+
+
+def timed_out(timeout: float, last: Error | None) -> Error:
+    cause = f"; the last attempt failed with {last}" if last else ""
+    return Error(f"no result within {timeout:g} s{cause}", "DEADLINE", transient=True)

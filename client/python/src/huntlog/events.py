@@ -1,0 +1,125 @@
+"""Functions that build events, and the outcome of an appended event.
+
+Events are `huntlog.v1.event_pb2.Event` messages. `event` builds any kind; the other functions
+cover the kinds that a game server sends.
+"""
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+from .v1.definition_pb2 import HuntDefinition
+from .v1.event_pb2 import Effect, Event, EventOutcome, RejectReason
+
+_KINDS = frozenset(field.name for field in Event.DESCRIPTOR.oneofs_by_name["kind"].fields)
+
+
+def event(
+    hunt: str, kind: str, player: str = "", *, occurred_at: datetime | None = None, **fields: Any
+) -> Event:
+    """Builds an event of any kind, such as `event("pier", "points_adjusted", "ada", delta=-2)`."""
+    if kind not in _KINDS:
+        raise ValueError(f"{kind!r} is no kind of event; the kinds are {', '.join(sorted(_KINDS))}")
+    for value in (occurred_at, *fields.values()):
+        if isinstance(value, datetime) and value.utcoffset() is None:
+            raise ValueError(f"the time {value} needs a time zone")
+    content: dict[str, Any] = {kind: fields}
+    return Event(hunt=hunt, player=player, occurred_at=occurred_at, **content)
+
+
+def hunt_created(hunt: str, definition: HuntDefinition | Mapping[str, Any]) -> Event:
+    """Creates a draft. A mapping has the fields of the message `HuntDefinition`."""
+    return event(hunt, "hunt_created", definition=definition)
+
+
+def hunt_opened(hunt: str) -> Event:
+    return event(hunt, "hunt_opened")
+
+
+def hunt_started(hunt: str) -> Event:
+    return event(hunt, "hunt_started")
+
+
+def hunt_finished(hunt: str) -> Event:
+    return event(hunt, "hunt_finished")
+
+
+def player_registered(hunt: str, player: str, display_name: str = "") -> Event:
+    return event(hunt, "player_registered", player, display_name=display_name)
+
+
+def clue_attempted(hunt: str, player: str, clue: str, answer: str) -> Event:
+    return event(hunt, "clue_attempted", player, clue=clue, answer=answer)
+
+
+def hint_taken(hunt: str, player: str, clue: str, hint: str) -> Event:
+    return event(hunt, "hint_taken", player, clue=clue, hint=hint)
+
+
+def treasure_claimed(hunt: str, player: str, treasure: str) -> Event:
+    return event(hunt, "treasure_claimed", player, treasure=treasure)
+
+
+def announced(hunt: str, text: str, clue: str = "") -> Event:
+    return event(hunt, "announced", text=text, clue=clue)
+
+
+def custom(hunt: str, type: str, payload: bytes | str = b"", *, player: str = "") -> Event:
+    """Carries the application's own data. Text is encoded as UTF-8."""
+    data = payload.encode() if isinstance(payload, str) else payload
+    return Event(hunt=hunt, player=player, custom={"type": type, "payload": data})
+
+
+class Outcome:
+    """The decision of a hunt's rules on one event. A rejection is a result, not an error.
+
+    The message's own fields would read as offset 0 for a rejected event; these are None.
+    """
+
+    __slots__ = ("message", "partition")
+
+    def __init__(self, partition: int, message: EventOutcome) -> None:
+        self.partition = partition
+        self.message = message
+
+    @property
+    def accepted(self) -> bool:
+        return self.message.HasField("accepted")
+
+    @property
+    def offset(self) -> int | None:
+        return self.message.accepted.offset if self.accepted else None
+
+    @property
+    def revision(self) -> int | None:
+        return self.message.accepted.revision if self.accepted else None
+
+    @property
+    def effects(self) -> Sequence[Effect]:
+        return self.message.accepted.effects
+
+    def has_effect(self, name: str) -> bool:
+        """Returns whether the event had an effect such as "clue_solved"."""
+        if name not in Effect.DESCRIPTOR.fields_by_name:
+            raise ValueError(f"{name!r} is no kind of effect")
+        return any(effect.WhichOneof("effect") == name for effect in self.effects)
+
+    @property
+    def rejection(self) -> str | None:
+        """The reason, such as "locked_out"; its number if it is newer than this library."""
+        if self.accepted:
+            return None
+        reason = self.message.rejected.reason
+        name = RejectReason.Name(reason) if reason in RejectReason.values() else str(reason)
+        return name.removeprefix("REJECT_REASON_").lower()
+
+    @property
+    def locked_until(self) -> datetime | None:
+        rejected = self.message.rejected
+        return rejected.until.ToDatetime(UTC) if rejected.HasField("until") else None
+
+    def __repr__(self) -> str:
+        if not self.accepted:
+            return f"<Outcome rejected: {self.rejection}>"
+        effects = [effect.WhichOneof("effect") for effect in self.effects]
+        return f"<Outcome accepted at {self.partition}:{self.offset}, effects {effects}>"

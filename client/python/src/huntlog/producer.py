@@ -1,0 +1,191 @@
+"""The producer: validation, routing to the partitions' sessions, and the bounded buffer."""
+
+import asyncio
+import atexit
+import logging
+import os
+import time
+import uuid
+import weakref
+from collections.abc import Iterable, Sequence
+from concurrent.futures import Future
+from typing import Self
+
+from . import _limits as limits
+from . import _loop
+from ._cluster import Cluster
+from ._config import check_timeout
+from ._session import Append, Owner, Session
+from .errors import Error, NotApplied, timed_out
+from .events import Outcome
+from .v1.event_pb2 import Event
+from .v1.event_service_pb2 import Batch, ExpectedRevision
+
+log = logging.getLogger("huntlog")
+
+_producers: weakref.WeakSet["AsyncProducer"] = weakref.WeakSet()
+
+
+async def prepare(cluster: Cluster, batch: Batch, timeout: float) -> tuple[int, Append]:
+    """Checks a batch, and finds its partition."""
+    append = Append(batch, batch.ByteSize(), timeout, time.monotonic() + timeout)
+    if not 0 < len(batch.events) <= limits.BATCH_EVENTS or append.size > limits.BATCH_BYTES:
+        limit = f"1 to {limits.BATCH_EVENTS} events and at most {limits.BATCH_BYTES} bytes"
+        message = f"a batch has {limit}, not {len(batch.events)} and {append.size}"
+        raise NotApplied(message, "INVALID")
+    hunts = {event.hunt for event in batch.events}
+    hunts.update(it.hunt for it in batch.expected_revisions)
+    hunts.update(it.hunt for it in batch.acks)
+    try:
+        async with asyncio.timeout(timeout):
+            homes = {await cluster.locate(hunt): hunt for hunt in hunts}
+    except TimeoutError:
+        raise NotApplied._from(timed_out(timeout, cluster.last_error)) from None
+    except Error as error:
+        raise NotApplied._from(error) from None
+    if len(homes) > 1:
+        places = ", ".join(f"{hunt!r} is in {partition}" for partition, hunt in homes.items())
+        raise NotApplied(f"a batch must stay in one partition, but {places}", "SPANS_PARTITIONS")
+    return next(iter(homes)), append
+
+
+class AsyncProducer:
+    """Appends events exactly once. Share one among all tasks and threads of a process."""
+
+    def __init__(self, cluster: Cluster, session: str | None, prefix: str) -> None:
+        name = prefix + "python-" + 32 * "0" if session is None else session
+        if not 0 < len(name.encode()) <= limits.NAME_BYTES:
+            raise ValueError(f"a session's name has 1 to {limits.NAME_BYTES} bytes, not {name!r}")
+        self._cluster = cluster
+        self._prefix = prefix
+        self._owner = Owner(session or "")
+        self._pid = os.getpid() if session else None
+        self._sessions: dict[int, Session] = {}
+        self._unresolved: set[Future[list[Outcome]]] = set()
+        self._buffered_bytes = 0
+        self._admission = asyncio.Lock()
+        self._freed = asyncio.Event()
+        self._unreported: BaseException | None = None
+        self._is_closed = False
+
+    @_loop.threadsafe
+    async def append(
+        self, *events: Event, expect: Iterable[ExpectedRevision] = (), timeout: float | None = None
+    ) -> list[Outcome]:
+        """Appends events of one partition atomically, and returns the outcome of each.
+
+        Raises `NotApplied` or `OutcomeUnknown`. Cancelling the call does not withdraw the events.
+        """
+        future = await self._enqueue(events, expect, timeout)
+        try:
+            return await asyncio.wrap_future(future)
+        except asyncio.CancelledError:
+            future.add_done_callback(self._remember_failure)
+            raise
+
+    async def submit(
+        self, *events: Event, expect: Iterable[ExpectedRevision] = (), timeout: float | None = None
+    ) -> asyncio.Future[list[Outcome]]:
+        """Like `append`, but returns a future as soon as the buffer has taken the events."""
+        return asyncio.wrap_future(await self._submit(events, expect, timeout))
+
+    @_loop.threadsafe
+    async def flush(self) -> None:
+        """Waits for all appends so far. Raises the first failure of a `submit` since last time."""
+        await _wait(self._unresolved)
+        error, self._unreported = self._unreported, None
+        if error:
+            raise error
+
+    async def close(self) -> None:
+        """Flushes, and then stops resending batches whose outcome is still unknown."""
+        self._is_closed = True
+        if _loop.is_started():
+            await self._close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    @_loop.threadsafe
+    async def _close(self) -> None:
+        try:
+            await self.flush()
+        finally:
+            for session in self._sessions.values():
+                session.close()
+
+    @_loop.threadsafe
+    async def _submit(
+        self, events: Sequence[Event], expect: Iterable[ExpectedRevision], timeout: float | None
+    ) -> Future[list[Outcome]]:
+        future = await self._enqueue(events, expect, timeout)
+        future.add_done_callback(self._remember_failure)
+        return future
+
+    async def _enqueue(
+        self, events: Sequence[Event], expect: Iterable[ExpectedRevision], timeout: float | None
+    ) -> Future[list[Outcome]]:
+        if self._pid not in (None, os.getpid()):
+            message = "forked processes would fence each other in one session; name it after fork"
+            raise NotApplied(message, "FORKED")
+        if not all(isinstance(event, Event) for event in events):
+            raise TypeError("each argument must be an Event; pass a list as *events")
+        timeout = self._cluster.timeout if timeout is None else check_timeout("timeout", timeout)
+        batch = Batch(events=events, expected_revisions=expect)
+        partition, append = await prepare(self._cluster, batch, timeout)
+
+        # Wait for room, in the order of arrival.
+        size = append.size + limits.APPEND_OVERHEAD_BYTES
+        try:
+            async with asyncio.timeout(append.deadline - time.monotonic()), self._admission:
+                while self._buffered_bytes + size > limits.BUFFER_BYTES:
+                    self._freed.clear()
+                    await self._freed.wait()
+        except TimeoutError:
+            message = f"the producer's buffer stayed full for {timeout:g} s"
+            raise NotApplied(message, "DEADLINE", transient=True) from None
+        if self._is_closed or self._cluster.closed:
+            raise NotApplied("the producer or its client is closed", "CLOSED")
+
+        # The name is drawn only now, so that each process of a forking server gets its own.
+        self._owner.name = self._owner.name or f"{self._prefix}python-{uuid.uuid4().hex}"
+        if partition not in self._sessions:
+            self._sessions[partition] = Session(self._cluster, partition, self._owner)
+            _producers.add(self)
+        self._sessions[partition].add(append)
+        self._buffered_bytes += size
+        self._unresolved.add(append.future)
+        append.future.add_done_callback(lambda future: self._release(future, size))
+        return append.future
+
+    def _release(self, future: Future[list[Outcome]], size: int) -> None:
+        self._buffered_bytes -= size
+        self._freed.set()
+        self._unresolved.remove(future)
+
+    def _remember_failure(self, future: Future[list[Outcome]]) -> None:
+        if (error := future.exception()) and not self._unreported:
+            log.warning("an append has failed (%s): %s", type(error).__name__, error)
+            self._unreported = error
+
+
+async def _wait(futures: Iterable[Future[list[Outcome]]]) -> None:
+    await asyncio.gather(*map(asyncio.wrap_future, list(futures)), return_exceptions=True)
+
+
+async def close_all(cluster: Cluster | None) -> None:
+    """Closes the producers of one client, or of all. Raises the first failure."""
+    closing = [it.close() for it in list(_producers) if cluster in (None, it._cluster)]
+    for error in await asyncio.gather(*closing, return_exceptions=True):
+        if error:
+            raise error
+
+
+@atexit.register
+def _flush_at_exit() -> None:
+    # The I/O thread is a daemon, so buffered events would be dropped without a word.
+    if _loop.is_started():
+        _loop.run(close_all, None)

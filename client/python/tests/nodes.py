@@ -24,7 +24,9 @@ def until(condition, seconds=30):
 
 def free_addresses(count):
     with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        sockets = [
+            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)
+        ]
         return [f"127.0.0.1:{it.getsockname()[1]}" for it in sockets]
 
 
@@ -90,6 +92,11 @@ class Nodes:
         done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True)
         assert done.returncode == 0 or not check, done.stderr
         return None if done.returncode else done.stdout
+
+    def leaders(self):
+        """Returns the leader of each partition."""
+        health = until(lambda: self.ctl("-o", "json", "cluster", "health", check=False))
+        return json.loads(health)["leader_ids"]
 
     def query(self, *arguments):
         return json.loads(self.ctl("-o", "json", *arguments))

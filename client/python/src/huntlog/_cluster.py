@@ -29,7 +29,7 @@ _CHANNEL_OPTIONS = [
     ("grpc.keepalive_timeout_ms", 5_000),
 ]
 # gRPC has no status code for a failed handshake.
-_TLS_FAILURE = re.compile("CERTIFICATE_VERIFY_FAILED|WRONG_VERSION_NUMBER|Verification Check")
+_TLS_FAILURE = re.compile("SSL_ERROR_SSL|[Vv]erification")
 
 
 class Backoff:

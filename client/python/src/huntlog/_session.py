@@ -122,7 +122,7 @@ class Session:
                         self.owner.fenced = error
                     self._resolve_all(error)
             except Exception as error:
-                # Whatever has failed, the batch in flight must not be combined anew.
+                # The batch in flight must not be combined anew, even after a bug.
                 self._nonce = os.urandom(16)
                 self._resolve_all(Error(f"the session has failed: {error!r}"))
 

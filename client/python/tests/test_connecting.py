@@ -1,0 +1,86 @@
+import socket
+
+import pytest
+from nodes import Nodes
+
+import huntlog
+from huntlog import events
+
+
+@pytest.fixture(scope="module")
+def secure(tmp_path_factory):
+    """A node that requires TLS. It knows the certificate `admin` and the token `viewer`."""
+    flags = ["--tls-cert=certs/node1.pem", "--tls-key=certs/node1.key", "--tls-ca=certs/ca.pem"]
+    node = Nodes(tmp_path_factory.mktemp("tls"), 1, 1, [*flags, "--security-access-file=access"])
+    node.ctl("cert", "init", "--node", "1=127.0.0.1")
+    viewer = '[[identity]]\nname = "viewer"\nroles = ["reader"]\n'
+    access = (node.directory / "certs/access.toml").read_text()
+    (node.directory / "access").write_text(access + viewer)
+    node.ctl("token", "new", "viewer", "--access", "access", "--out", "viewer.token")
+    node.ctl_flags = [flag.replace("node1", "admin") for flag in flags]
+    with node:
+        yield node
+
+
+def test_context_certificate_and_token(secure, monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    secure.ctl("context", "add", "secure", "--session-prefix", "mine-")
+    created = events.hunt_created("pier", {"clues": [{"id": "a", "answers": ["b"]}]})
+    with huntlog.Client() as admin:
+        assert admin.producer().append(created)[0].accepted
+    with huntlog.Client(context="secure", token_file=secure.directory / "viewer.token") as viewer:
+        assert next(viewer.read()).session.startswith("mine-")
+        with pytest.raises(huntlog.NotApplied, match="FORBIDDEN"):
+            viewer.producer().append(created)
+    with huntlog.Client(token="wrong") as stranger, pytest.raises(huntlog.NotApplied) as raised:
+        stranger.producer().append(created)
+    assert raised.value.reason == "UNAUTHENTICATED"
+    # Explicit endpoints do not get the current context's credentials.
+    with huntlog.Client(secure.endpoints, timeout=0.3) as plain, pytest.raises(huntlog.Error):
+        plain.hunt("pier")
+
+
+def test_untrusted_or_plain_node_is_refused(secure, nodes):
+    for endpoints, ca in [(secure.endpoints, "admin.pem"), (nodes.endpoints, "ca.pem")]:
+        client = huntlog.Client(endpoints, tls_ca=secure.directory / "certs" / ca)
+        with client, pytest.raises(huntlog.Error) as raised:
+            client.hunt("pier")
+        assert raised.value.reason == "TLS_REFUSED"
+
+
+def test_node_of_another_cluster_gets_no_write(tmp_path):
+    for name in "ab":
+        (tmp_path / name).mkdir()
+    with Nodes(tmp_path / "a", 1) as own, Nodes(tmp_path / "b", 1) as other:
+        with huntlog.Client([own.endpoints, other.endpoints]) as client:
+            client.locate("pier")
+            own.kill(1)
+            with pytest.raises(huntlog.Error, match="DEADLINE"):
+                client.producer().append(events.hunt_started("pier"), timeout=0.5)
+        assert "python-" not in other.ctl("session", "list")
+
+
+def test_write_without_a_connection_is_not_applied():
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        client = huntlog.Client(f"127.0.0.1:{closed.getsockname()[1]}", timeout=0.5)
+        with client, pytest.raises(huntlog.NotApplied, match="DEADLINE"):
+            client.producer().append(events.hunt_started("pier"))
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "options", "message"),
+    [
+        ("http://node:1", {}, "host:port"),
+        ([], {}, "empty"),
+        ("node.invalid:1", {"token": "secret"}, "only over TLS"),
+        ("localhost:1", {"token": "two words"}, "one word"),
+        ("localhost:1", {"tls_cert": "a.pem"}, "tls_key"),
+        ("localhost:1", {"tls_ca": __file__}, "TLS files"),
+        ("localhost:1", {"context": "missing"}, "no context"),
+        ("localhost:1", {"timeout": 0}, "positive"),
+    ],
+)
+def test_bad_settings_fail_before_any_call(endpoints, options, message):
+    with pytest.raises(ValueError, match=message):
+        huntlog.Client(endpoints, **options)

@@ -1,0 +1,220 @@
+import asyncio
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import huntlog
+from huntlog import ExpectedRevision, NotApplied, OutcomeUnknown, _cluster, _limits, events
+
+
+def note(hunt, text):
+    return events.custom(hunt, "note", str(text))
+
+
+def refusal(call, *arguments, **options):
+    with pytest.raises(NotApplied) as raised:
+        call(*arguments, **options)
+    return raised.value.reason
+
+
+@pytest.fixture
+def intercept(monkeypatch):
+    """Passes each Append through `hook(attempt, send)`. Returns the requests as they were sent."""
+    original, sent = _cluster.Cluster.send, []
+
+    def intercept(hook):
+        async def send(cluster, node, partition, method, request, *rest):
+            def forward():
+                return original(cluster, node, partition, method, request, *rest)
+
+            if method != "EventService/Append":
+                return await forward()
+            sent.append(request.SerializeToString())
+            return await hook(len(sent), forward)
+
+        monkeypatch.setattr(_cluster.Cluster, "send", send)
+        return sent
+
+    return intercept
+
+
+@pytest.fixture
+def paused(nodes):
+    """A function that stops all nodes, and one that lets them continue."""
+    yield lambda: nodes.signal(signal.SIGSTOP, *nodes.processes), nodes.heal
+    nodes.heal()
+
+
+def test_outcomes(client, hunt):
+    attempt = events.clue_attempted(hunt, "ada", "bollard", "Seven!")
+    solved, again = client.producer().append(attempt, attempt)
+    assert solved.has_effect("clue_solved") and solved.revision == 4 and not solved.rejection
+    assert (again.accepted, again.offset, again.rejection) == (False, None, "clue_solved")
+
+
+def test_threads_share_a_producer_across_partitions(client, new_hunt, payloads):
+    hunts, producer = [new_hunt(0), new_hunt(1)], client.producer()
+    with ThreadPoolExecutor(16) as pool:
+        outcomes = pool.map(lambda n: producer.append(note(hunts[n % 2], n)), range(200))
+    returned = {(it.partition, it.offset): str(n) for n, (it,) in enumerate(outcomes)}
+    logged = client.read(hunts, kinds="custom")
+    assert {
+        (it.partition, it.offset): it.event.custom.payload.decode() for it in logged
+    } == returned
+    assert refusal(producer.append, note(hunts[0], 0), note(hunts[1], 0)) == "SPANS_PARTITIONS"
+
+
+def test_one_bad_append_does_not_fail_its_batch(client, hunt, payloads, intercept):
+    producer, all_submitted = client.producer(), asyncio.Event()
+
+    async def hold_first(attempt, send):
+        await all_submitted.wait()
+        return await send()
+
+    sent = intercept(hold_first)
+    futures = [producer.submit(events.custom(hunt, "x" * (n != 37), str(n))) for n in range(100)]
+    huntlog._loop.get().call_soon_threadsafe(all_submitted.set)
+    assert refusal(producer.flush) == refusal(futures[37].result) == "INVALID"
+    assert payloads(hunt) == [str(n) for n in range(100) if n != 37]
+    assert len(sent) < 30
+
+
+def test_revision_mismatch_uses_up_its_sequence(client, hunt, payloads):
+    producer, expect = client.producer(), [ExpectedRevision(hunt=hunt, exactly=3)]
+    producer.append(note(hunt, "first"), expect=expect)
+    assert refusal(producer.append, note(hunt, "late"), expect=expect) == "REVISION_MISMATCH"
+    producer.append(note(hunt, "next"))
+    assert payloads(hunt) == ["first", "next"]
+
+
+def test_lost_response_is_resent_unchanged(client, hunt, payloads, intercept):
+    async def lose_then_refuse(attempt, send):
+        if attempt == 2:
+            raise NotApplied("an election", "NO_LEADER", transient=True)
+        response = await send()
+        if attempt == 1:
+            raise huntlog.Error("the connection broke", transient=True)
+        return response
+
+    producer, sent = client.producer(), intercept(lose_then_refuse)
+    first, second = producer.submit(note(hunt, 1)), producer.submit(note(hunt, 2))
+    assert [first.result()[0].revision, second.result()[0].revision] == [4, 5]
+    assert sent[0] == sent[1] == sent[2]
+    assert payloads(hunt) == ["1", "2"]
+
+
+@pytest.mark.parametrize("reason", ["FORBIDDEN", "SESSION_UNKNOWN"])
+def test_refusal_after_lost_response_stays_unknown(client, hunt, payloads, intercept, reason):
+    async def lose_then_refuse(attempt, send):
+        if attempt == 2:
+            raise NotApplied("for good", reason)
+        response = await send()
+        if attempt == 1:
+            raise huntlog.Error("the connection broke", transient=True)
+        return response
+
+    producer = client.producer()
+    intercept(lose_then_refuse)
+    with pytest.raises(OutcomeUnknown) as raised:
+        producer.append(note(hunt, 1))
+    assert raised.value.pending is None
+    producer.append(note(hunt, 2))
+    assert payloads(hunt) == ["1", "2"]
+
+
+def test_timeout_keeps_the_batch_and_bounds_the_buffer(client, hunt, payloads, paused, monkeypatch):
+    producer, (pause, resume) = client.producer(), paused
+    producer.append(note(hunt, "before"))
+    pause()
+    with pytest.raises(OutcomeUnknown) as raised:
+        producer.append(note(hunt, "in flight"), timeout=0.5)
+    assert refusal(producer.append, note(hunt, "queued"), timeout=0.05) == "DEADLINE"
+    with monkeypatch.context() as patch, pytest.raises(NotApplied, match="buffer stayed full"):
+        patch.setattr(_limits, "BUFFER_BYTES", 0)
+        producer.submit(note(hunt, "no room"), timeout=0.05)
+    resume()
+    # The nodes may refuse the batch as they wake up, and then it has no time left.
+    error = raised.value.pending.exception(30)
+    assert error is None or isinstance(error, NotApplied)
+    producer.append(note(hunt, "after"))
+    assert payloads(hunt) == (["before", "after"] if error else ["before", "in flight", "after"])
+
+
+def test_cancelled_append_is_applied_once(nodes, hunt, payloads, intercept):
+    async def main():
+        loop = asyncio.get_running_loop()
+
+        async def cancel_and_lose(attempt, send):
+            response = await send()
+            if attempt == 1:
+                loop.call_soon_threadsafe(task.cancel)
+                await asyncio.wrap_future(
+                    asyncio.run_coroutine_threadsafe(asyncio.wait([task]), loop)
+                )
+                raise huntlog.Error("the connection broke", transient=True)
+            return response
+
+        intercept(cancel_and_lose)
+        async with huntlog.AsyncClient(nodes.endpoints) as client, client.producer() as producer:
+            task = asyncio.create_task(producer.append(note(hunt, "cancelled")))
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            assert (await (await producer.submit(note(hunt, "next"))))[0].accepted
+
+    asyncio.run(main())
+    assert payloads(hunt) == ["cancelled", "next"]
+
+
+def test_fenced_producer_stops_in_all_partitions(client, new_hunt, payloads):
+    here, there = new_hunt(0), new_hunt(1)
+    old, new = client.producer(here), client.producer(here)
+    old.append(note(here, "old"))
+    for hunt in (here, there):
+        new.append(note(hunt, "new"))
+    for hunt in (here, there):
+        assert refusal(old.append, note(hunt, "fenced")) == "FENCED"
+    new.append(note(there, "still new"))
+    assert payloads(here) + payloads(there) == ["old", "new", "new", "still new"]
+
+
+def test_bad_input(client, hunt):
+    producer = client.producer()
+    assert refusal(producer.append) == "INVALID"
+    assert refusal(producer.append, *[note(hunt, 0)] * 4097) == "INVALID"
+    assert refusal(producer.append, note("", 0)) == "INVALID"
+    with pytest.raises(TypeError, match="Event"):
+        producer.append([note(hunt, 0)])
+    with pytest.raises(ValueError, match="no kind"):
+        events.event(hunt, "clue_guessed")
+    producer.close()
+    assert refusal(producer.append, note(hunt, 0)) == "CLOSED"
+
+
+FORKS = """
+import os, sys, huntlog
+client = huntlog.Client()
+producer, named = client.producer(), client.producer("named")
+
+def in_child(producer):
+    if os.fork() == 0:
+        try:
+            producer.submit(huntlog.events.custom(sys.argv[1], "note", "child"))
+        except huntlog.NotApplied as error:
+            print(error.reason)
+        sys.exit()
+    print(os.wait()[1])
+
+in_child(producer), in_child(producer), in_child(named)
+producer.append(huntlog.events.custom(sys.argv[1], "note", "parent"))
+in_child(producer)
+producer.submit(huntlog.events.custom(sys.argv[1], "note", "at exit"))
+"""
+
+
+def test_forks_and_exit(python, hunt, client, payloads):
+    process = python(FORKS, hunt)
+    assert process.communicate(timeout=30)[0].split() == ["0", "0", "FORKED", "0", "FORKED", "0"]
+    assert process.returncode == 0
+    assert payloads(hunt) == ["child", "child", "parent", "at exit"]
+    assert len({it.session for it in client.read(hunt, kinds="custom")}) == 3

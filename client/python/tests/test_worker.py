@@ -1,0 +1,162 @@
+import asyncio
+import queue
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+from nodes import until
+
+import huntlog
+from huntlog import events
+
+
+@pytest.fixture
+def group(nodes, client):
+    """Creates a group of the hunts' custom events, and appends one for each player."""
+
+    def group(hunts, players, *flags):
+        flags += ("--type", "custom", "--ordering", "player", "--backoff", "10ms")
+        nodes.ctl("group", "create", hunts[0], *(f"--hunt={it}" for it in hunts), *flags)
+        for hunt in hunts:
+            client.producer().append(*(events.custom(hunt, "job", player=it) for it in players))
+        return hunts[0]
+
+    return group
+
+
+@contextmanager
+def running(worker, handler):
+    with ThreadPoolExecutor() as pool:
+        result = pool.submit(worker.run, handler)
+        try:
+            yield result
+        finally:
+            worker.stop()
+
+
+def announcements(client, hunts):
+    return [it.event.announced.text for it in client.read(hunts, kinds="announced")]
+
+
+def settled(nodes, group):
+    """Waits until the group has nothing left to deliver, and returns its state."""
+    until(lambda: nodes.query("group", "get", group)["lag_events"] == 0)
+    return nodes.query("group", "get", group)
+
+
+def test_each_way_a_handler_can_end(nodes, client, group, new_hunt):
+    hunt, elsewhere = new_hunt(0), new_hunt(1)
+    failures = {
+        "retry": huntlog.Retry("later", delay=0),
+        "bug": StopIteration(),
+        "exit": SystemExit(),
+        "down": huntlog.Unavailable("database", delay=0),
+        "park": huntlog.Park("never"),
+    }
+    outputs = {
+        "invalid": events.announced(hunt, ""),
+        "foreign": events.announced(elsewhere, "foreign"),
+        "rejected": events.hunt_started(hunt),
+        "no-event": "text",
+    }
+    name = group([hunt], ["fine", *failures, *outputs], "--on-rejected", "retry")
+
+    def handler(delivery):
+        player = delivery.events[0].event.player
+        if player in failures:
+            raise failures.pop(player)
+        return outputs.pop(player, events.announced(hunt, f"{player} {delivery.attempt}"))
+
+    with running(client.worker(name), handler) as result:
+        assert settled(nodes, name)["parked_events"] == 1
+    result.result()
+    counted = ["retry", "bug", "exit", "invalid", "foreign", "rejected", "no-event"]
+    expected = ["fine 1", "down 1", *(f"{player} 2" for player in counted)]
+    assert sorted(announcements(client, [hunt, elsewhere])) == sorted(expected)
+
+
+def test_timed_out_handler_keeps_its_key_until_it_ends(nodes, client, group, hunt):
+    name, order, other_ran = group([hunt], ["slow"]), [], threading.Event()
+
+    def handler(delivery):
+        if delivery.events[0].event.player == "other":
+            other_ran.set()
+            return None
+        if delivery.attempt == 1:
+            # By the time that a later event is handled, the second attempt has been delivered.
+            delivery.cancelled.wait(30)
+            until(lambda: nodes.query("group", "get", name)["retrying_keys"] == 1)
+            client.producer().append(events.custom(hunt, "job", player="other"))
+            other_ran.wait(30)
+        order.append(delivery.attempt)
+        return events.announced(hunt, str(delivery.attempt))
+
+    with running(client.worker(name, handler_timeout=0.3), handler):
+        settled(nodes, name)
+    assert order == sorted(order) and order[0] == 1
+    assert announcements(client, hunt) == [str(order[-1])]
+
+
+def test_async_worker_finishes_its_handlers_when_cancelled(nodes, client, group, new_hunt):
+    hunts = [new_hunt(0), new_hunt(1)]
+    name = group(hunts, ["ada", "bob"])
+
+    async def main():
+        all_started, finish = asyncio.Barrier(5), asyncio.Event()
+
+        async def handler(delivery):
+            await all_started.wait()
+            await finish.wait()
+            return [events.announced(delivery.events[0].event.hunt, "done")]
+
+        async with huntlog.AsyncClient(nodes.endpoints) as client, asyncio.timeout(30):
+            task = asyncio.create_task(client.worker(name).run(handler))
+            await all_started.wait()
+            task.cancel()
+            finish.set()
+            await asyncio.wait([task])
+            assert task.cancelled()
+
+    asyncio.run(main())
+    state = nodes.query("group", "get", name)
+    assert (state["lag_events"], state["workers"]) == (0, 0)
+    assert announcements(client, hunts) == ["done"] * 4
+
+
+def test_leader_change_keeps_a_delivery_and_lease_end_cancels_it(nodes, client, group, hunt):
+    name, started, finish = group([hunt], ["ada"]), queue.Queue(), threading.Event()
+
+    def outlast_leader(delivery):
+        started.put(delivery)
+        finish.wait(30)
+
+    with running(client.worker(name), outlast_leader):
+        delivery = started.get(timeout=30)
+        nodes.kill(nodes.leaders()[0])
+        nodes.heal()
+        finish.set()
+        settled(nodes, name)
+    assert started.empty() and not delivery.cancelled.is_set()
+
+    nodes.ctl("group", "update", name, "--lease", "2s")
+    client.producer().append(events.custom(hunt, "job", player="ada"))
+    finish.clear()
+    with running(client.worker(name), outlast_leader):
+        delivery = started.get(timeout=30)
+        nodes.signal(signal.SIGSTOP, *nodes.processes)
+        is_cancelled = delivery.cancelled.wait(30)
+        finish.set()
+        nodes.heal()
+        assert is_cancelled and started.get(timeout=30).events == delivery.events
+
+
+def test_permanent_refusals_end_the_worker(client, group, hunt):
+    with pytest.raises(huntlog.Error, match="GROUP_UNKNOWN"):
+        client.worker("missing").run(print)
+    name, handled = group([hunt], ["ada"]), threading.Event()
+    with running(client.worker(name, name="twin"), lambda _: handled.set()) as first:
+        assert handled.wait(30)
+        with running(client.worker(name, name="twin"), lambda _: None):
+            assert first.exception(30).reason == "WORKER_FENCED"

@@ -19,6 +19,7 @@ def _private_environment(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         for name in [name for name in os.environ if name.startswith("HUNTLOG_")]:
             patch.delenv(name)
+        patch.delenv("GRPC_ENABLE_FORK_SUPPORT")  # A program's own import has to set it.
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
         yield
 

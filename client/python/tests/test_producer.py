@@ -207,14 +207,15 @@ def in_child(producer):
 
 in_child(producer), in_child(producer), in_child(named)
 producer.append(huntlog.events.custom(sys.argv[1], "note", "parent"))
-in_child(producer)
+for _ in range(15):  # gRPC's own fork handlers would crash some of these.
+    in_child(producer)
 producer.submit(huntlog.events.custom(sys.argv[1], "note", "at exit"))
 """
 
 
 def test_forks_and_exit(python, hunt, client, payloads):
     process = python(FORKS, hunt)
-    assert process.communicate(timeout=30)[0].split() == ["0", "0", "FORKED", "0", "FORKED", "0"]
+    assert process.communicate(timeout=30)[0].split() == ["0", "0"] + 16 * ["FORKED", "0"]
     assert process.returncode == 0
     assert payloads(hunt) == ["child", "child", "parent", "at exit"]
     assert len({it.session for it in client.read(hunt, kinds="custom")}) == 3

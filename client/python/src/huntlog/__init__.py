@@ -4,6 +4,12 @@ Start with `Client`, or `AsyncClient` for asyncio, and build events with `huntlo
 The generated messages and stubs of the whole gRPC API are in `huntlog.v1`.
 """
 
+import os
+
+# With grpc.aio, gRPC's fork handlers crash about one child in ten, even one that makes no call.
+# grpcio 1.80 reads this variable when it is imported.
+os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+
 from . import events
 from .blocking import Client, Producer, Reader, Worker
 from .client import AsyncClient

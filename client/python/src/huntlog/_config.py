@@ -13,9 +13,12 @@ from typing import Any, TypedDict
 
 import grpc
 
+from . import _limits as limits
+
 File = str | os.PathLike[str]
 
 _IDENTITY = ("tls_cert", "tls_key", "token_file", "token")
+_CONTEXT_KEYS = ("endpoints", "tls_ca", "tls_cert", "tls_key", "token_file", "session_prefix")
 
 
 class Options(TypedDict, total=False):
@@ -60,15 +63,7 @@ class Config:
             if not self.allows(address):
                 raise ValueError(f"a token is sent to {address} only over TLS: give tls_ca")
         self.read_token()
-        # gRPC reports an unusable file only as a failed connection.
-        try:
-            if self.tls_ca:
-                context = ssl.create_default_context(cafile=self.tls_ca)
-                if self.tls_cert:
-                    context.load_cert_chain(self.tls_cert, self.tls_key, password="")
-        except OSError as error:
-            files = ", ".join(str(it) for it in (self.tls_ca, self.tls_cert, self.tls_key) if it)
-            raise ValueError(f"cannot use the TLS files {files}: {error}") from error
+        self.read_tls()
 
     def allows(self, address: str) -> bool:
         """Returns whether calling `address` keeps the token off unencrypted networks."""
@@ -81,15 +76,50 @@ class Config:
             return False
 
     def read_token(self) -> str | None:
-        token = Path(self.token_file).read_text("latin-1") if self.token_file else self.token
+        if str(self.token_file).startswith("hlt_") and not Path(str(self.token_file)).exists():
+            raise ValueError("token_file takes a path; pass the token itself as token")
+        token = _read_text(self.token_file) if self.token_file else self.token
         if token is not None and not re.fullmatch(r"[!-~]+", token.strip()):
             raise ValueError(f"{self.token_file or 'token'} must hold one word of ASCII")
         return token and token.strip()
 
     def read_tls(self) -> grpc.ChannelCredentials | None:
-        files = (self.tls_ca, self.tls_key, self.tls_cert)
-        ca, key, cert = (Path(file).read_bytes() if file else None for file in files)
-        return grpc.ssl_channel_credentials(ca, key, cert) if self.tls_ca else None
+        files = {"ca": self.tls_ca, "key": self.tls_key, "cert": self.tls_cert}
+        ca, key, cert = (_read_pem(it, name == "key") if it else None for name, it in files.items())
+        return grpc.ssl_channel_credentials(ca, key, cert) if ca else None
+
+
+def _read_text(file: File) -> str:
+    try:
+        with open(file, "rb") as opened:
+            data = opened.read(limits.FILE_BYTES + 1)
+        if len(data) > limits.FILE_BYTES:
+            raise ValueError(f"{file} is too large; check the path")
+        return data.decode("utf-8-sig")
+    except OSError as error:
+        raise ValueError(f"{file} cannot be read: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise ValueError(f"{file} is not text in UTF-8; save it as that") from None
+
+
+def _read_pem(file: File, is_key: bool) -> bytes:
+    """Undoes what editors and `cat` do to PEM, and checks it: gRPC would only fail to connect."""
+    label = "(?:EC |RSA )?PRIVATE KEY" if is_key else "CERTIFICATE"
+    text = _read_text(file)
+    blocks = re.findall(rf"-----BEGIN ({label})-----([\w+/=\s]+)-----END \1-----", text, re.ASCII)
+    if not blocks or len(blocks) != len(re.findall(f"-----BEGIN {label}", text)):
+        kind = "one unencrypted private key" if is_key else "whole certificates"
+        raise ValueError(f"{file} must hold {kind} in PEM format")
+    pem = "".join(
+        "\n".join([f"-----BEGIN {name}-----", *body.split(), f"-----END {name}-----\n"])
+        for name, body in blocks
+    )
+    try:
+        if not is_key:
+            ssl.create_default_context(cadata=pem)
+    except ssl.SSLError as error:
+        raise ValueError(f"{file} has a damaged certificate: {error}") from None
+    return pem.encode()
 
 
 def resolve(endpoints: str | Sequence[str] | None, options: Options) -> Config:
@@ -115,12 +145,19 @@ def _read_context(name: str | None) -> dict[str, Any]:
     base = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     path = Path(base, "huntlog/contexts.toml")
     try:
-        file = tomllib.loads(path.read_text("utf-8"))
-    except (FileNotFoundError, NotADirectoryError):
-        file = {}
+        file = tomllib.loads(_read_text(path)) if path.exists() else {}
     except tomllib.TOMLDecodeError as error:
-        raise ValueError(f"{path}: {error}") from error
-    name = name or file.get("current")
-    if name and name not in file.get("contexts", {}):
+        raise ValueError(f"{path}: {error}") from None
+    current, contexts = file.pop("current", ""), file.pop("contexts", {})
+    if file or not isinstance(current, str) or not isinstance(contexts, dict):
+        raise ValueError(f"{path} may have only the name `current` and the table `contexts`")
+    if not (name := name or current):
+        return {}
+    if not isinstance(context := contexts.get(name), dict):
         raise ValueError(f"{path} has no context {name!r}; see `huntctl context list`")
-    return dict(file["contexts"][name]) if name else {}
+    for key, value in context.items():
+        # Ignoring a misspelled key could turn TLS off.
+        texts = value if key == "endpoints" and isinstance(value, list) else [value]
+        if key not in _CONTEXT_KEYS or not all(isinstance(text, str) for text in texts):
+            raise ValueError(f"{path}: in context {name!r}, {key!r} is unknown or is not text")
+    return context

@@ -17,6 +17,7 @@ APPEND_OVERHEAD_BYTES = 2048
 MESSAGE_BYTES = 32 << 20
 LOCATED_HUNTS = 65_536
 DISCOVERED_NODES = 32
+FILE_BYTES = 1 << 20
 
 # A hung node keeps its connections, so only a timeout detects it. The timeout doubles whenever
 # it expires, so that a slow request succeeds in the end.

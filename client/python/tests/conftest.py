@@ -25,9 +25,16 @@ def _private_environment(tmp_path_factory):
 
 
 @pytest.fixture(scope="session")
-def nodes(tmp_path_factory):
+def cluster(tmp_path_factory):
     with Nodes(tmp_path_factory.mktemp("nodes"), 3, partitions=2) as nodes:
         yield nodes
+
+
+@pytest.fixture
+def nodes(cluster):
+    """The shared cluster, healed after a test that has killed or stopped nodes."""
+    cluster.heal()
+    return cluster
 
 
 @pytest.fixture

@@ -39,13 +39,6 @@ def intercept(monkeypatch):
     return intercept
 
 
-@pytest.fixture
-def paused(nodes):
-    """A function that stops all nodes, and one that lets them continue."""
-    yield lambda: nodes.signal(signal.SIGSTOP, *nodes.processes), nodes.heal
-    nodes.heal()
-
-
 def test_outcomes(client, hunt):
     attempt = events.clue_attempted(hunt, "ada", "bollard", "Seven!")
     solved, again = client.producer().append(attempt, attempt)
@@ -123,17 +116,17 @@ def test_refusal_after_lost_response_stays_unknown(client, hunt, payloads, inter
     assert payloads(hunt) == ["1", "2"]
 
 
-def test_timeout_keeps_the_batch_and_bounds_the_buffer(client, hunt, payloads, paused, monkeypatch):
-    producer, (pause, resume) = client.producer(), paused
+def test_timeout_keeps_the_batch_and_bounds_the_buffer(nodes, client, hunt, payloads, monkeypatch):
+    producer = client.producer()
     producer.append(note(hunt, "before"))
-    pause()
+    nodes.signal(signal.SIGSTOP, *nodes.processes)
     with pytest.raises(OutcomeUnknown) as raised:
         producer.append(note(hunt, "in flight"), timeout=0.5)
     assert refusal(producer.append, note(hunt, "queued"), timeout=0.05) == "DEADLINE"
     with monkeypatch.context() as patch, pytest.raises(NotApplied, match="buffer stayed full"):
         patch.setattr(_limits, "BUFFER_BYTES", 0)
         producer.submit(note(hunt, "no room"), timeout=0.05)
-    resume()
+    nodes.heal()
     # The nodes may refuse the batch as they wake up, and then it has no time left.
     error = raised.value.pending.exception(30)
     assert error is None or isinstance(error, NotApplied)
@@ -176,6 +169,26 @@ def test_fenced_producer_stops_in_all_partitions(client, new_hunt, payloads):
         assert refusal(old.append, note(hunt, "fenced")) == "FENCED"
     new.append(note(there, "still new"))
     assert payloads(here) + payloads(there) == ["old", "new", "new", "still new"]
+
+
+@pytest.mark.parametrize("nonce", [None, b"opened again"])
+def test_producer_stops_if_the_cluster_has_lost_batches(client, new_hunt, payloads, nonce):
+    here, there, producer = new_hunt(0), new_hunt(1), client.producer()
+    producer.append(note(here, "kept"))
+    session = producer._async._sessions[0]
+    session._last_sequence, session._nonce = 2, nonce  # As if a second batch had been acknowledged.
+    for hunt in (here, here, there):
+        assert refusal(producer.append, note(hunt, "refused")) == "SEQUENCE_GAP"
+    assert payloads(here) + payloads(there) == ["kept"]
+
+
+def test_both_spellings_of_an_id_are_routed_to_its_hunt(client, payloads):
+    producer = client.producer()
+    for n in range(8):
+        composed, decomposed = f"caf\u00e9-{n}", f"cafe\u0301-{n}"
+        producer.append(events.hunt_created(composed, {"clues": [{"id": "a", "answers": ["b"]}]}))
+        producer.append(note(composed, 1), note(decomposed, 2))
+        assert payloads(decomposed) == ["1", "2"]
 
 
 def test_bad_input(client, hunt):

@@ -9,7 +9,7 @@ import pytest
 from nodes import until
 
 import huntlog
-from huntlog import events
+from huntlog import _cluster, events
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def test_async_worker_finishes_its_handlers_when_cancelled(nodes, client, group,
         async def handler(delivery):
             await all_started.wait()
             await finish.wait()
-            return [events.announced(delivery.events[0].event.hunt, "done")]
+            yield events.announced(delivery.events[0].event.hunt, "done")
 
         async with huntlog.AsyncClient(nodes.endpoints) as client, asyncio.timeout(30):
             task = asyncio.create_task(client.worker(name).run(handler))
@@ -150,6 +150,23 @@ def test_leader_change_keeps_a_delivery_and_lease_end_cancels_it(nodes, client, 
         finish.set()
         nodes.heal()
         assert is_cancelled and started.get(timeout=30).events == delivery.events
+
+
+def test_worker_starts_while_a_partition_is_down(nodes, group, hunt, monkeypatch):
+    name, connect, outage = group([hunt], ["ada"]), _cluster.Cluster.connect, []
+
+    async def fail_for_a_while(cluster, partition, timeout):
+        if partition == 1 and len(outage) < 17:  # The backoffs add up to more than the timeout.
+            outage.append(partition)
+            raise huntlog.NotApplied("an outage", "NO_LEADER", transient=True)
+        return await connect(cluster, partition, timeout)
+
+    monkeypatch.setattr(_cluster.Cluster, "connect", fail_for_a_while)
+    with huntlog.Client(nodes.endpoints, timeout=1.5) as client:
+        with running(client.worker(name), lambda _: None) as result:
+            settled(nodes, name)
+            until(lambda: len(outage) == 17 or result.done())
+        result.result()
 
 
 def test_permanent_refusals_end_the_worker(client, group, hunt):

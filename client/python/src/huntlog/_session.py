@@ -16,7 +16,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 
 from . import _limits as limits
-from ._cluster import Backoff, Cluster
+from ._cluster import Backoff, Cluster, Node
 from .errors import Error, NotApplied, OutcomeUnknown, timed_out
 from .events import Outcome
 from .v1 import event_service_pb2 as pb
@@ -24,6 +24,9 @@ from .v1 import event_service_pb2 as pb
 # These refusals are the batch's recorded result: they use up its sequence, and they hold for
 # all of its attempts.
 _DECIDED = ("REVISION_MISMATCH", "NOT_HERE", "ACK_STALE")
+# These stop the producer. With one batch in flight, a gap means that the cluster has lost batches
+# that it had acknowledged, and to go on would hide that.
+_FATAL = ("FENCED", "SEQUENCE_GAP")
 
 
 def _new_future() -> Future[list[Outcome]]:
@@ -37,7 +40,8 @@ class Owner:
     """The state that a producer's sessions share."""
 
     name: str
-    fenced: Error | None = None
+    # The error that has stopped the producer in all partitions.
+    fatal: Error | None = None
 
 
 @dataclass(eq=False)
@@ -108,34 +112,37 @@ class Session:
         backoff = Backoff()
         while self._queue:
             try:
+                node = await self._cluster.connect(self._partition, backoff.timeout)
+                if self.owner.fatal:
+                    # Opening the session in another partition would fence the producer's successor.
+                    raise Error._from(self.owner.fatal)
                 if self._nonce:
-                    await self._open(backoff.timeout)
-                else:
-                    await self._send_next(backoff)
+                    await self._open(node, backoff.timeout)
+                elif self._queue:
+                    await self._send_next(node, backoff)
                     backoff, self._last_error = Backoff(), None
             except Error as error:
                 if error.transient:
                     self._last_error = error
                     await backoff.wait(error)
                 else:
-                    if error.reason == "FENCED":
-                        self.owner.fenced = error
+                    if error.reason in _FATAL:
+                        self.owner.fatal = error
                     self._resolve_all(error)
             except Exception as error:
                 # The batch in flight must not be combined anew, even after a bug.
                 self._nonce = os.urandom(16)
                 self._resolve_all(Error(f"the session has failed: {error!r}"))
 
-    async def _open(self, timeout: float) -> None:
-        node = await self._cluster.connect(self._partition, timeout)
-        if self.owner.fenced:
-            # Opening the session in another partition would fence the producer's successor.
-            raise Error._from(self.owner.fenced)
+    async def _open(self, node: Node, timeout: float) -> None:
         request = pb.OpenSessionRequest(
             partition=self._partition, session=self.owner.name, nonce=self._nonce, epoch=self._epoch
         )
         method, response = "EventService/OpenSession", pb.OpenSessionResponse
         opened = await self._cluster.send(node, self._partition, method, request, response, timeout)
+        if not opened.fresh and opened.last_sequence < self._last_sequence:
+            lost = f"{opened.last_sequence + 1} to {self._last_sequence}"
+            raise Error(f"the cluster has lost the acknowledged batches {lost}", "SEQUENCE_GAP")
         self._epoch, self._last_sequence, self._nonce = opened.epoch, opened.last_sequence, None
 
     def _combine(self) -> tuple[list[Append], pb.AppendRequest]:
@@ -162,13 +169,8 @@ class Session:
         batch.sequence = self._last_sequence + 1
         return appends, request
 
-    async def _send_next(self, backoff: Backoff) -> None:
+    async def _send_next(self, node: Node, backoff: Backoff) -> None:
         """Sends one batch until it is decided, or certainly not applied."""
-        node = await self._cluster.connect(self._partition, backoff.timeout)
-        if self.owner.fenced:
-            raise Error._from(self.owner.fenced)
-        if not self._queue:
-            return
         appends, request = self._combine()
         method, is_unknown = "EventService/Append", False
         while True:
@@ -206,7 +208,7 @@ class Session:
         if error.reason in _DECIDED:
             self._last_sequence += 1
             is_unknown = False
-        elif is_unknown or error.reason in ("SESSION_UNKNOWN", "SEQUENCE_GAP", "PAYLOAD_MISMATCH"):
+        elif is_unknown or error.reason in ("SESSION_UNKNOWN", "PAYLOAD_MISMATCH"):
             self._nonce = os.urandom(16)
 
         # Halving the batch finds the append at fault, and lets the others through.
@@ -218,5 +220,5 @@ class Session:
             if is_unknown or append.is_expired or not is_retried:
                 self._queue.remove(append)
                 append.resolve(error)
-        if error.transient or error.reason == "FENCED":
+        if error.transient or error.reason in _FATAL:
             raise error

@@ -30,8 +30,12 @@ class _Job:
 
 
 class WorkStream:
-    def __init__(self, cluster: Cluster, attach: pb.Attach, process: Process) -> None:
+    def __init__(
+        self, cluster: Cluster, attach: pb.Attach, process: Process, has_attached: asyncio.Event
+    ) -> None:
         self._cluster, self._attach, self._process = cluster, attach, process
+        # All of a worker's streams share this, so one partition's outage does not end the others.
+        self._has_attached = has_attached
         self._label = f"worker {attach.worker} of {attach.group}, partition {attach.partition}"
         self._jobs: dict[_Job, asyncio.Task[None]] = {}
         self._unconfirmed: deque[pb.Settlement] = deque()
@@ -71,7 +75,7 @@ class WorkStream:
                     if time.monotonic() - since > self._cluster.timeout:
                         if self._is_stopping and not self._jobs:
                             return log.warning("%s leaves when its lease ends", self._label)
-                        if not self._attach.epoch:
+                        if not self._has_attached.is_set():
                             raise timed_out(self._cluster.timeout, error) from None
                     await backoff.wait(error)
         finally:
@@ -140,6 +144,7 @@ class WorkStream:
         granted = response.alive
         if response.HasField("attached"):
             self._is_attached, self._attach.epoch = True, response.attached.epoch
+            self._has_attached.set()
             self._lease = response.attached.lease.ToTimedelta().total_seconds()
             granted = max(granted, self._renewals[0][0])
             self._renewal_due = 0.0

@@ -6,7 +6,7 @@ import os
 import re
 import socket
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterable, Awaitable, Callable
 from concurrent.futures import Future
 from datetime import timedelta
 
@@ -28,6 +28,7 @@ log = logging.getLogger("huntlog")
 # Starts a handler outside the I/O thread. Returns a future that is done only once the handler
 # has really ended, and a function that interrupts it.
 Launch = Callable[[Delivery], tuple[Future[list[Event]], Callable[[], object]]]
+AsyncHandler = Callable[[Delivery], Awaitable[Output] | AsyncIterable[Event]]
 
 _OUTPUT_FAULTS = ("INVALID", "FORBIDDEN", "FEATURE_LEVEL", "SPANS_PARTITIONS")
 
@@ -55,7 +56,7 @@ class AsyncWorker:
         self._launch: Launch | None = None
         self._is_stopping = False
 
-    async def run(self, handler: Callable[[Delivery], Awaitable[Output]]) -> None:
+    async def run(self, handler: AsyncHandler) -> None:
         """Runs `handler` in tasks of the caller's loop, until `stop` or a permanent `Error`.
 
         Cancellation acts like `stop`; a second one also cancels the handlers.
@@ -67,7 +68,11 @@ class AsyncWorker:
 
             async def call() -> list[Event]:
                 tasks.append(asyncio.current_task())
-                return [] if delivery.cancelled.is_set() else output_events(await handler(delivery))
+                if delivery.cancelled.is_set():
+                    return []
+                if isinstance(output := handler(delivery), AsyncIterable):
+                    return output_events([event async for event in output])
+                return output_events(await output)
 
             def interrupt() -> None:
                 if not loop.is_closed():
@@ -97,10 +102,11 @@ class AsyncWorker:
             host = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname())[:40]
             self._name = f"{host}-{os.getpid()}-{uuid.uuid4().hex[:8]}"
         nonce, credit = os.urandom(16), max(self._concurrency, limits.BATCH_ACKS)
+        has_attached = asyncio.Event()
         for partition in await self._cluster.partitions():
             attach = pb.Attach(group=self._group, partition=partition, worker=self._name)
             attach.nonce, attach.credit, attach.announces_starts = nonce, credit, True
-            self._streams.append(WorkStream(self._cluster, attach, self._process))
+            self._streams.append(WorkStream(self._cluster, attach, self._process, has_attached))
         if self._is_stopping:
             return
         tasks = [asyncio.create_task(stream.run()) for stream in self._streams]
@@ -133,10 +139,8 @@ class AsyncWorker:
     async def _handle(self, message: pb.Delivery, start: Start) -> list[Event]:
         assert self._launch
         receipt = message.receipt
-        key, delivery = (
-            (receipt.hunt, receipt.player),
-            Delivery(list(message.events), receipt.attempt, receipt.fence),
-        )
+        key = receipt.hunt, receipt.player
+        delivery = Delivery(list(message.events), receipt.attempt, receipt.fence)
         # A handler can outlive its delivery. It keeps its slot and its key until it ends.
         while earlier := self._running.get(key):
             await asyncio.wait([earlier])
@@ -173,7 +177,7 @@ class AsyncWorker:
             batch = Batch(events=output, acks=[receipt])
             _, append = await prepare(self._cluster, batch, self._cluster.timeout)
             session = self._sessions.get(partition)
-            if session is None or session.owner.fenced:
+            if session is None or session.owner.fatal:
                 # The group's fences decide which process may write, so the session is taken back.
                 owner = Owner(f"group/{self._group}/{self._name}")
                 session = self._sessions[partition] = Session(self._cluster, partition, owner)

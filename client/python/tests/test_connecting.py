@@ -1,4 +1,6 @@
+import shutil
 import socket
+import textwrap
 
 import pytest
 from nodes import Nodes
@@ -25,6 +27,9 @@ def secure(tmp_path_factory):
 def test_context_certificate_and_token(secure, monkeypatch, tmp_path):
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     secure.ctl("context", "add", "secure", "--session-prefix", "mine-")
+    # As pasted into an editor on Windows.
+    for file in (secure.directory / it for it in ("certs/admin.key", "viewer.token")):
+        file.write_text(textwrap.indent(file.read_text(), "  "), "utf-8-sig", newline="\r\n")
     created = events.hunt_created("pier", {"clues": [{"id": "a", "answers": ["b"]}]})
     with huntlog.Client() as admin:
         assert admin.producer().append(created)[0].accepted
@@ -60,6 +65,34 @@ def test_node_of_another_cluster_gets_no_write(tmp_path):
         assert "python-" not in other.ctl("session", "list")
 
 
+def test_replaced_cluster_is_refused_at_once(tmp_path):
+    with Nodes(tmp_path, 1) as node, huntlog.Client(node.endpoints, timeout=30) as client:
+        client.locate("pier")
+        node.kill(1)
+        shutil.rmtree(tmp_path / "data1")
+        node.heal()
+        with pytest.raises(huntlog.NotApplied) as raised:
+            client.producer().append(events.hunt_started("pier"))
+        assert raised.value.reason == "WRONG_CLUSTER"
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ('\ufeffcurrent = "a"\ncontexts.a.tls-ca = "ca.pem"', "'tls-ca' is unknown"),
+        ('current = "a"\ncontexts.a.endpoints = [7650]', "not text"),
+        ("contexts = 1", "the table"),
+        ("current", "line 1|end of document"),
+    ],
+)
+def test_bad_contexts_file(monkeypatch, tmp_path, text, message):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    (tmp_path / "huntlog").mkdir()
+    (tmp_path / "huntlog/contexts.toml").write_text(text, "utf-8")
+    with pytest.raises(ValueError, match=f"contexts.toml.*({message})"):
+        huntlog.Client()
+
+
 def test_write_without_a_connection_is_not_applied():
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -76,7 +109,8 @@ def test_write_without_a_connection_is_not_applied():
         ("node.invalid:1", {"token": "secret"}, "only over TLS"),
         ("localhost:1", {"token": "two words"}, "one word"),
         ("localhost:1", {"tls_cert": "a.pem"}, "tls_key"),
-        ("localhost:1", {"tls_ca": __file__}, "TLS files"),
+        ("localhost:1", {"tls_ca": __file__}, "PEM format"),
+        ("localhost:1", {"token_file": "hlt_secret"}, "takes a path"),
         ("localhost:1", {"context": "missing"}, "no context"),
         ("localhost:1", {"timeout": 0}, "positive"),
     ],

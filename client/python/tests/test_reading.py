@@ -1,11 +1,20 @@
 import asyncio
+import signal
+import threading
+from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import islice
 
 import pytest
+from nodes import until
 
 import huntlog
 from huntlog import Moment, events
+
+
+def attempt(call, *arguments):
+    with suppress(huntlog.Error):
+        return call(*arguments)
 
 
 def test_queries_and_moments(client, new_hunt):
@@ -17,7 +26,6 @@ def test_queries_and_moments(client, new_hunt):
     assert client.scoreboard(hunt, at=Moment(revision=registered.revision)).rows[0].points == 0
     assert client.player(hunt, "ada", at=solved.committed_at.ToDatetime(UTC)).points == 5
     assert client.hunt(hunt, stale=True).id == hunt
-    assert client.scoreboard_history(hunt, frames=1)[-1].rows[0].points == 5
     with pytest.raises(huntlog.Error, match="NOT_FOUND") as raised:
         client.player(hunt, "nobody")
     assert raised.value.metadata["missing"] == "player"
@@ -33,7 +41,7 @@ def test_cursor_resumes_within_a_page(client, new_hunt):
     assert sorted((it.partition, it.revision) for it in seen) == [
         (partition, revision) for partition in (0, 1) for revision in (1, 2, 3)
     ]
-    for start in ("end", "0:0", "0:0,1:0,2:0"):
+    for start in ("end", "0:0", "0:0,1:0,2:0", "0:0,1:0,1:1"):
         with pytest.raises(ValueError, match="cursor"):
             client.read(hunts, start=start)
     with pytest.raises(huntlog.Error, match="OUT_OF_RANGE"):
@@ -51,9 +59,20 @@ def test_one_endpoint_survives_the_death_of_its_node(nodes, new_hunt):
                 seen = list(islice(subscription, 10))
                 nodes.kill(leader)
         seen += islice(subscription, 30)
-    nodes.heal()
     seen.sort(key=lambda it: it.partition)
     assert [it.event.custom.payload[0] for it in seen] == [*range(0, 40, 2), *range(1, 40, 2)]
+
+
+def test_short_timeout_outlasts_an_idle_log_and_leaves_a_hung_node(nodes, client, hunt):
+    follower = min(nodes.addresses.keys() - set(nodes.leaders()))
+    with huntlog.Client(nodes.addresses[follower], timeout=0.5) as hasty:
+        subscription = until(lambda: attempt(hasty.subscribe))
+        # A node reports progress once a second, which is later than the timeout.
+        threading.Timer(1.2, client.producer().append, [events.hunt_finished(hunt)]).start()
+        assert next(subscription).event.hunt == hunt
+    with huntlog.Client([nodes.addresses[follower], *nodes.addresses.values()], timeout=1) as hasty:
+        nodes.signal(signal.SIGSTOP, follower)
+        until(lambda: attempt(hasty.hunt, hunt))
 
 
 def test_cancelled_wait_loses_nothing_and_close_ends_one(nodes, hunt):

@@ -25,6 +25,8 @@ _CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", limits.MESSAGE_BYTES),
     # Otherwise a new channel inherits the reconnect backoff of the one that it replaces.
     ("grpc.use_local_subchannel_pool", 1),
+    # Otherwise `http_proxy` could take a token that is meant for loopback onto the network.
+    ("grpc.enable_http_proxy", 0),
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),
 ]
@@ -57,6 +59,8 @@ class Node:
     # Until this time, a hint that this node leads is ignored.
     avoided_until: float = 0.0
     penalty: float = 0.0
+    # The reason for which the last attempt to connect failed.
+    refusal: str = ""
 
 
 class Cluster:
@@ -64,7 +68,6 @@ class Cluster:
         self.config = config
         self.timeout = config.timeout
         self.closed = False
-        self.last_error: Error | None = None
         self._nodes = {address: Node(address) for address in config.endpoints}
         self._preferred: dict[int, Node] = {}
         self._id = ""
@@ -73,45 +76,53 @@ class Cluster:
 
     async def partitions(self) -> range:
         if not self._partitions:
-            await self.retry(lambda timeout: self.connect(0, timeout))
+            await self.retry(0, lambda timeout: self.connect(0, timeout), self.timeout)
         return range(self._partitions)
 
-    async def locate(self, hunt: str) -> int:
+    async def locate(self, hunt: str, timeout: float | None = None) -> int:
+        """Asks the cluster: the hash depends on its Unicode tables, which may not be Python's."""
         if self._partitions == 1:
             return 0
         if (partition := self._located.get(hunt)) is None:
             request = hunts.LocateHuntRequest(hunt=hunt)
-            located = await self.call(
-                0, "HuntService/LocateHunt", request, hunts.LocateHuntResponse
-            )
+            located = await self.query("LocateHunt", request, hunts.LocateHuntResponse, timeout)
             if len(self._located) >= limits.LOCATED_HUNTS:
                 del self._located[next(iter(self._located))]
             partition = self._located[hunt] = located.partition
         return partition
 
-    async def call(self, partition: int, method: str, request: Message, response: type[M]) -> M:
-        """Makes an idempotent call."""
+    async def query(
+        self, method: str, request: Message, response: type[M], timeout: float | None = None
+    ) -> M:
+        """Calls the HuntService. Any node responds for all partitions, so this needs no routing."""
 
         async def attempt(timeout: float) -> M:
-            node = await self.connect(partition, timeout)
-            return await self.send(node, partition, method, request, response, timeout)
+            node = await self.connect(0, timeout)
+            return await self.send(node, 0, f"HuntService/{method}", request, response, timeout)
 
-        return await self.retry(attempt)
+        return await self.retry(0, attempt, self.timeout if timeout is None else timeout)
 
-    async def retry(self, attempt: Callable[[float], Awaitable[T]]) -> T:
-        """Repeats `attempt` after transient errors, until the client's timeout."""
+    async def retry(
+        self, partition: int, attempt: Callable[[float], Awaitable[T]], timeout: float
+    ) -> T:
+        """Repeats an idempotent `attempt` after transient errors, for `timeout` seconds."""
         backoff, last = Backoff(), None
         with suppress(TimeoutError):
-            async with asyncio.timeout(self.timeout):
+            async with asyncio.timeout(timeout):
                 while True:
                     try:
                         return await attempt(backoff.timeout)
                     except Error as error:
                         if not error.transient:
                             raise
-                        last = self.last_error = error
+                        last = error
                     await backoff.wait(last)
-        raise timed_out(self.timeout, last)
+        # Otherwise calls with a timeout below an attempt's would never leave a hung node.
+        self._avoid(self._choose(partition), is_silent=last is None)
+        raise timed_out(timeout, last)
+
+    def _choose(self, partition: int) -> Node:
+        return self._preferred.get(partition) or min(self._nodes.values(), key=lambda it: it.turn)
 
     async def connect(self, partition: int, timeout: float) -> Node:
         """Returns a connected node, the leader if it is known. Raises only `NotApplied`.
@@ -119,7 +130,7 @@ class Cluster:
         Connecting is a step of its own because a write that fails on a connection has an unknown
         outcome, while one that found no connection was certainly not applied.
         """
-        node = self._preferred.get(partition) or min(self._nodes.values(), key=lambda it: it.turn)
+        node = self._choose(partition)
         try:
             with self.observe(node):
                 async with asyncio.timeout(timeout), node.connecting:
@@ -129,11 +140,15 @@ class Cluster:
                     if node.channel is None or node.channel.get_state() != ready:
                         await self._reconnect(node)
         except Error as error:
-            if _TLS_FAILURE.search(error.message) and not self._id:
-                # Only the first connection fails fast: later, a certificate may be in renewal.
-                untried = any(not it.turn for it in self._nodes.values())
-                raise NotApplied(error.message, "TLS_REFUSED", transient=untried) from None
-            raise NotApplied._from(error) from None
+            failure = NotApplied._from(error)
+            # Only the first connection fails fast on TLS: later, a certificate may be in renewal.
+            if not self._id and _TLS_FAILURE.search(error.message):
+                failure.reason = "TLS_REFUSED"
+            node.refusal = failure.reason
+            if failure.reason in ("TLS_REFUSED", "WRONG_CLUSTER"):
+                failure.transient = any(it.refusal != node.refusal for it in self._nodes.values())
+            raise failure from None
+        node.refusal = ""
         return node
 
     async def _reconnect(self, node: Node) -> None:
@@ -143,7 +158,7 @@ class Cluster:
         # Each connection reads the files again, so renewed credentials need no restart.
         try:
             tls, token = self.config.read_tls(), self.config.read_token()
-        except (OSError, ValueError) as error:
+        except ValueError as error:
             raise Error(f"cannot read the credentials: {error}", transient=True) from error
         node.headers = (("authorization", f"Bearer {token}"),) if token else ()
         if tls:

@@ -122,7 +122,7 @@ class Worker:
 
         KeyboardInterrupt acts like `stop`; a second one does not wait for the handlers.
         """
-        if inspect.iscoroutinefunction(handler):
+        if inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler):
             raise TypeError("an async handler needs the worker of an AsyncClient")
         pool = ThreadPoolExecutor(self._async._concurrency, "huntlog-handler")
 
@@ -162,4 +162,3 @@ class Client(_Closing):
     hunt = _blocking(AsyncClient.hunt)
     player = _blocking(AsyncClient.player)
     scoreboard = _blocking(AsyncClient.scoreboard)
-    scoreboard_history = _blocking(AsyncClient.scoreboard_history)

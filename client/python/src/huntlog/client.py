@@ -6,7 +6,7 @@ from typing import Self, TypeVar, Unpack
 from google.protobuf.message import Message
 
 from . import _loop
-from ._cluster import Cluster, Stream
+from ._cluster import Cluster
 from ._config import Options, resolve
 from .producer import AsyncProducer, close_all
 from .reader import AsyncReader, Names, build_filter
@@ -104,30 +104,6 @@ class AsyncClient:
         )
         return await self._query("GetScoreboard", request, pb.GetScoreboardResponse)
 
-    @_loop.threadsafe
-    async def scoreboard_history(
-        self, hunt: str, *, frames: int = 100, top: int = 10, first: At = None, last: At = None
-    ) -> list[pb.ScoreboardFrame]:
-        """Returns frames evenly spaced in time. One that is not `whole` has only changed rows."""
-        cluster, partition = self._cluster, await self._cluster.locate(hunt)
-        method, response = "HuntService/GetScoreboardHistory", pb.GetScoreboardHistoryResponse
-        request = pb.GetScoreboardHistoryRequest(
-            hunt=hunt, count=frames, top=top, first=_moment(first), last=_moment(last)
-        )
-
-        async def attempt(timeout: float) -> list[pb.ScoreboardFrame]:
-            node = await cluster.connect(partition, timeout)
-            stream = Stream(cluster, node, partition, method, response, request)
-            received: list[pb.ScoreboardFrame] = []
-            try:
-                while (page := await stream.read(timeout)) is not None:
-                    received += page.frames
-            finally:
-                stream.cancel()
-            return received
-
-        return await cluster.retry(attempt)
-
     async def close(self) -> None:
         """Closes the client's producers, which flushes them, and then its connections."""
         if _loop.is_started():
@@ -149,8 +125,7 @@ class AsyncClient:
 
     @_loop.threadsafe
     async def _query(self, method: str, request: Message, response: type[M]) -> M:
-        # Any node responds from its own copy, so a query needs no routing.
-        return await self._cluster.call(0, f"HuntService/{method}", request, response)
+        return await self._cluster.query(method, request, response)
 
 
 def _moment(at: At) -> pb.Moment | None:

@@ -93,4 +93,4 @@ def from_status(address: str, status: grpc.aio.AioRpcError) -> Error:
 
 def timed_out(timeout: float, last: Error | None) -> Error:
     cause = f"; the last attempt failed with {last}" if last else ""
-    return Error(f"no result within {timeout:g} s{cause}", "DEADLINE", transient=True)
+    return Error(f"no result within {round(timeout, 3):g} s{cause}", "DEADLINE", transient=True)

@@ -16,7 +16,7 @@ from . import _loop
 from ._cluster import Cluster
 from ._config import check_timeout
 from ._session import Append, Owner, Session
-from .errors import Error, NotApplied, timed_out
+from .errors import Error, NotApplied
 from .events import Outcome
 from .v1.event_pb2 import Event
 from .v1.event_service_pb2 import Batch, ExpectedRevision
@@ -37,10 +37,7 @@ async def prepare(cluster: Cluster, batch: Batch, timeout: float) -> tuple[int, 
     hunts.update(it.hunt for it in batch.expected_revisions)
     hunts.update(it.hunt for it in batch.acks)
     try:
-        async with asyncio.timeout(timeout):
-            homes = {await cluster.locate(hunt): hunt for hunt in hunts}
-    except TimeoutError:
-        raise NotApplied._from(timed_out(timeout, cluster.last_error)) from None
+        homes = {await cluster.locate(it, append.deadline - time.monotonic()): it for it in hunts}
     except Error as error:
         raise NotApplied._from(error) from None
     if len(homes) > 1:

@@ -44,7 +44,11 @@ class _Source:
 
     def fetch(self) -> asyncio.Task[_Page | None]:
         # The task outlives a cancelled caller, so its page is not lost.
-        self.fetching = self.fetching or asyncio.create_task(self._cluster.retry(self._attempt))
+        if not self.fetching:
+            # The client's timeout is for finding another node, once this one has fallen silent.
+            timeout = limits.STREAM_SILENCE + self._cluster.timeout
+            retrying = self._cluster.retry(self._partition, self._attempt, timeout)
+            self.fetching = asyncio.create_task(retrying)
         return self.fetching
 
     def close(self) -> None:
@@ -99,6 +103,8 @@ class AsyncReader:
             words = '"beginning", "end"' if follow else '"beginning"'
             raise ValueError(f'start must be {words} or a cursor like "0:12,1:7", not {start!r}')
         given = {int(it[0]): int(it[1]) for it in re.findall(r"([0-9]+):([0-9]+)", start)}
+        if len(given) != start.count(":"):
+            raise ValueError(f"the cursor {start} names a partition twice")
         partitions = await cluster.partitions()
         if unknown := given.keys() - partitions:
             raise ValueError(f"the cursor names partition {min(unknown)}, which does not exist")

@@ -19,13 +19,13 @@ def measure(client, batch, seconds):
     while (is_running := time.perf_counter() - start < seconds) or window:
         if is_running:
             # Building the events and checking their outcomes is part of the work.
-            built = [events.custom("bench", "position", bytes(100)) for _ in range(batch)]
+            built = [events.custom("bench", "position", bytes(256)) for _ in range(batch)]
             window.append(producer.submit(*built))
         if not is_running or len(window) * batch > 4096:
             count += sum(outcome.accepted for outcome in window.popleft().result())
     rate = count / (time.perf_counter() - start)
     assert client.hunt("bench").revision == count + 1
-    print(f"{rate:,.0f} events/s: {count:,} events of 100 bytes, {batch} in each call")
+    print(f"{rate:,.0f} events/s: {count:,} events of 256 bytes, {batch} in each call")
 
 
 if __name__ == "__main__":

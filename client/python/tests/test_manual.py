@@ -15,7 +15,7 @@ def test_version_is_the_workspace_s():
 
 def test_the_game_server_and_the_handler(python, nodes, client, hunt, payloads):
     page = (REPOSITORY / "docs/developing/python.md").read_text()
-    server, handler = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    server, handler = re.findall(r"```py\n(.*?)```", page, re.DOTALL)
     assert server.count("\n") < 30 and handler.count("\n") < 30
     nodes.ctl("group", "create", "badges", "--effect", "clue_solved", "--ordering", "player")
     (address,) = free_addresses(1)

@@ -52,9 +52,10 @@ def entry(committed):
 
 
 def produce(history, producer, hunt, values, done):
+    thread = threading.current_thread().name  # Only the calls of one thread have an order.
     while not done.wait(0.01):
         batch = [next(values) for _ in range(random.randint(1, 4))]
-        call = {"key": hunt, "producer": "python", "seq": batch[0], "batch": len(batch)}
+        call = {"key": hunt, "producer": thread, "seq": batch[0], "batch": len(batch)}
         ends = [history.invoke("append", **call, v=value) for value in batch]
         try:
             built = [events.custom(hunt, "value", str(value)) for value in batch]
@@ -196,7 +197,7 @@ def run(history, nodes, client, pool, options):
     for hunt, copy in copies.items():
         originals = {value: position for position, value in read(history, client, hunt)}
         for value, position in originals.items():
-            history.invoke("append", key=copy, producer=copy, seq=value, v=value)(
+            history.invoke("append", key=copy, producer=copy, seq=position + 1, v=value)(
                 "ok", offset=position
             )
         read(history, client, copy)

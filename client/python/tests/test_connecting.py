@@ -41,16 +41,21 @@ def test_context_certificate_and_token(secure, monkeypatch, tmp_path):
         stranger.producer().append(created)
     assert raised.value.reason == "UNAUTHENTICATED"
     # Explicit endpoints do not get the current context's credentials.
-    with huntlog.Client(secure.endpoints, timeout=0.3) as plain, pytest.raises(huntlog.Error):
+    with huntlog.Client(secure.endpoints) as plain, pytest.raises(huntlog.Error, match="tls_ca"):
         plain.hunt("pier")
 
 
-def test_untrusted_or_plain_node_is_refused(secure, nodes):
-    for endpoints, ca in [(secure.endpoints, "admin.pem"), (nodes.endpoints, "ca.pem")]:
-        client = huntlog.Client(endpoints, tls_ca=secure.directory / "certs" / ca)
-        with client, pytest.raises(huntlog.Error) as raised:
+def test_failed_handshake_names_its_cause(secure, nodes, monkeypatch):
+    monkeypatch.chdir(secure.directory / "certs")
+    secure.ctl("cert", "init", "--node", "1=127.0.0.1", "--dir", "other")
+    for endpoints, ca, cert, key, advice in [
+        (nodes.endpoints, "ca.pem", None, None, "uses TLS"),
+        (secure.endpoints, "../other/ca.pem", None, None, "certificate from tls_ca"),
+        (secure.endpoints, "ca.pem", "admin.pem", "node1.key", "key of tls_cert"),
+    ]:
+        client = huntlog.Client(endpoints, tls_ca=ca, tls_cert=cert, tls_key=key)
+        with client, pytest.raises(huntlog.Error, match=f"^TLS_REFUSED: .*{advice}"):
             client.hunt("pier")
-        assert raised.value.reason == "TLS_REFUSED"
 
 
 def test_node_of_another_cluster_gets_no_write(tmp_path):

@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import re
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -30,8 +29,14 @@ _CHANNEL_OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),
 ]
-# gRPC has no status code for a failed handshake.
-_TLS_FAILURE = re.compile("SSL_ERROR_SSL|[Vv]erification")
+# gRPC has no status code for a failed handshake, so its messages tell the causes apart.
+_TLS_FAILURES = {
+    "Failed parsing HTTP/2": "check the port, and give tls_ca if the node requires TLS",
+    "create security handshaker": "check that tls_key is the key of tls_cert",
+    "TSI_DATA_CORRUPTED": "check that the node trusts the CA of tls_cert",
+    "SSL_ERROR_SSL": "check that the node uses TLS, with a certificate from tls_ca",
+    "erification": "check that the node's certificate lists this address",
+}
 
 
 class Backoff:
@@ -142,8 +147,9 @@ class Cluster:
         except Error as error:
             failure = NotApplied._from(error)
             # Only the first connection fails fast on TLS: later, a certificate may be in renewal.
-            if not self._id and _TLS_FAILURE.search(error.message):
-                failure.reason = "TLS_REFUSED"
+            advice = [it for text, it in _TLS_FAILURES.items() if text in error.message]
+            if advice and not self._id:
+                failure = NotApplied(f"{advice[0]} ({error.message})", "TLS_REFUSED")
             node.refusal = failure.reason
             if failure.reason in ("TLS_REFUSED", "WRONG_CLUSTER"):
                 failure.transient = any(it.refusal != node.refusal for it in self._nodes.values())

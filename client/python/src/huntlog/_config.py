@@ -148,10 +148,10 @@ def _read_context(name: str | None) -> dict[str, Any]:
         file = tomllib.loads(_read_text(path)) if path.exists() else {}
     except tomllib.TOMLDecodeError as error:
         raise ValueError(f"{path}: {error}") from None
-    current, contexts = file.pop("current", ""), file.pop("contexts", {})
-    if file or not isinstance(current, str) or not isinstance(contexts, dict):
+    current, contexts = file.pop("current", None), file.pop("contexts", {})
+    if file or not isinstance(current, str | None) or not isinstance(contexts, dict):
         raise ValueError(f"{path} may have only the name `current` and the table `contexts`")
-    if not (name := name or current):
+    if (name := name or current) is None:
         return {}
     if not isinstance(context := contexts.get(name), dict):
         raise ValueError(f"{path} has no context {name!r}; see `huntctl context list`")

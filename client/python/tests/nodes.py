@@ -95,8 +95,8 @@ class Nodes:
 
     def leaders(self):
         """Returns the leader of each partition."""
-        health = until(lambda: self.ctl("-o", "json", "cluster", "health", check=False))
-        return json.loads(health)["leader_ids"]
+        return self.query("cluster", "health")["leader_ids"]
 
     def query(self, *arguments):
-        return json.loads(self.ctl("-o", "json", *arguments))
+        """Runs a command that reads. It is repeated, since it can fail while leadership moves."""
+        return json.loads(until(lambda: self.ctl("-o", "json", *arguments, check=False)))

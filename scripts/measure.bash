@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The shared part of scripts/{bench,pressure,profile,scaling}, which source it: builds the release
-# programs, runs `huntctl bench`, and collects its figures in a table.
+# The shared part of scripts/{bench,pressure,profile,recovery,scaling}, which source it: builds the
+# release programs, runs `huntctl bench`, and collects its figures in a table.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # The user's credentials are not for the nodes that these scripts start.

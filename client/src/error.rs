@@ -103,11 +103,34 @@ pub struct Refusal {
     pub violations: Vec<(String, String)>,
 }
 
+/// The point at which a restore has cut a partition's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cut {
+    /// An acknowledged batch has survived if its log index is at most this one.
+    pub log_index: u64,
+    /// The offset of the first event that was lost. The restored cluster reuses it.
+    pub offset: u64,
+}
+
 impl Refusal {
     /// Returns the metadata under this key, if it is a number.
     #[must_use]
     pub fn number(&self, key: &str) -> Option<u64> {
         self.metadata.get(key)?.parse().ok()
+    }
+
+    /// Returns how much of `partition` has survived a restore, if the reason is HISTORY_FORKED.
+    #[must_use]
+    pub fn cut(&self, partition: u32) -> Option<Cut> {
+        let prefix = format!("{partition}:");
+        let number = |key: &str| {
+            let mut parts = self.metadata.get(key)?.split(',');
+            parts.find_map(|part| part.strip_prefix(&prefix)?.parse().ok())
+        };
+        Some(Cut {
+            log_index: number("cut_log_index")?,
+            offset: number("cut_offset")?,
+        })
     }
 
     /// Returns whether the refusal has a reason. The transport's own errors have none.

@@ -73,12 +73,12 @@ pub use client::Client;
 pub use credentials::{Tls, Token};
 pub use dialer::{ByteStream, Dialer, Dialing};
 pub use error::{
-    AppendError, CallError, Cause, ConfigError, Disposition, InvalidBatch, Reason, Refusal,
+    AppendError, CallError, Cause, ConfigError, Cut, Disposition, InvalidBatch, Reason, Refusal,
 };
 pub use huntlog_proto::v1 as proto;
 pub use options::{ClientOptions, SessionOptions};
 pub use read::{
-    InvalidCursor, Reader, Start, StartAll, Subscription, SubscriptionAll, VectorCursor,
+    InvalidCursor, LogStream, Reader, Start, StartAll, Subscription, SubscriptionAll, VectorCursor,
 };
 pub use routing::{narrow_filter, partition_of};
 pub use timeline::{Timeline, TimelineError};

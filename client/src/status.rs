@@ -24,6 +24,8 @@ pub(crate) enum Handling {
     Gap,
     /// A higher epoch has fenced the request.
     Fenced,
+    /// The cluster was restored, so this client can do nothing more.
+    Forked,
     /// The cluster no longer knows the session.
     SessionForgotten,
     /// The state machine refused the batch, and that used up its sequence.
@@ -59,6 +61,7 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         Known::Quota => Handling::Quota,
         Known::SequenceGap => Handling::Gap,
         Known::Fenced => Handling::Fenced,
+        Known::HistoryForked => Handling::Forked,
         Known::SessionUnknown => Handling::SessionForgotten,
         Known::RevisionMismatch | Known::NotHere | Known::AckStale => Handling::Decided,
         Known::PayloadMismatch => Handling::Taken,

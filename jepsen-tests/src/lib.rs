@@ -22,6 +22,7 @@ mod names;
 mod network;
 mod node;
 pub mod past;
+pub mod recovery;
 pub mod run;
 mod secrets;
 pub mod sim;

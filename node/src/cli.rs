@@ -1,6 +1,7 @@
 //! The command line of `huntlog-node`, and the meaning of its exit status.
 
 mod inspect;
+mod restore;
 
 use std::{
     io::{self, Write},
@@ -9,6 +10,7 @@ use std::{
 };
 
 pub use inspect::{InspectArgs, InspectFailure};
+pub use restore::{RestoreArgs, RestoreFailure};
 
 use clap::{Arg, ArgMatches, Args, Command as Clap, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
@@ -29,7 +31,7 @@ Exit status:
   4  refused to run with this data directory: damaged, of another node or
      cluster, of a member that was removed, or behind what its peers remember:
      an operator has to decide
-  5  inspect: there are faults in the data directory
+  5  inspect, restore: there are faults in the directory that was read
 
 A supervisor should restart the node after 1 or a kill by a signal, and not otherwise.";
 
@@ -70,6 +72,10 @@ pub enum Command {
     /// must not be running.
     #[command(after_help = EXIT_STATUS_HELP)]
     Inspect(InspectArgs),
+    /// Verify a backup or a stopped node's directory, and write the first data directory of a
+    /// new cluster from it. The source is never changed.
+    #[command(after_help = EXIT_STATUS_HELP)]
+    Restore(RestoreArgs),
     /// Print the completion script for a shell.
     Completions {
         /// The shell.
@@ -119,7 +125,7 @@ pub enum ExitStatus {
     Environment = 3,
     /// The data directory must not be used as it is.
     Data = 4,
-    /// `inspect` found faults in the data directory.
+    /// `inspect` or `restore` found faults in the directory that it read.
     Faults = 5,
 }
 

@@ -25,6 +25,7 @@ pub mod limits;
 mod partition;
 mod peer;
 pub mod platform;
+pub mod restore;
 mod routing;
 pub mod server;
 pub mod signals;

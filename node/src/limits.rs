@@ -391,6 +391,13 @@ pub const ENTRIES_KEPT_BYTES_MAX: usize = 32 * MIB;
 
 /// Maximum number of open `Read` streams on a node.
 pub const READS_MAX: usize = 256;
+
+/// `ReadLog` streams on a node. Each holds one read of the log in memory.
+pub const BACKUP_READS_MAX: usize = 4;
+/// The payload bytes of a `ReadLog` message, unless its only entry is larger.
+pub const BACKUP_MESSAGE_BYTES_TARGET: usize = 512 * KIB;
+/// The entries of a `ReadLog` message.
+pub const BACKUP_MESSAGE_ENTRIES_MAX: u64 = 4_096;
 /// Maximum size of the messages prepared for all `Read` streams of a node together.
 pub const READ_BUFFERS_BYTES_MAX: usize = 128 * MIB;
 /// Maximum number of `Read` and `Subscribe` streams that a node relays at once from nodes

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{CommandFactory as _, Parser as _};
 use clap_complete::Shell;
 use huntlog_node::cli::{
-    CheckArgs, Cli, Command, ExitStatus, InspectArgs, InspectFailure, RunArgs,
+    CheckArgs, Cli, Command, ExitStatus, InspectArgs, InspectFailure, RestoreArgs, RunArgs,
 };
 use huntlog_node::cluster::FormationError;
 use huntlog_node::config::Config;
@@ -37,6 +37,7 @@ fn main() -> ExitStatus {
     match Cli::parse().command {
         Command::Check(arguments) => check(&arguments),
         Command::Inspect(arguments) => inspect(&arguments),
+        Command::Restore(arguments) => restore(&arguments),
         Command::Run(arguments) => run(&arguments),
         Command::Completions { shell } => completions(shell),
         Command::Manual { dir } => manual(&dir),
@@ -77,6 +78,18 @@ fn inspect(arguments: &InspectArgs) -> ExitStatus {
         Err(error) => {
             complain([error]);
             ExitStatus::Environment
+        }
+    }
+}
+
+fn restore(arguments: &RestoreArgs) -> ExitStatus {
+    // As in `run`.
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    match arguments.restore(&mut std::io::stdout().lock()) {
+        Ok(()) => ExitStatus::Success,
+        Err(error) => {
+            complain([&error]);
+            error.exit_status()
         }
     }
 }
@@ -209,6 +222,7 @@ fn give_up(error: &NodeError, logs: &LogQueue) -> ExitStatus {
         {
             ExitStatus::Environment
         }
+        NodeError::Formation(FormationError::Storage(_)) => ExitStatus::Environment,
         NodeError::Partition(error) if error.is_lasting() => ExitStatus::Data,
         NodeError::Open(_)
         | NodeError::Identity(_)

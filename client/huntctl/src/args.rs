@@ -16,6 +16,7 @@ use crate::command::args::{
     ClusterCommand, EventCommand, HuntCommand, LeaderCommand, MemberCommand, NodeCommand,
     PlayerCommand, SessionCommand,
 };
+use crate::command::backup::BackupArguments;
 use crate::context::Context;
 use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
@@ -166,6 +167,9 @@ pub(crate) enum Command {
         #[arg(long)]
         partition: Option<u32>,
     },
+    /// Copy the cluster's log into a directory, or add what an earlier backup there lacks.
+    /// `huntlog-node restore` verifies and restores it.
+    Backup(BackupArguments),
     /// Make, show and check certificates.
     #[command(subcommand)]
     Cert(CertCommand),

@@ -27,7 +27,7 @@ use tracing_subscriber::EnvFilter;
 
 use args::{Arguments, Command};
 use command::args::HuntCommand;
-use command::{cluster, event, hunt, leader, member, node, player, session, snapshot};
+use command::{backup, cluster, event, hunt, leader, member, node, player, session, snapshot};
 use destination::Destination;
 use diagnose::{Sampler, debug, doctor, top};
 use failure::Failure;
@@ -105,6 +105,9 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Node(command) => node::run(&destination()?, format, command).await,
         Command::Snapshot { node, partition } => {
             snapshot::run(&destination()?, format, node, partition).await
+        }
+        Command::Backup(backup) => {
+            interruptible(backup::run(&destination()?, format, backup)).await
         }
         Command::Cert(command) => cert::run(destination, format, command).await,
         Command::Token(command) => token::run(format, command),

@@ -1,6 +1,7 @@
 //! The client: the entry point to sessions, reads, and the state of hunts.
 
 mod admin;
+mod backup;
 mod hunts;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -178,12 +179,15 @@ impl Client {
     ///
     /// # Errors
     /// INVALID if the cursor does not have one part for each partition; no answer in time, which
-    /// [`StartAll::End`] needs from every partition.
+    /// [`StartAll::End`] needs from every partition; those of [`Self::check_cursor`].
     pub async fn subscribe_all(
         &self,
         from: StartAll,
         filter: Option<v1::Filter>,
     ) -> Result<SubscriptionAll, CallError> {
+        if let StartAll::Cursor(cursor) = &from {
+            self.check_cursor(cursor).await?;
+        }
         SubscriptionAll::start(&self.cluster, from, filter).await
     }
 

@@ -109,6 +109,11 @@ impl Cluster {
         self.producers.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Returns the cluster's id, once a member has responded.
+    pub(crate) fn id(&self) -> Option<&str> {
+        self.id.get().map(String::as_str)
+    }
+
     /// Returns whether the cluster is known to have several partitions.
     pub(crate) fn is_partitioned(&self) -> bool {
         self.partitions.get().is_some_and(|count| *count > 1)

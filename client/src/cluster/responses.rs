@@ -64,6 +64,10 @@ impl Cluster {
     /// returns a WRONG_CLUSTER refusal instead.
     pub(crate) fn refusal_of(&self, address: &str, status: &Status) -> Refusal {
         let refusal = refusal_of_status(status);
+        // The node's cluster has replaced this client's.
+        if refusal.reason == ErrorReason::HistoryForked {
+            return refusal;
+        }
         match self.check_headers(address, status.metadata()) {
             Ok(()) => refusal,
             Err(foreign) => Refusal {

@@ -1,12 +1,14 @@
 //! Streams of events, read from any available node.
 
 mod cursor;
+mod log_stream;
 mod pages;
 mod reader;
 mod subscription;
 mod subscription_all;
 mod vector_cursor;
 
+pub use log_stream::LogStream;
 pub(crate) use pages::Pages;
 pub use reader::Reader;
 pub use subscription::{Start, Subscription};

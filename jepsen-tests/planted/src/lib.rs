@@ -114,11 +114,25 @@ pub enum Bug {
     CreditAtOwnOffset,
     /// A stopping worker loses the keys whose handlers still run, with all its others.
     RunningKeysGivenUp,
+    /// A backup gets a node's log to its end, including entries that are not committed.
+    BackupTakesUncommitted,
+    /// An incremental backup is served without a read index.
+    BackupSkipsReadIndex,
+    /// A restore to a time keeps the first entry after that time.
+    CutOneEntryLate,
+    /// A restored log keeps the old cluster's memberships.
+    OldMembershipsKept,
+    /// A restored cluster accepts epochs of the old one.
+    ForkDoesNotFence,
+    /// A snapshot is written without the forks, and so without the floor of epochs and fences.
+    SnapshotWithoutForks,
+    /// The client does not check a cursor's cluster id.
+    CursorIdIgnored,
 }
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 55] = [
         Self::AcknowledgeBeforeSync,
         Self::NoDedup,
         Self::SnapshotWithoutSessions,
@@ -167,6 +181,13 @@ impl Bug {
         Self::RejectedLeftOutOfWhatIf,
         Self::CreditAtOwnOffset,
         Self::RunningKeysGivenUp,
+        Self::BackupTakesUncommitted,
+        Self::BackupSkipsReadIndex,
+        Self::CutOneEntryLate,
+        Self::OldMembershipsKept,
+        Self::ForkDoesNotFence,
+        Self::SnapshotWithoutForks,
+        Self::CursorIdIgnored,
     ];
 
     /// Returns the bug's name on a command line.
@@ -221,6 +242,13 @@ impl Bug {
             Self::RejectedLeftOutOfWhatIf => "rejected-left-out-of-what-if",
             Self::CreditAtOwnOffset => "credit-at-own-offset",
             Self::RunningKeysGivenUp => "running-keys-given-up",
+            Self::BackupTakesUncommitted => "backup-takes-uncommitted",
+            Self::BackupSkipsReadIndex => "backup-skips-read-index",
+            Self::CutOneEntryLate => "cut-one-entry-late",
+            Self::OldMembershipsKept => "old-memberships-kept",
+            Self::ForkDoesNotFence => "fork-does-not-fence",
+            Self::SnapshotWithoutForks => "snapshot-without-forks",
+            Self::CursorIdIgnored => "cursor-id-ignored",
         }
     }
 }

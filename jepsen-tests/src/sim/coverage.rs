@@ -110,6 +110,12 @@ pub(super) struct Coverage {
     pub(super) removals_judged: u64,
     /// Peer messages and heartbeats dropped because of their partition.
     pub(super) messages_cut: u64,
+    /// Runs of the backup that have succeeded.
+    pub(super) backups: u64,
+    pub(super) restores: u64,
+    pub(super) restores_to_time: u64,
+    /// Restores of a backup that starts at a snapshot.
+    pub(super) restores_from_snapshot: u64,
     /// The situations of the durable group; every kind has an entry.
     pub(super) of_group: BTreeMap<&'static str, u64>,
     /// Faults that have taken effect, by kind; every kind has an entry.
@@ -199,6 +205,10 @@ impl Coverage {
             ("members_followed", self.members_followed),
             ("removals_judged", self.removals_judged),
             ("messages_cut", self.messages_cut),
+            ("backups", self.backups),
+            ("restores", self.restores),
+            ("restores_to_time", self.restores_to_time),
+            ("restores_from_snapshot", self.restores_from_snapshot),
         ]
         .map(|(name, count)| (name.to_owned(), count))
         .into();

@@ -183,19 +183,18 @@ impl Disk {
     /// # Errors
     /// When the surviving data cannot be opened.
     pub(super) fn remains(&self) -> Result<Remains, huntlog_storage::OpenError> {
-        let options = Options {
-            segment_bytes: SEGMENT_BYTES,
-            reserve_bytes: 0,
-            data_version_max: LATEST_LEVEL,
-            ..Options::default()
-        };
         let files = self.files.fork_durable(0);
-        let (storage, _) = Storage::open_simulated(&files, &SimIndex::new(), options)?;
+        let (storage, _) = Storage::open_simulated(&files, &SimIndex::new(), offline_options())?;
         let segment_bytes_max = self.state.lock().segment_bytes_max;
         Ok(Remains {
             storage,
             segment_bytes_max,
         })
+    }
+
+    /// Opens the storage for a caller that drives it, as a restore does.
+    pub(super) fn open_offline(&self) -> Result<Storage, huntlog_storage::OpenError> {
+        Ok(Storage::open_simulated(&self.files, &self.index, offline_options())?.0)
     }
 
     /// Returns whether syncs take longer than usual.
@@ -238,6 +237,15 @@ impl Disk {
         }
         tokio::spawn(drive(storage.clone(), self.state.clone(), work));
         Ok((storage, report))
+    }
+}
+
+fn offline_options() -> Options {
+    Options {
+        segment_bytes: SEGMENT_BYTES,
+        reserve_bytes: 0,
+        data_version_max: LATEST_LEVEL,
+        ..Options::default()
     }
 }
 

@@ -29,6 +29,7 @@ mod nemesis;
 mod net;
 mod node;
 mod random;
+mod restore;
 mod run;
 mod trace;
 mod world;

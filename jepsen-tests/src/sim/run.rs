@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::clients::{
-    self, Claimer, Collector, GroupRole, Grouped, Operator, Phase, Prober, Producer, Reader,
-    Router, Straggler, Stray, Subscriber, Unlocker, Watcher,
+    self, Archiver, Claimer, Collector, GroupRole, Grouped, Operator, Phase, Prober, Producer,
+    Reader, Router, Straggler, Stray, Subscriber, Unlocker, Watcher,
 };
 use super::coverage::Coverage;
 use super::deposed::is_of_a_deposed_leader;
@@ -29,6 +29,7 @@ use super::world::{Group, World};
 use crate::check::{Minimum, Outcomes, judge};
 use crate::groups::Scenario;
 use crate::history::History;
+use crate::recovery::Recovery;
 
 /// The time-out for recovery after the last fault is healed. It allows time for the clients'
 /// short time-outs to expire, for a stalled disk to finish its last sync, and for some
@@ -143,6 +144,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         audiences: Vec::new(),
         scenario: None,
     };
+    let (mut archiver, mut of_backups) = (None, Random::new(plan.seed, 7));
     if ready {
         stages.add_watcher();
         if let Some(meddler) = meddler.filter(|_| probed) {
@@ -155,6 +157,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
             stages.populate(group);
         }
         stages.add_group(&mut of_groups);
+        archiver = stages.add_archiver(&mut of_backups);
         stages.chaos(plan.chaos);
         stages.recover();
     } else {
@@ -181,6 +184,9 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         faults: 2,
     };
     let judgement = judge(&history, minimum);
+    if let Some((number, recovery)) = archiver.filter(|_| world.violations.is_empty()) {
+        super::restore::run(&mut world, number, &recovery, of_backups);
+    }
     let mut violations = std::mem::take(&mut world.violations);
     for Group { shared, .. } in &world.groups {
         let placed = |what: &String| format!("{what} (partition {})", shared.partition);
@@ -414,6 +420,21 @@ impl Stages {
         }
         self.nemesis.insist_on_upgrade(&self.world);
         self.scenario = Some(scenario);
+    }
+
+    /// Adds the client that takes backups, in half of the worlds in which its session cannot
+    /// expire. Returns its machine's number.
+    fn add_archiver(&mut self, random: &mut Random) -> Option<(u64, Arc<Recovery>)> {
+        if self.world.setup.expires_sessions() || random.one_in(2) {
+            return None;
+        }
+        let recovery = Arc::new(Recovery::new(self.world.setup.partitions));
+        let archiver = Archiver {
+            recovery: recovery.clone(),
+            random: Mutex::new(Random::new(random.next(), 0)),
+            has_ended: false.into(),
+        };
+        Some((self.world.add_client(0, Arc::new(archiver)), recovery))
     }
 
     /// Adds the clients of a partition.

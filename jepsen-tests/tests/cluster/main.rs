@@ -23,6 +23,7 @@ mod paused_nodes;
 mod power_loss;
 mod python_client;
 mod recorded_hunt;
+mod recovery;
 mod references;
 mod released;
 mod security;

@@ -58,15 +58,19 @@ impl Answer {
     }
 
     #[track_caller]
-    pub(crate) fn misused(self, words: &str) {
-        assert_eq!(self.status, 2, "{}", self.error);
+    pub(crate) fn failed(self, status: i32, words: &str) {
+        assert_eq!(self.status, status, "{}\n{:#}", self.error, self.json);
         assert!(self.error.contains(words), "{}", self.error);
     }
 
     #[track_caller]
+    pub(crate) fn misused(self, words: &str) {
+        self.failed(2, words);
+    }
+
+    #[track_caller]
     pub(crate) fn unavailable(self, reason: &str) {
-        assert_eq!(self.status, 4, "{}\n{:#}", self.error, self.json);
-        assert!(self.error.contains(reason), "{}", self.error);
+        self.failed(4, reason);
     }
 }
 
@@ -74,11 +78,16 @@ impl Answer {
 pub(crate) async fn ask(endpoints: &[String], arguments: &[&str]) -> Answer {
     let mut command = huntctl(endpoints);
     command.args(["-o", "json"]).args(arguments);
-    let output = command.output().await.expect("huntctl starts");
-    Answer {
-        status: output.status.code().expect("not killed"),
-        json: serde_json::from_slice(&output.stdout).unwrap_or_default(),
-        error: String::from_utf8_lossy(&output.stderr).into_owned(),
+    command.output().await.expect("huntctl starts").into()
+}
+
+impl From<std::process::Output> for Answer {
+    fn from(output: std::process::Output) -> Self {
+        Self {
+            status: output.status.code().expect("not killed"),
+            json: serde_json::from_slice(&output.stdout).unwrap_or_default(),
+            error: String::from_utf8_lossy(&output.stderr).into_owned(),
+        }
     }
 }
 
@@ -128,7 +137,7 @@ pub(crate) async fn waits(cluster: &Cluster, id: u64) {
 }
 
 /// The node as an argument of `cluster init`.
-fn as_member(node: &NodeProcess) -> String {
+pub(crate) fn as_member(node: &NodeProcess) -> String {
     let spec = node.spec();
     let (peer, client) = (spec.peer_address(), spec.client_address());
     format!("--member={}={peer},{client}", spec.id)

@@ -23,13 +23,13 @@ use crate::members::ask;
 use crate::monitoring::CALM;
 use crate::support::{huntctl, read_node, succeed};
 
-fn fixture(version: u32, name: &str) -> PathBuf {
+pub(crate) fn fixture(version: u32, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join(format!("tests/data/v{version}"))
         .join(name)
 }
 
-fn tar(arguments: &[&str], archive: &Path, dir: &Path) {
+pub(crate) fn tar(arguments: &[&str], archive: &Path, dir: &Path) {
     let mut tar = Command::new("tar");
     tar.args(arguments).arg(archive).arg("-C").arg(dir);
     if arguments.contains(&"-cf") {
@@ -56,7 +56,7 @@ async fn announce(cluster: &Cluster) -> Output {
 }
 
 /// Summarises the data of the cluster's only node.
-async fn content(cluster: &Cluster) -> Value {
+pub(crate) async fn content(cluster: &Cluster) -> Value {
     let status = cluster.status(1).await.expect("it answers");
     let partition = &status.partitions[0];
     let events = read_node(cluster, 1, partition.end_offset).await;
@@ -117,6 +117,10 @@ async fn write_the_fixture() {
         command.arg("group").args(words.split(' '));
         succeed(command).await;
     }
+    let backup = cluster.dir().join("backup");
+    ask(&cluster.endpoints(), &["backup", &backup.to_string_lossy()])
+        .await
+        .done();
     cluster.node(1).stop().await.expect("stopped");
     let dir = cluster.node(1).spec().dir.clone();
     fs::create_dir_all(fixture(LATEST_LEVEL, "")).expect("made");

@@ -2,7 +2,9 @@
 
 use serde::Deserialize;
 
-use Permission::{Administer, Connect, Operate, Peer, Produce, Read, ReadAnswers, Watch, Work};
+use Permission::{
+    Administer, Backup, Connect, Operate, Peer, Produce, Read, ReadAnswers, Watch, Work,
+};
 use Scopes::{Both, Hunts, Neither, OnlyUnlimited, Sessions};
 
 /// Every gRPC method that a node serves, sorted. A method that is missing here is refused.
@@ -35,6 +37,8 @@ pub const METHODS: &[(&str, Rule)] = &[
     ("huntlog.v1.AdminService/ListMembers", Rule(Connect, Neither)),
     ("huntlog.v1.AdminService/ListSessions", Rule(Operate, Sessions)),
     ("huntlog.v1.AdminService/PromoteMember", Rule(Administer, Neither)),
+    ("huntlog.v1.AdminService/ReadLog", Rule(Backup, OnlyUnlimited)),
+    ("huntlog.v1.AdminService/RecordBackup", Rule(Backup, OnlyUnlimited)),
     ("huntlog.v1.AdminService/ReloadNode", Rule(Operate, Neither)),
     ("huntlog.v1.AdminService/RemoveMember", Rule(Administer, Neither)),
     ("huntlog.v1.AdminService/TakeSnapshot", Rule(Operate, Neither)),
@@ -101,16 +105,19 @@ pub enum Role {
     Operator,
     /// Makes changes that cannot be undone: members, the feature level, the log's time.
     Admin,
+    /// Copies the whole log, typed answers included.
+    Backup,
 }
 
 impl Role {
     /// Every role.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Producer,
         Self::Reader,
         Self::Public,
         Self::Operator,
         Self::Admin,
+        Self::Backup,
     ];
 
     /// Returns the name in the access file.
@@ -122,6 +129,7 @@ impl Role {
             Self::Public => "public",
             Self::Operator => "operator",
             Self::Admin => "admin",
+            Self::Backup => "backup",
         }
     }
 }
@@ -145,6 +153,8 @@ pub enum Permission {
     Operate,
     /// Changing the cluster for good.
     Administer,
+    /// Making backups.
+    Backup,
     /// Speaking the peer protocol. No identity has it: it takes a node's certificate.
     Peer,
 }
@@ -160,6 +170,7 @@ impl Permission {
             Read | ReadAnswers => &[Role::Reader],
             Operate => &[Role::Operator],
             Administer => &[Role::Admin],
+            Backup => &[Role::Backup],
             Peer => &[],
         }
     }

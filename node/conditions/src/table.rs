@@ -47,6 +47,7 @@ impl Condition {
     pub fn why_not_provoked(self) -> Option<&'static str> {
         match self {
             Self::ScrubStalled => Some("it takes three days"),
+            Self::BackupOld => Some("it takes more than a day"),
             _ => self
                 .ends_node()
                 .then_some("the node exits before it can be queried"),
@@ -187,7 +188,9 @@ conditions! {
         meaning: "No majority of the voters is up and connected",
         impact: "Nothing can be appended. Nothing that was acknowledged is lost.",
         next_step: "Start the missing nodes on their own data directories, or repair the \
-            network. Never empty a directory, and never restore an older copy.",
+            network. Never empty a directory, and never start a node on an older copy. If most \
+            disks are lost for good, form a new cluster from the survivors: `huntctl backup \
+            --stale DIR`, then `huntlog-node restore --from DIR`.",
         command: "huntctl cluster status",
     }
     FailureToleranceZero = "failure_tolerance_zero", Critical {
@@ -551,6 +554,13 @@ conditions! {
         impact: "Damage to old segments goes undetected until the data is needed.",
         next_step: "Look for the scrub's warnings in the log. A restart begins a new pass.",
         command: "huntctl debug log --node {address}",
+    }
+    BackupOld = "backup_old", Warning {
+        meaning: "The last successful backup is more than 26 hours old",
+        impact: "A restore would lose everything since then, and retention may overtake the backup.",
+        next_step: "Run the backup by hand, and act on its error. If you no longer make backups, \
+            run `huntctl backup --forget`.",
+        command: "journalctl --unit huntlog-backup",
     }
     MemoryNearLimit = "memory_near_limit", Warning {
         meaning: "A node uses most of the memory that its machine or cgroup has",

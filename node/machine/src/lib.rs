@@ -26,6 +26,7 @@
 //! | `apply`, `machine`, `view` | the fold over the log, and queries on its state |
 //! | `names` | a hash index of hunts and sessions by name, for the fold |
 //! | `level` | feature levels: which release reads which log |
+//! | `fork` | restores, and the epochs and fences after them |
 //! | `digest` | detection of replicas that diverge |
 //! | `record`, `committed` | the records of apply's decisions; committed events for readers |
 //! | `past` | a hunt at any moment, what-if, and amendments |
@@ -57,6 +58,7 @@ mod definition;
 mod digest;
 mod effect;
 mod event;
+mod fork;
 pub mod groups;
 mod hunt;
 mod id;
@@ -80,9 +82,9 @@ pub mod workflow;
 pub use answer::{AnswerRule, answer_hash, derived_salt, normalise};
 pub use codec::DecodeError;
 pub use codec::batch::{
-    BatchRef, CommandRef, EncodedCommand, Events, encode_batch, encode_group_command,
-    encode_open_session, encode_partitions, encode_raise_level, encode_reopen_session,
-    encode_settled_batch,
+    BatchRef, CommandRef, EncodedCommand, Events, encode_backup_time, encode_batch, encode_fork,
+    encode_group_command, encode_open_session, encode_partitions, encode_raise_level,
+    encode_reopen_session, encode_settled_batch,
 };
 pub use codec::definition::EncodedDefinition;
 pub use codec::entry::{Commands, EncodedCommandRef, EntryBuilder, EntryRef, Needs};
@@ -93,6 +95,7 @@ pub use definition::{
 pub use digest::{Digest, DigestCheck};
 pub use effect::{Effect, EffectType, Effects};
 pub use event::{Batch, Event, EventKind, EventType, ExpectedRevision};
+pub use fork::{Cut, Fork, Forked};
 pub use hunt::{
     ClueProgress, ClueStats, EntryIndex, Frozen, Hunt, LastSolve, PlayerRef, PlayerStatus,
     Scoreboard, ScoreboardRow, TreasureStats,
@@ -101,7 +104,7 @@ pub use huntlog_ids::{LogId, NodeId, PartitionId, composed};
 pub use id::{decomposed, is_unseen};
 pub use level::{
     FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6,
-    RELEASE_0_7, RELEASE_0_8, release_of,
+    RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, release_of,
 };
 pub use limits::Limits;
 pub use log::Timestamp;

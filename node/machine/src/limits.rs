@@ -155,6 +155,9 @@ pub const UNLOCKED_FRAMING_BYTES: usize = 9;
 /// 3 on, and part of the snapshot's format.
 pub const WINNERS_PER_FRAME_MAX: usize = 4_096;
 
+/// The restores that a partition remembers. Cursors of earlier clusters are refused as foreign.
+pub const FORKS_MAX: usize = 64;
+
 /// The size limit for an entry's results, including the names of all unlocked clues. Above it,
 /// the entry's record omits names. In force at feature levels 1 and 2.
 pub const RECORD_RESULTS_BYTES_MAX: usize = 8 << 20;

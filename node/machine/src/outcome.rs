@@ -10,7 +10,7 @@ use crate::codec::runs::{Positioned, Run, RunReader};
 use crate::effect::{Effects, EventNames};
 use crate::groups::{GroupRefusal, Stale};
 use crate::reject::Rejection;
-use crate::{ExpectedRevision, LogId, PartitionId, RejectReason};
+use crate::{ExpectedRevision, Forked, LogId, PartitionId, RejectReason};
 
 /// The result of applying one entry.
 #[derive(Debug, Clone)]
@@ -59,6 +59,8 @@ pub enum CommandResult {
     Partitions(u32),
     /// The number of groups, keys or parked events that a group's command has changed.
     Group(Result<u64, GroupRefusal>),
+    /// A fork or the time of a backup is part of the state now.
+    Recorded,
 }
 
 /// The result of a batch.
@@ -111,6 +113,9 @@ pub enum SessionRefusal {
         /// The session's current epoch.
         current: u64,
     },
+    /// The request tries to resume an epoch from before a restore.
+    #[error(transparent)]
+    Forked(Forked),
 }
 
 /// The reason why a whole batch was refused. None of its events was applied.
@@ -144,6 +149,9 @@ pub enum Refusal {
         /// The epoch sent.
         actual: u64,
     },
+    /// The batch's epoch is from before a restore.
+    #[error(transparent)]
+    Forked(Forked),
     /// The session, or this epoch of it, is not known: it was never opened here, or has
     /// been forgotten.
     #[error("the session is not known, the batch was not applied; open the session again")]

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
 
+use crate::fork::Forks;
 use crate::groups::{ConsumerGroup, Groups};
 use crate::level::FIRST_LEVEL;
 use crate::names::Names;
 use crate::sessions::{SessionInfo, Sessions};
 use crate::topics::Topics;
 use crate::{
-    Digest, DigestCheck, Hunt, Limits, LogId, PartitionId, PlayerRef, Scoreboard, ScoreboardRow,
+    Cut, Digest, DigestCheck, Hunt, Limits, LogId, PartitionId, PlayerRef, Scoreboard,
+    ScoreboardRow,
 };
 
 /// The state at one log index. A clone is cheap and shares the parts that do not change,
@@ -34,6 +36,8 @@ pub struct View {
     pub(crate) counted_from: Option<u64>,
     /// The first entry of feature level 8. A fold of the past has to know which rules an entry had.
     pub(crate) level_8_from: Option<u64>,
+    pub(crate) forks: Forks,
+    pub(crate) backup_time_ms: Option<u64>,
     pub(crate) digests: Digests,
     /// The limits. They are part of the state because they affect the outcomes of later
     /// entries.
@@ -55,6 +59,8 @@ impl View {
             topics: Topics::default(),
             counted_from: None,
             level_8_from: None,
+            forks: Forks::default(),
+            backup_time_ms: None,
             digests: Digests::default(),
             limits,
         }
@@ -101,6 +107,25 @@ impl View {
     #[must_use]
     pub fn time_ms(&self) -> u64 {
         self.time_ms
+    }
+
+    /// Returns the epoch or fence that the entry at `log_index` issues, if it follows the last fork.
+    #[must_use]
+    pub fn token_at(&self, log_index: u64) -> u64 {
+        self.forks.token_at(log_index)
+    }
+
+    /// Returns where this log leaves that of the cluster `cluster_id`, if it was restored from it.
+    #[must_use]
+    pub fn cut_of(&self, cluster_id: &str) -> Option<Cut> {
+        let mut forks = self.forks.0.iter();
+        Some(forks.find(|it| *it.parent_cluster_id == *cluster_id)?.cut)
+    }
+
+    /// Returns the log time at which the last backup was recorded.
+    #[must_use]
+    pub fn backup_time_ms(&self) -> Option<u64> {
+        self.backup_time_ms
     }
 
     /// Returns the digest after the last applied entry.

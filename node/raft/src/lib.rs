@@ -37,6 +37,7 @@ mod peer_service;
 mod peer_wire;
 mod peers;
 mod proposal;
+pub mod restored;
 mod runtime;
 mod snapshot;
 mod snapshot_source;

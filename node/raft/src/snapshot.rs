@@ -117,6 +117,14 @@ impl SnapshotDescription {
         decode_meta(stored).map(Self)
     }
 
+    /// Returns the description of a restored state at `last`, which has no membership.
+    pub fn without_members(last: huntlog_ids::LogId) -> Self {
+        Self(SnapshotMeta {
+            last_log_id: Some(raft_log_id(last)),
+            ..SnapshotMeta::default()
+        })
+    }
+
     /// Advances the description to the state after `entry`.
     ///
     /// # Errors

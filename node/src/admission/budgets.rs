@@ -18,6 +18,7 @@ pub(crate) struct RequestBudgets {
     subscribers: Arc<Semaphore>,
     subscriber_budget: MessageBudget,
     forwarded_reads: Arc<Semaphore>,
+    backup_reads: Arc<Semaphore>,
     unsent: UnsentBytes,
 }
 
@@ -32,6 +33,7 @@ impl RequestBudgets {
             subscribers: Arc::new(Semaphore::new(limits::SUBSCRIBERS_MAX)),
             subscriber_budget: budget(limits::SUBSCRIBER_BUFFERS_BYTES_MAX),
             forwarded_reads: Arc::new(Semaphore::new(limits::FORWARDED_READS_MAX)),
+            backup_reads: Arc::new(Semaphore::new(limits::BACKUP_READS_MAX)),
             unsent,
         }
     }
@@ -52,6 +54,10 @@ impl RequestBudgets {
     /// Takes a permit to relay a read or a subscription from another node.
     pub(crate) fn reserve_forwarded_read(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         reserve(&self.forwarded_reads, Resource::ForwardedReads)
+    }
+
+    pub(crate) fn reserve_backup_read(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        reserve(&self.backup_reads, Resource::BackupReads)
     }
 
     /// Returns the tracker of large responses that clients have not received yet.

@@ -50,6 +50,9 @@ pub enum InspectFailure {
     /// The directory cannot be inspected.
     #[error(transparent)]
     Inspect(#[from] InspectError),
+    /// The directory is a backup.
+    #[error("{0} is a backup; verify it with `huntlog-node restore --dry-run --from DIR`")]
+    Backup(String),
     /// The report cannot be written.
     #[error("writing the report failed: {0}")]
     Write(#[from] io::Error),
@@ -62,6 +65,9 @@ impl InspectArgs {
     /// # Errors
     /// When the directory is in use or cannot be read, or `report` cannot be written.
     pub fn inspect(&self, report: &mut impl Write) -> Result<ExitStatus, InspectFailure> {
+        if huntlog_backup::Directory::find(&self.dir).is_some() {
+            return Err(InspectFailure::Backup(self.dir.display().to_string()));
+        }
         let style = "{bar:40} {bytes}/{total_bytes} {binary_bytes_per_sec}, {eta} to go";
         let style = ProgressStyle::with_template(style).expect("a template of known keys");
         let progress = ProgressBar::no_length().with_style(style);

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use huntlog_machine::{FIRST_LEVEL, LevelRange, RELEASE_0_4, release_of};
 use huntlog_proto::peer;
-use huntlog_raft::{LocalIdentity, MemberNode, NodeId, member_from_proto, member_to_proto};
+use huntlog_raft::{
+    LocalIdentity, MemberNode, NodeId, member_from_proto, member_to_proto, restored,
+};
 use huntlog_storage::{Identity, IdentityError, Storage};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -36,6 +38,11 @@ pub enum IdentityFault {
         /// The number in the configuration.
         configured: u32,
     },
+    /// A restore into the directory did not finish.
+    #[error(
+        "a restore into this data directory did not finish; remove the directory, and run `huntlog-node restore` again"
+    )]
+    Restoring,
     /// The members in the directory do not decode.
     #[error("the members in the data directory do not decode: {0}; restore the identity file")]
     Members(#[from] prost::DecodeError),
@@ -84,21 +91,7 @@ pub fn load_or_mint(
 ) -> Result<NodeIdentity, IdentityFault> {
     let identity = match storage.identity() {
         Some(identity) => identity,
-        None => {
-            let adoption = peer::AdoptRequest {
-                closed_by_default: true,
-                ..peer::AdoptRequest::default()
-            };
-            let identity = Identity {
-                cluster_id: String::new(),
-                cluster_name: cluster_name.to_owned(),
-                node_id,
-                node_uuid: new_uuid(),
-                members: adoption.encode_to_vec().into(),
-            };
-            storage.save_identity(&identity)?;
-            identity
-        }
+        None => mint(storage, cluster_name, node_id)?,
     };
     let foreign = |field, found: &dyn ToString, configured: &dyn ToString| IdentityFault::Foreign {
         field,
@@ -111,10 +104,13 @@ pub fn load_or_mint(
     if identity.cluster_name != cluster_name {
         return Err(foreign("cluster", &identity.cluster_name, &cluster_name));
     }
-    let found = peer::AdoptRequest::decode(identity.members.clone())?
-        .partition_count
-        .max(1);
-    if !identity.cluster_id.is_empty() && found != partitions {
+    let adoption = peer::AdoptRequest::decode(identity.members.clone())?;
+    if adoption.restoring {
+        return Err(IdentityFault::Restoring);
+    }
+    let found = adoption.partition_count.max(1);
+    let has_log = !identity.cluster_id.is_empty() || is_restored(storage);
+    if has_log && found != partitions {
         return Err(IdentityFault::Partitions {
             found,
             configured: partitions,
@@ -127,6 +123,33 @@ pub fn load_or_mint(
         current: Mutex::new(identity),
         writing: Mutex::new(()),
     })
+}
+
+fn mint(storage: &Storage, cluster_name: &str, node_id: NodeId) -> Result<Identity, IdentityError> {
+    let identity = fresh_identity(cluster_name, node_id, &mut peer::AdoptRequest::default());
+    storage.save_identity(&identity)?;
+    Ok(identity)
+}
+
+/// Returns the identity of a new directory that belongs to no cluster yet, with `adoption` in it.
+pub(crate) fn fresh_identity(
+    cluster_name: &str,
+    node_id: NodeId,
+    adoption: &mut peer::AdoptRequest,
+) -> Identity {
+    adoption.closed_by_default = true;
+    Identity {
+        cluster_id: String::new(),
+        cluster_name: cluster_name.to_owned(),
+        node_id,
+        node_uuid: new_uuid(),
+        members: adoption.encode_to_vec().into(),
+    }
+}
+
+fn is_restored(storage: &Storage) -> bool {
+    let mut partitions = storage.partitions().into_iter();
+    partitions.any(|id| restored::awaits_members(&storage.partition(id)))
 }
 
 pub(super) fn new_uuid() -> String {
@@ -150,6 +173,12 @@ impl NodeIdentity {
     /// Returns whether the node belongs to a cluster.
     pub fn formed(&self) -> bool {
         !self.current.lock().cluster_id.is_empty()
+    }
+
+    /// Returns whether a restore has written this directory, and its cluster has yet to be formed.
+    /// The node must then be the one that forms it, or other entries would get its log's ids.
+    pub fn is_restored(&self) -> bool {
+        is_restored(&self.storage)
     }
 
     /// Returns the members last written to the directory: those that formed the cluster, or

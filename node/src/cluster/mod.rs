@@ -21,13 +21,14 @@ mod upgrade;
 
 pub use bootstrap::adoption::take_adoption;
 pub use bootstrap::error::FormationError;
-pub use bootstrap::formation::{finish_forming, form};
+pub use bootstrap::formation::{finish_forming, finish_restoring, form};
 pub use bootstrap::init::{InitError, Initialized};
 pub use bootstrap::stale_directory::{StaleDirectory, refuse_stale_directory};
 pub use consistency::digests::{
     Disagreement, compare_digests, compare_with_leader, respond_to_comparison,
 };
 pub use consistency::fork::{Forked, respond_to_log_comparison};
+pub(crate) use identity::fresh_identity;
 pub use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch, load_or_mint};
 pub use leadership::balance::balance_leaders;
 pub use leadership::transfer::{drain_partitions, transfer_leader};

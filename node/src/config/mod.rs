@@ -90,3 +90,13 @@ impl Config {
         }
     }
 }
+
+impl RaftConfig {
+    /// Returns the last log index of `partition` whose digest is ignored; 0 if there is none.
+    pub fn ignored_digests(&self, partition: u32) -> u64 {
+        match self.ignore_digests_partition == u64::from(partition) {
+            true => self.ignore_digests_through,
+            false => 0,
+        }
+    }
+}

@@ -95,6 +95,12 @@ fn record(state: &RaftStatus, progress: &Progress, replica: &Replica, metrics: &
     gauges
         .subscriber_lag_events_max
         .set(replica.subscriber_lag());
+    let backup_time_ms = replica.machine().view().backup_time_ms();
+    let age_ms = backup_time_ms.map_or(0, |at| replica.log_time_ms().saturating_sub(at));
+    gauges
+        .backup_time_seconds
+        .set(backup_time_ms.unwrap_or(0) / 1_000);
+    gauges.backup_age_seconds.set(age_ms / 1_000);
     let counters = replica.machine().counters();
     gauges.sessions.set(counters.sessions);
     gauges.hunts.set(counters.hunts);

@@ -40,10 +40,10 @@ pub(crate) use compaction::{Retention, SnapshotEvery, SnapshotTaken};
 pub(crate) use error::AdminError;
 pub(crate) use leadership::{DigestMismatch, LeaderState, QuorumDisagrees, election_priority};
 pub(crate) use read::{
-    AppliedMark, EventReader, Flow, Folds, HistoryElsewhere, LogArchive, ReadEventsError,
-    ReadIndexError, Work,
+    AppliedMark, EventReader, Flow, Folds, HistoryElsewhere, LogArchive, LogCopy, LogPart,
+    ReadEventsError, ReadIndexError, Work,
 };
-pub(crate) use registry::{Absent, Partitions, Running};
+pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;
 pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{
@@ -248,6 +248,11 @@ impl Partition {
             hunt,
             uses_cache,
         )
+    }
+
+    /// Begins to read the retained log for a backup.
+    pub(crate) fn copy_log(&self) -> LogCopy {
+        LogCopy::new(self.replica.clone(), self.storage.snapshots())
     }
 
     /// Returns the last log index that the newest snapshot on disk covers. Raft's own figure lags

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use huntlog_machine::Cut;
 use huntlog_raft::{MemberNode, NodeId, PartitionId};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -12,6 +13,9 @@ use crate::partition::{Partition, PartitionParts, PartitionStartError};
 
 /// A snapshot of the running partitions, by number.
 pub(crate) type Running = BTreeMap<PartitionId, Arc<Partition>>;
+
+/// The cut of each partition, by a restore.
+pub(crate) type Cuts = Vec<(PartitionId, Cut)>;
 
 /// The partitions of this node. All appear at once, when the last has started. A partition
 /// leaves the list when it is quarantined.
@@ -136,6 +140,24 @@ impl Partitions {
     /// Returns the partitions that run now.
     pub fn all(&self) -> Arc<Running> {
         self.list.borrow().running.clone()
+    }
+
+    /// Returns the cuts if this cluster was restored from `cluster_id`, and otherwise an empty list;
+    /// `None` while this node cannot tell.
+    pub(crate) fn cuts_of(&self, cluster_id: &str) -> Option<Cuts> {
+        let (partitions, mut cuts) = (self.all(), Vec::new());
+        for (id, partition) in partitions.iter() {
+            let membership = partition.raft().state().committed_members().log_id;
+            let machine = partition.replica().machine();
+            let applied = machine.view().last_applied().map(|id| id.index);
+            match machine.view().cut_of(cluster_id) {
+                Some(cut) => cuts.push((*id, cut)),
+                // Memberships follow the forks in the log.
+                None if membership.is_some_and(|id| Some(id.index) <= applied) => {}
+                None => return None,
+            }
+        }
+        (!partitions.is_empty()).then_some(cuts)
     }
 
     /// Waits until all partitions are started.

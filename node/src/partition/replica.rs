@@ -44,6 +44,8 @@ pub struct Replica {
     topics_end: watch::Sender<u64>,
     /// Notified when an operator has changed a group.
     group_versions: watch::Sender<()>,
+    /// Cloned by each backup that reads this log, so that retention can wait for it.
+    pub(super) backups: Arc<()>,
 }
 
 impl Replica {
@@ -77,6 +79,7 @@ impl Replica {
             subscribers: Mutex::default(),
             topics_end: watch::Sender::new(0),
             group_versions: watch::Sender::new(()),
+            backups: Arc::default(),
         }
     }
 

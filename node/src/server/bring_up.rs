@@ -17,9 +17,9 @@ use super::watchers::{
     watch_tasks, watch_writes,
 };
 use crate::cluster::{
-    MemberChanger, balance_leaders, finish_forming, follow_members, form, pace_heartbeats,
-    probe_members, raise_to_founding_level, reconcile_members, refuse_stale_directory,
-    remember_peers,
+    MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_members, form,
+    pace_heartbeats, probe_members, raise_to_founding_level, reconcile_members,
+    refuse_stale_directory, remember_peers,
 };
 use crate::config::Config;
 use crate::consumer::{Coordinators, watch_groups};
@@ -91,6 +91,7 @@ impl BringUp {
         if formed_before {
             refuse_stale_directory(identity, peers, &initial, &self.storage).await?;
         }
+        finish_restoring(identity, peers, &self.storage).await?;
         Ok(())
     }
 
@@ -237,12 +238,7 @@ impl BringUp {
             },
             rules: MachineRules {
                 limits: self.platform.machine_limits(),
-                ignore_digests_through: match self.config.raft.ignore_digests_partition
-                    == u64::from(id.0)
-                {
-                    true => self.config.raft.ignore_digests_through,
-                    false => 0,
-                },
+                ignore_digests_through: self.config.raft.ignored_digests(id.0),
                 levels: self.platform.feature_levels(),
             },
             retention: Retention {

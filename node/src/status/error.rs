@@ -5,7 +5,7 @@ use std::time::Duration;
 use huntlog_access::{Forbidden, Quota};
 use huntlog_machine::groups::GroupRefusal;
 use huntlog_machine::past::PastError;
-use huntlog_machine::{Refusal, SessionRefusal};
+use huntlog_machine::{Cut, Refusal, SessionRefusal};
 use huntlog_raft::{NodeId, PartitionId};
 
 use crate::cluster::{InitError, MemberError};
@@ -237,6 +237,19 @@ pub(crate) enum ApiError {
         /// This node's cluster.
         own: String,
     },
+    /// The request is meant for a cluster from which this one was restored.
+    #[error(
+        "this cluster, {own}, was restored from cluster {wanted}, whose events from these offsets on are lost: {}",
+        by_partition(.cuts, |cut| cut.offset)
+    )]
+    Restored {
+        wanted: String,
+        own: String,
+        cuts: crate::partition::Cuts,
+    },
+    /// A backup cannot be continued from this node's log.
+    #[error("this node retains the log from index {earliest} on, and index {asked} is needed")]
+    LogNotRetained { asked: u64, earliest: u64 },
     /// The cluster exists already, with other members than those listed.
     #[error("the cluster already exists, and its members are {present}, not {listed}")]
     MembersDiffer {
@@ -251,6 +264,12 @@ pub(crate) enum ApiError {
     /// A task of this node ended before its work was done.
     #[error("this node dropped the request")]
     Dropped,
+}
+
+/// Formats one number of each cut, as in `0:123,1:77`.
+pub(super) fn by_partition(cuts: &[(PartitionId, Cut)], number: fn(&Cut) -> u64) -> String {
+    let parts = cuts.iter().map(|(id, cut)| format!("{id}:{}", number(cut)));
+    Vec::from_iter(parts).join(",")
 }
 
 impl ApiError {
@@ -316,6 +335,8 @@ pub(crate) enum Resource {
     Reads,
     /// Streams that this node relays from another one.
     ForwardedReads,
+    /// `ReadLog` streams.
+    BackupReads,
     /// `Subscribe` streams.
     Subscribers,
     /// Connections that carry `Subscribe` streams.
@@ -353,6 +374,10 @@ Self::Watchers => format!(
             Self::ForwardedReads => format!(
                 "this node is forwarding {} reads of history that only other nodes keep, its limit",
                 limits::FORWARDED_READS_MAX
+            ),
+            Self::BackupReads => format!(
+                "this node is sending its log to {} backups, its limit",
+                limits::BACKUP_READS_MAX
             ),
             Self::Reads => format!(
                 "this node has {} reads in flight, its limit",

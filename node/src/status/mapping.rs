@@ -4,10 +4,10 @@ use std::collections::HashMap;
 
 use huntlog_machine::groups::{GroupRefusal, Stale};
 use huntlog_machine::past::{PastError, Point};
-use huntlog_machine::{Refusal, SessionRefusal};
+use huntlog_machine::{Cut, Forked, Refusal, SessionRefusal};
 use huntlog_raft::{MemberNode, NodeId, PartitionId};
 
-use super::error::ApiError;
+use super::error::{ApiError, by_partition};
 use super::table::{self, Row};
 use crate::cluster::{FormationError, InitError, MemberError};
 use crate::partition::{
@@ -76,6 +76,7 @@ impl ErrorMapping {
                 SessionRefusal::TableFull { max_sessions } => {
                     table::SESSIONS_FULL.with("limit", max_sessions)
                 }
+                SessionRefusal::Forked(forked) => Self::old_epoch(forked),
                 SessionRefusal::Contended => table::SESSION_CONTENDED.into(),
                 SessionRefusal::Fenced { epoch, current } => {
                     table::FENCED.with("epoch", epoch).with("actual", current)
@@ -187,6 +188,10 @@ impl ErrorMapping {
             ApiError::WrongCluster { wanted, own, .. } => table::WRONG_CLUSTER
                 .with("expected", wanted)
                 .with("actual", own),
+            ApiError::Restored { cuts, .. } => Self::forked(cuts),
+            ApiError::LogNotRetained { asked, earliest } => table::LOG_NOT_RETAINED
+                .with("asked", asked)
+                .with("earliest", earliest),
             ApiError::MembersDiffer { listed, present } => table::MEMBERS_DIFFER
                 .with("expected", listed)
                 .with("actual", present),
@@ -206,6 +211,16 @@ impl ErrorMapping {
             .with("hunt", hunt)
             .with("partition", partition)
             .with("partitions", partitions)
+    }
+
+    fn forked(cuts: &[(PartitionId, Cut)]) -> Self {
+        table::HISTORY_FORKED
+            .with("cut_log_index", by_partition(cuts, |cut| cut.log_index))
+            .with("cut_offset", by_partition(cuts, |cut| cut.offset))
+    }
+
+    fn old_epoch(forked: &Forked) -> Self {
+        Self::forked(&[(forked.partition, forked.cut)])
     }
 
     fn time_jump(row: Row, jump: &TimeJump) -> Self {
@@ -262,6 +277,7 @@ impl ErrorMapping {
                     _ => stale,
                 }
             }
+            Refusal::Forked(forked) => Self::old_epoch(forked),
             Refusal::SessionUnknown => table::SESSION_UNKNOWN.into(),
             Refusal::RevisionMismatch {
                 hunt,

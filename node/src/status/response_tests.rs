@@ -101,6 +101,9 @@ fn errors_of_writes() -> Vec<ApiError> {
         E::SessionRefused(SessionRefusal::TableFull { max_sessions: 7 }),
         E::SessionRefused(SessionRefusal::Contended),
         E::SessionRefused(SessionRefusal::Fenced { epoch: 5, current: 9 }),
+        E::SessionRefused(SessionRefusal::Forked(huntlog_machine::Forked { partition: PartitionId(1), cut: huntlog_machine::Cut { log_index: 7, offset: 30 } })),
+        E::Restored { wanted: "old".into(), own: "new".into(), cuts: [0, 1].map(|id| (PartitionId(id), huntlog_machine::Cut { log_index: 7, offset: 30 })).into() },
+        E::LogNotRetained { asked: 4, earliest: 9 },
     ];
     let resources = [Resource::AppendBytes, Resource::Reads, Resource::Subscribers, Resource::SubscribingConnections];
     errors.extend(resources.map(|resource| E::TooMuch { resource }));

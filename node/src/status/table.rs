@@ -67,6 +67,7 @@ table! {
     QUARANTINED: Quarantined, Unavailable, NOT, LATER, "use another node";
     NOT_FOUND: NotFound, NotFound, NOT, NEVER, "";
     WRONG_CLUSTER: WrongCluster, FailedPrecondition, NOT, NEVER, "use a node of the intended cluster";
+    HISTORY_FORKED: HistoryForked, FailedPrecondition, NOT, NEVER, "connect with a new client, resubmit the lost batches, and discard what was derived from the lost events";
 
     // Access.
     UNAUTHENTICATED: Unauthenticated, Unauthenticated, NOT, NEVER, "";
@@ -105,6 +106,7 @@ table! {
     HOLDER_LOST: Unreachable, Unavailable, NOT, LATER, "resume from the last offset seen, on any node";
     BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "ask for an offset up to the end";
     BEFORE_HISTORY: OutOfRange, OutOfRange, NOT, NEVER, "read from the earliest offset, or use another node, which may retain more";
+    LOG_NOT_RETAINED: OutOfRange, OutOfRange, NOT, NEVER, "use another node, which may retain more, or start a new backup";
     DAMAGED: Damaged, DataLoss, NOT, NEVER, "use another node, and replace this one's data";
     STALLED: Stalled, ResourceExhausted, NOT, OVERLOAD, "resume at `next_offset`, and read messages faster";
 

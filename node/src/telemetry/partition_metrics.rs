@@ -93,6 +93,10 @@ metric_set! {
             "Time since the last snapshot here, or since the node started";
         snapshot_pending_bytes: Level = "snapshot_pending" in Unit::Bytes,
             "Size of the log applied since the last snapshot";
+        backup_time_seconds: Level = "backup_timestamp" in Unit::Seconds,
+            "Time of the last successful backup, which partition 0 records; 0 if there is none";
+        backup_age_seconds: Level = "backup_age" in Unit::Seconds,
+            "Time since that backup; 0 if there is none";
         subscriber_lag_events_max: Level = "subscriber_lag_events_max",
             "Events applied here that the slowest subscriber has not reached yet";
         forward_seconds: Seconds = "forward" in Unit::Seconds,

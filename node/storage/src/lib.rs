@@ -61,6 +61,7 @@ mod owner;
 mod partition;
 mod pipeline;
 mod ranges;
+mod read_only;
 mod recovery;
 mod scrub;
 mod segment;
@@ -92,6 +93,7 @@ pub use options::{
     PartitionReport, ProgressHook, TailCut, WakeHook,
 };
 pub use partition::{ClosedSegment, PartitionLog};
+pub use read_only::{ReadOnlyError, ReadOnlyStorage};
 pub use scrub::{Scrub, ScrubStep};
 pub use snapshot::{
     RawSnapshot, ReceivedSnapshot, SnapshotInfo, SnapshotReader, SnapshotReceiver, SnapshotStore,

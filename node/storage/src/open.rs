@@ -131,7 +131,7 @@ fn lock(dir: &Path) -> Result<fs::File, OpenError> {
     Ok(file)
 }
 
-fn open_with(
+pub(crate) fn open_with(
     files: Arc<dyn Files>,
     open_index: &IndexOpener<'_>,
     options: Options,

@@ -4,13 +4,13 @@ mod hunt;
 
 use std::fmt;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub use hunt::{ID_BYTES_MAX, PARTITIONS_MAX, SLOTS, composed, partition_of};
 
 /// The id of a node within its cluster, from 1. The id of a removed node is never used
 /// again.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);
 
@@ -35,7 +35,9 @@ impl fmt::Display for NodeId {
 
 /// The number of a partition within its cluster, from 0. A partition is one Raft group,
 /// with a log and a state machine of its own.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct PartitionId(pub u32);
 
@@ -49,7 +51,7 @@ impl fmt::Display for PartitionId {
 ///
 /// Two entries with the same id are the same entry (Raft, section 5.3, "Log
 /// Matching"). Ordered by leader, then index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogId {
     /// The term of the leader that proposed the entry.
     pub term: u64,

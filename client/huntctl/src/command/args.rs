@@ -35,6 +35,10 @@ pub(crate) enum EventCommand {
         /// the earliest that the cluster still has.
         #[arg(long, value_parser = parse_position)]
         from: Option<Position>,
+        /// Print the position to continue from as 0:123@CLUSTER. --from takes that form, and
+        /// refuses it if a restore has lost events before it.
+        #[arg(long)]
+        with_cluster_id: bool,
         /// The maximum number of events to read; 0 means all.
         #[arg(long, default_value_t = 100)]
         limit: u64,
@@ -48,6 +52,9 @@ pub(crate) enum EventCommand {
         /// the end of the log.
         #[arg(long, value_parser = parse_position)]
         from: Option<Position>,
+        /// Print the position to continue from as 0:123@CLUSTER, as `event read` does.
+        #[arg(long)]
+        with_cluster_id: bool,
         /// Stop after this many events.
         #[arg(long)]
         limit: Option<u64>,

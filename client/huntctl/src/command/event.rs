@@ -42,10 +42,11 @@ pub(crate) async fn run(
         }
         EventCommand::Read {
             from,
+            with_cluster_id,
             limit,
             filter,
         } => {
-            let selection = Selection::resolve(client, filter, from).await?;
+            let selection = Selection::resolve(client, filter, from, with_cluster_id).await?;
             let request = proto::ReadRequest {
                 max_events: limit,
                 ..Default::default()
@@ -54,6 +55,7 @@ pub(crate) async fn run(
         }
         EventCommand::Tail {
             from,
+            with_cluster_id,
             limit,
             filter,
         } => {
@@ -61,7 +63,7 @@ pub(crate) async fn run(
                 None if client.is_stale() => Some(own_end(client).await?),
                 from => from,
             };
-            let selection = Selection::resolve(client, filter, from).await?;
+            let selection = Selection::resolve(client, filter, from, with_cluster_id).await?;
             tail(client, format, selection, limit.unwrap_or(u64::MAX)).await
         }
     }
@@ -86,6 +88,8 @@ struct Selection {
     partitions: Vec<u32>,
     /// The cluster's number of partitions.
     count: u32,
+    /// The id that printed positions carry, if any.
+    cluster_id: Option<String>,
 }
 
 impl Selection {
@@ -94,6 +98,7 @@ impl Selection {
         client: &Client,
         arguments: FilterArguments,
         from: Option<Position>,
+        mut with_cluster_id: bool,
     ) -> Result<Self, Failure> {
         let chosen = arguments.partition;
         let filter = parse_filter(arguments)?;
@@ -113,9 +118,44 @@ impl Selection {
                 "--from needs an offset for each partition: it has {}, the cluster has {count}",
                 cursor.offsets().len()
             ),
-            _ => return Ok(Self { filter, from, partitions, count }),
+            _ => String::new(),
         };
-        Err(Failure::Usage(fault))
+        if !fault.is_empty() {
+            return Err(Failure::Usage(fault));
+        }
+        if let Some(Position::Cursor(cursor)) = &from {
+            client.check_cursor(cursor).await?;
+            with_cluster_id |= cursor.cluster_id().is_some();
+        }
+        let cluster_id = match with_cluster_id {
+            true => Some(client.cluster_id().await?),
+            false => None,
+        };
+        Ok(Self {
+            filter,
+            from,
+            partitions,
+            count,
+            cluster_id,
+        })
+    }
+
+    /// Returns the first offset of each partition.
+    fn first_offsets(&self) -> Vec<u64> {
+        let offset = |partition| match (&self.from, self.partitions.contains(&partition)) {
+            (Some(Position::Offset(_)), false) => 0,
+            _ => self.first_offset(partition).unwrap_or(0),
+        };
+        (0..self.count).map(offset).collect()
+    }
+
+    /// Formats the next offset of each partition for --from.
+    fn position(&self, offsets: Vec<u64>) -> String {
+        match (&self.cluster_id, &self.partitions[..]) {
+            (Some(id), _) => VectorCursor::from(offsets).with_cluster_id(id).to_string(),
+            (None, [partition]) => offsets[*partition as usize].to_string(),
+            (None, _) => VectorCursor::from(offsets).to_string(),
+        }
     }
 
     fn first_offset(&self, partition: u32) -> Option<u64> {
@@ -145,12 +185,15 @@ async fn tail(
             let event = subscription.next().await?;
             print(format, &event, count)?;
             if left == 0 {
-                output::print_message(&format!("continue with --from {}", event.offset + 1));
+                let mut offsets = selection.first_offsets();
+                offsets[partition as usize] = event.offset + 1;
+                let from = selection.position(offsets);
+                output::print_message(&format!("continue with --from {from}"));
             }
         }
         return Ok(());
     }
-    let start = match selection.from {
+    let start = match &selection.from {
         None => StartAll::End,
         Some(Position::Offset(_)) => StartAll::Beginning,
         Some(Position::Cursor(cursor)) => {
@@ -168,7 +211,9 @@ async fn tail(
             StartAll::Cursor(offsets.into())
         }
     };
-    let mut subscription = client.subscribe_all(start, Some(selection.filter)).await?;
+    let mut subscription = client
+        .subscribe_all(start, Some(selection.filter.clone()))
+        .await?;
     let following = async {
         for _ in 0..limit {
             print(format, &subscription.next().await?, count)?;
@@ -178,7 +223,8 @@ async fn tail(
     let ended = interruptible(following).await;
     // If writing the output failed, the cursor is already past an event that was not printed.
     if !matches!(ended, Err(Failure::Io { .. })) {
-        output::print_message(&format!("continue with --from {}", subscription.cursor()));
+        let from = selection.position(subscription.cursor().offsets().to_vec());
+        output::print_message(&format!("continue with --from {from}"));
     }
     ended
 }
@@ -191,8 +237,7 @@ async fn read(
     mut request: proto::ReadRequest,
     selection: &Selection,
 ) -> Result<(), Failure> {
-    let first = (0..selection.count).map(|partition| selection.first_offset(partition));
-    let mut offsets = Vec::from_iter(first.map(Option::unwrap_or_default));
+    let mut offsets = selection.first_offsets();
     for &partition in &selection.partitions {
         let offset = &mut offsets[partition as usize];
         request.from_offset = *offset;
@@ -202,10 +247,7 @@ async fn read(
             read_partition(&client, format, request.clone(), selection).await?;
         *offset = next;
         if (1..=events).contains(&request.max_events) {
-            let from = match selection.partitions.len() {
-                1 => next.to_string(),
-                _ => VectorCursor::from(offsets).to_string(),
-            };
+            let from = selection.position(offsets);
             if !is_at_end || selection.partitions.last() != Some(&partition) {
                 output::print_message(&format!(
                     "stopped at the limit; read all with --limit 0, or continue with --from {from}"

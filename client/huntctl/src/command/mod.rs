@@ -1,6 +1,7 @@
 //! Commands that make a request and print the response.
 
 pub(crate) mod args;
+pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod event;
 pub(crate) mod hunt;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use huntlog_client::proto;
 use huntlog_conditions::Condition;
-use huntlog_conditions::thresholds::{PEER_SILENCE_SECONDS, SHARED_SETTINGS};
+use huntlog_conditions::thresholds::{BACKUP_AGE_SECONDS, PEER_SILENCE_SECONDS, SHARED_SETTINGS};
 
 use super::finding::Evidence;
 use super::node_checks::{LEADERLESS, partial_answer};
@@ -235,4 +235,15 @@ pub(super) fn history_differs(partition: &Replicas<'_>) -> Option<String> {
     all().find(|(node, it)| keeps_all(node) && it.first_log_index > earliest)?;
     let starts = differences(all().map(|(node, it)| (*node, it.first_log_index.to_string())))?;
     Some(format!("history begins at log index {starts}"))
+}
+
+/// Takes the lowest age, since a lagging node may not know of the last backup.
+pub(super) fn backup_old(partition: &Replicas<'_>) -> Option<String> {
+    let ages = partition.all.iter().filter_map(|(node, replica)| {
+        let mut ages = node.metrics.by_partition("huntlog_backup_age_seconds");
+        ages.remove(&replica.partition).filter(|age| *age > 0.0)
+    });
+    let seconds = ages.min_by(f64::total_cmp)?;
+    (seconds > BACKUP_AGE_SECONDS)
+        .then(|| format!("the last backup is {:.0} hours old", seconds / 3_600.0))
 }

@@ -13,7 +13,7 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 from . import events
 from .blocking import Client, Producer, Reader, Worker
 from .client import AsyncClient
-from .errors import Error, NotApplied, OutcomeUnknown
+from .errors import Cut, Error, NotApplied, OutcomeUnknown
 from .events import Outcome
 from .handler import Delivery, Park, Retry, Unavailable
 from .producer import AsyncProducer
@@ -30,6 +30,7 @@ __all__ = [
     "AsyncWorker",
     "Client",
     "CommittedEvent",
+    "Cut",
     "Delivery",
     "Error",
     "Event",

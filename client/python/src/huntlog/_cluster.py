@@ -20,6 +20,7 @@ from .v1 import hunt_service_pb2 as hunts
 T = TypeVar("T")
 M = TypeVar("M", bound=Message)
 
+_ID_HEADER = "huntlog-cluster-id"
 _CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", limits.MESSAGE_BYTES),
     # Otherwise a new channel inherits the reconnect backoff of the one that it replaces.
@@ -75,7 +76,7 @@ class Cluster:
         self.closed = False
         self._nodes = {address: Node(address) for address in config.endpoints}
         self._preferred: dict[int, Node] = {}
-        self._id = ""
+        self.id = ""
         self._partitions = 0
         self._located: dict[str, int] = {}
 
@@ -95,6 +96,27 @@ class Cluster:
                 del self._located[next(iter(self._located))]
             partition = self._located[hunt] = located.partition
         return partition
+
+    async def refusal_for(self, cluster_id: str) -> Error:
+        """Returns the refusal of a request for another cluster, which says how it is related."""
+
+        async def attempt(timeout: float) -> Error:
+            node = await self.connect(0, timeout)
+            headers = tuple((dict(node.headers) | {_ID_HEADER: cluster_id}).items())
+            method = _method("AdminService/GetStatus", admin.GetStatusResponse)
+            assert node.channel
+            with self.observe(node):
+                try:
+                    stub = node.channel.unary_unary(*method)
+                    await stub(admin.GetStatusRequest(), timeout=timeout, metadata=headers)
+                except grpc.aio.AioRpcError as status:
+                    refusal = from_status(node.address, status)
+                    if refusal.reason not in ("HISTORY_FORKED", "WRONG_CLUSTER"):
+                        raise
+                    return Error(refusal.message, refusal.reason, refusal.metadata)
+                raise Error(f"{node.address} belongs to another cluster", transient=True)
+
+        return await self.retry(0, attempt, self.timeout)
 
     async def query(
         self, method: str, request: Message, response: type[M], timeout: float | None = None
@@ -148,7 +170,7 @@ class Cluster:
             failure = NotApplied._from(error)
             # Only the first connection fails fast on TLS: later, a certificate may be in renewal.
             advice = [it for text, it in _TLS_FAILURES.items() if text in error.message]
-            if advice and not self._id:
+            if advice and not self.id:
                 failure = NotApplied(f"{advice[0]} ({error.message})", "TLS_REFUSED")
             node.refusal = failure.reason
             if failure.reason in ("TLS_REFUSED", "WRONG_CLUSTER"):
@@ -167,13 +189,15 @@ class Cluster:
         except ValueError as error:
             raise Error(f"cannot read the credentials: {error}", transient=True) from error
         node.headers = (("authorization", f"Bearer {token}"),) if token else ()
+        # With the id, a cluster that was restored from this one says so.
+        headers = (*node.headers, (_ID_HEADER, self.id)) if self.id else node.headers
         if tls:
             channel = grpc.aio.secure_channel(node.address, tls, _CHANNEL_OPTIONS)
         else:
             channel = grpc.aio.insecure_channel(node.address, _CHANNEL_OPTIONS)
         try:
             stub = channel.unary_unary(*_method("AdminService/GetStatus", admin.GetStatusResponse))
-            self._learn(node, await stub(admin.GetStatusRequest(), metadata=node.headers))
+            self._learn(node, await stub(admin.GetStatusRequest(), metadata=headers))
         except BaseException:
             await channel.close()
             raise
@@ -183,11 +207,11 @@ class Cluster:
         if not status.cluster_id:
             raise Error(f"{node.address} has not joined a cluster", "STARTING", transient=True)
         # The first response decides the cluster, so that a wrong endpoint never gets a write.
-        self._id = self._id or status.cluster_id
-        if status.cluster_id != self._id:
-            message = f"{node.address} belongs to cluster {status.cluster_id}, not {self._id}"
+        self.id = self.id or status.cluster_id
+        if status.cluster_id != self.id:
+            message = f"{node.address} belongs to cluster {status.cluster_id}, not {self.id}"
             raise Error(message, "WRONG_CLUSTER", transient=True)
-        node.headers += (("huntlog-cluster-id", self._id),)
+        node.headers += ((_ID_HEADER, self.id),)
         self._partitions = status.partition_count or 1
         for partition in status.partitions[:1]:
             for member in partition.members:

@@ -26,7 +26,7 @@ from .v1 import event_service_pb2 as pb
 _DECIDED = ("REVISION_MISMATCH", "NOT_HERE", "ACK_STALE")
 # These stop the producer. With one batch in flight, a gap means that the cluster has lost batches
 # that it had acknowledged, and to go on would hide that.
-_FATAL = ("FENCED", "SEQUENCE_GAP")
+_FATAL = ("FENCED", "SEQUENCE_GAP", "HISTORY_FORKED")
 
 
 def _new_future() -> Future[list[Outcome]]:

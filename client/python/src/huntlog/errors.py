@@ -1,8 +1,9 @@
 """The exceptions of failed calls, and their conversion from gRPC statuses."""
 
+import re
 from collections.abc import Mapping
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, NamedTuple, Self
 
 import grpc
 from google.rpc import error_details_pb2, status_pb2
@@ -19,6 +20,15 @@ _TRANSIENT_CODES = {
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.UNKNOWN,
 }
+
+
+class Cut(NamedTuple):
+    """The point at which a restore has cut a partition's log."""
+
+    # The last entry that has survived.
+    log_index: int
+    # The first event that was lost. The restored cluster reuses its offset.
+    offset: int
 
 
 class Error(Exception):
@@ -46,6 +56,15 @@ class Error(Exception):
 
     def __str__(self) -> str:
         return f"{self.reason}: {self.message}" if self.reason else self.message
+
+    @property
+    def cuts(self) -> dict[int, Cut]:
+        """The cut of each partition that a HISTORY_FORKED concerns; otherwise empty."""
+        indexes, offsets = (
+            {int(it[0]): int(it[1]) for it in re.findall(r"(\d+):(\d+)", self.metadata.get(key, ""))}
+            for key in ("cut_log_index", "cut_offset")
+        )
+        return {partition: Cut(indexes[partition], offsets[partition]) for partition in offsets}
 
     @classmethod
     def _from(cls, cause: "Error") -> Self:

@@ -89,7 +89,8 @@ class AsyncReader:
     After an `Error` or a cancellation, iterating again continues where it stopped.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, cluster_id: str) -> None:
+        self._cluster_id = cluster_id
         self._sources: dict[int, _Source] = {}
         self._offsets: dict[int, int] = {}
         # Each item has a partition, the offset to resume from after it, and perhaps an event.
@@ -98,7 +99,7 @@ class AsyncReader:
 
     @classmethod
     async def _open(cls, cluster: Cluster, filter: pb.Filter, start: str, follow: bool) -> Self:
-        is_cursor = re.fullmatch(r"[0-9]+:[0-9]+(,[0-9]+:[0-9]+)*", start)
+        is_cursor = re.fullmatch(r"[0-9]+:[0-9]+(,[0-9]+:[0-9]+)*(@[0-9A-Za-z]+)?", start)
         if not (is_cursor or start == "beginning" or (follow and start == "end")):
             words = '"beginning", "end"' if follow else '"beginning"'
             raise ValueError(f'start must be {words} or a cursor like "0:12,1:7", not {start!r}')
@@ -108,10 +109,15 @@ class AsyncReader:
         partitions = await cluster.partitions()
         if unknown := given.keys() - partitions:
             raise ValueError(f"the cursor names partition {min(unknown)}, which does not exist")
+        if (cluster_id := start.partition("@")[2]) not in ("", cluster.id):
+            refusal = await cluster.refusal_for(cluster_id)
+            cuts = refusal.cuts
+            if any(it not in cuts or offset > cuts[it].offset for it, offset in given.items()):
+                raise refusal
 
         # A partition refuses a filter that names the hunts of another.
         homes = {hunt: await cluster.locate(hunt) for hunt in filter.hunts}
-        reader = cls()
+        reader = cls(cluster.id)
         for partition in sorted(set(homes.values())) or partitions:
             if given and partition not in given:
                 raise ValueError(f"the cursor {start} lacks partition {partition}")
@@ -137,6 +143,11 @@ class AsyncReader:
     def cursor(self) -> str:
         """The position after the last event returned, like "0:12,1:7". Pass it as `start`."""
         return ",".join(f"{partition}:{offset}" for partition, offset in self._offsets.items())
+
+    @property
+    def cursor_with_cluster_id(self) -> str:
+        """The cursor as in "0:12,1:7@ID". Only this form can be checked after a restore."""
+        return f"{self.cursor}@{self._cluster_id}"
 
     def close(self) -> None:
         """Ends the iteration, also one that another thread or task is waiting in."""

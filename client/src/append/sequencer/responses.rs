@@ -79,6 +79,7 @@ impl<P, R> Sequencer<P, R> {
             }
             Handling::Gap => self.gap(sequence, &refusal, now),
             Handling::Fenced => self.die(Cause::Fenced),
+            Handling::Forked => self.die(Cause::Refused(refusal)),
             Handling::SessionForgotten => {
                 self.settling = true;
                 self.reopen = true;
@@ -144,6 +145,9 @@ impl<P, R> Sequencer<P, R> {
         if refusal.disposition == Disposition::NotApplied {
             // The node has read no batch, so losing the stream leaves no outcome unknown.
             self.in_flight.clear();
+        }
+        if handling(&refusal) == Handling::Forked {
+            self.die(Cause::Refused(Arc::clone(&refusal)));
         }
         self.note_refusal(refusal);
     }

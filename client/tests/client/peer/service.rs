@@ -646,6 +646,22 @@ impl proto::admin_service_server::AdminService for Service {
         Err(unscripted())
     }
 
+    type ReadLogStream = futures::stream::Empty<Result<proto::ReadLogResponse, Status>>;
+
+    async fn read_log(
+        &self,
+        _: Request<proto::ReadLogRequest>,
+    ) -> Result<Response<Self::ReadLogStream>, Status> {
+        Err(unscripted())
+    }
+
+    async fn record_backup(
+        &self,
+        _: Request<proto::RecordBackupRequest>,
+    ) -> Result<Response<proto::RecordBackupResponse>, Status> {
+        Err(unscripted())
+    }
+
     async fn accept_time(
         &self,
         _: Request<proto::AcceptTimeRequest>,

@@ -16,6 +16,7 @@ mod v0_5;
 mod v0_6;
 mod v0_7;
 mod v0_8;
+mod v0_9;
 
 use huntlog_client::Reason;
 

@@ -1,6 +1,7 @@
 //! The clients of the simulated cluster. They use huntlog's own client library, in
 //! processes that can crash, and keep state on disks of their own.
 
+mod archiver;
 mod claimer;
 mod collector;
 mod grouped;
@@ -23,14 +24,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
 use huntlog_client::proto::{CommittedEvent, ErrorReason};
 use huntlog_client::{
-    AppendError, Appended, ByteStream, CallError, Cause, Client, ClientOptions, Dialer,
+    AppendError, Appended, ByteStream, CallError, Cause, Client, ClientOptions, Dialer, Dialing,
 };
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tonic::transport::{Channel, Endpoint};
 
+pub(super) use archiver::Archiver;
 pub(super) use claimer::{Claimer, Disk as ClaimerDisk};
 pub(super) use collector::Collector;
 pub(super) use grouped::{GroupRole, Grouped};
@@ -274,32 +279,11 @@ impl Shared {
         node: Option<u64>,
         random: &mut Random,
     ) -> Client {
-        let way = self.way.clone();
-        let dialer = Dialer::new(move |uri| {
-            let dialed = way.dial(ip, &uri);
-            Box::pin(async move {
-                Ok(match dialed.await? {
-                    Dialed::Straight(socket) => Box::new(socket) as Box<dyn ByteStream>,
-                    Dialed::Through(stream) => Box::new(stream),
-                })
-            })
-        });
-        let follow_leader = node.is_none();
-        // With a short time-out, a client can reach the new leader before the old leader learns
-        // that it was deposed.
-        let answer_timeout = match follow_leader && random.one_in(2) {
-            true => Duration::from_millis(60 + random.below(300)),
-            false => Duration::from_secs(2).min(timeout),
-        };
-        let options = ClientOptions {
-            partition: self.partition,
-            timeout,
-            answer_timeout,
-            follow_leader,
-            seed: Some(random.next()),
-            dialer: Some(dialer),
-            ..ClientOptions::default()
-        };
+        self.connect_with(node, self.options(timeout, ip, node.is_none(), random))
+    }
+
+    /// Returns a client with these options that connects to all members, or only to `node`.
+    pub(super) fn connect_with(&self, node: Option<u64>, options: ClientOptions) -> Client {
         let nodes = match node {
             Some(node) => vec![node],
             None => self.members.lock().clone(),
@@ -307,6 +291,53 @@ impl Shared {
         let endpoints: Vec<String> = nodes.into_iter().map(client_address).collect();
         Client::connect(endpoints, options).expect("sound options")
     }
+
+    /// Returns a connection from the machine `ip` to the last member, for generated stubs.
+    pub(super) fn channel(&self, ip: IpAddr) -> Channel {
+        let member = self.members.lock().last().copied().expect("a member");
+        let endpoint = Endpoint::from_shared(format!("http://{}", client_address(member)));
+        let way = self.way.clone();
+        let connect = tower::service_fn(move |uri| dial(&way, ip, &uri).map_ok(TokioIo::new));
+        let endpoint = endpoint.expect("an address").timeout(TIMEOUT);
+        endpoint.connect_with_connector_lazy(connect)
+    }
+
+    /// Returns the options of a client on the machine `ip`.
+    pub(super) fn options(
+        &self,
+        timeout: Duration,
+        ip: IpAddr,
+        follow_leader: bool,
+        random: &mut Random,
+    ) -> ClientOptions {
+        let way = self.way.clone();
+        let dialer = Dialer::new(move |uri| dial(&way, ip, &uri));
+        // With a short time-out, a client can reach the new leader before the old leader learns
+        // that it was deposed.
+        let answer_timeout = match follow_leader && random.one_in(2) {
+            true => Duration::from_millis(60 + random.below(300)),
+            false => Duration::from_secs(2).min(timeout),
+        };
+        ClientOptions {
+            partition: self.partition,
+            timeout,
+            answer_timeout,
+            follow_leader,
+            seed: Some(random.next()),
+            dialer: Some(dialer),
+            ..ClientOptions::default()
+        }
+    }
+}
+
+fn dial(way: &Route, ip: IpAddr, uri: &http::Uri) -> Dialing {
+    let dialed = way.dial(ip, uri);
+    Box::pin(async move {
+        Ok(match dialed.await? {
+            Dialed::Straight(socket) => Box::new(socket) as Box<dyn ByteStream>,
+            Dialed::Through(stream) => Box::new(stream),
+        })
+    })
 }
 
 /// A client's program and the state on its disk. It can run again after its process has
@@ -354,7 +385,7 @@ struct ReaderPosition {
 
 type ReaderPositions = BTreeMap<String, ReaderPosition>;
 
-fn millis(time: &prost_types::Timestamp) -> u64 {
+pub(super) fn millis(time: &prost_types::Timestamp) -> u64 {
     u64::try_from(time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000).unwrap_or(0)
 }
 

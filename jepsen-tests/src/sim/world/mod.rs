@@ -154,8 +154,17 @@ impl World {
     /// Adds a machine for the node `id`, with a fresh disk, and starts it with a release
     /// that reads `levels`.
     pub(super) fn add_node(&mut self, id: u64, initial: &[u64], levels: LevelRange) {
+        self.add_node_on(self.new_disk(id), id, initial, levels);
+    }
+
+    /// Returns an empty disk for the node `id`.
+    pub(super) fn new_disk(&self, id: u64) -> Disk {
         let disk_seed = Random::new(self.seed, 1_000 + id).next();
-        let disk = Disk::new(disk_seed, Random::new(self.seed, 2_000 + id));
+        Disk::new(disk_seed, Random::new(self.seed, 2_000 + id))
+    }
+
+    /// Does the same as [`Self::add_node`], with a given disk.
+    pub(super) fn add_node_on(&mut self, disk: Disk, id: u64, initial: &[u64], levels: LevelRange) {
         self.nodes
             .insert(id, NodeMachine::new(disk, initial, levels));
         self.start_node(id);

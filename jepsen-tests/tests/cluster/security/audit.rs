@@ -10,8 +10,10 @@ use tonic_types::StatusExt as _;
 
 use super::callers::{Callers, SOLUTION, assert_refusal, call_method, positions, running_hunt};
 
-/// The administrative methods that can change something.
-const CHANGING: [&str; 10] = [
+/// The administrative methods that can change something, or copy the log.
+const CHANGING: [&str; 12] = [
+    "ReadLog",
+    "RecordBackup",
     "ReloadNode",
     "TakeSnapshot",
     "TransferLeader",
@@ -50,7 +52,7 @@ fn call_and_result(lines: Vec<Value>, method: &str) -> [Value; 2] {
 
 #[tokio::test]
 async fn every_changing_call_is_recorded_with_its_result() {
-    let callers = Callers::start(1, &[("olga", "roles = ['operator', 'admin']")]).await;
+    let callers = Callers::start(1, &[("olga", "roles = ['operator', 'admin', 'backup']")]).await;
     let channel = callers.channel(1, "root").await;
     let token = [("authorization", "Bearer hlt_olga")];
     for method in CHANGING {

@@ -32,7 +32,7 @@ pub(super) enum PeerPort {
 }
 
 const EVERYONE: &[&str] = &[
-    "roleless", "producer", "reader", "public", "operator", "admin", "worker", "judge",
+    "roleless", "producer", "reader", "public", "operator", "admin", "worker", "judge", "backup",
 ];
 const PRODUCERS: &[&str] = &["producer", "worker"];
 const READERS: &[&str] = &["reader", "worker", "judge"];
@@ -81,6 +81,8 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.AdminService/RemoveMember", &["admin"], Members),
     ("huntlog.v1.AdminService/FinalizeUpgrade", &["admin"], Members),
     ("huntlog.v1.AdminService/AcceptTime", &["admin"], Members),
+    ("huntlog.v1.AdminService/ReadLog", &["backup"], Members),
+    ("huntlog.v1.AdminService/RecordBackup", &["backup"], Members),
     ("huntlog.v1.DebugService/GetDiagnostics", &["operator"], Nothing),
     ("huntlog.v1.DebugService/ListLogLines", &["operator"], Nothing),
     ("huntlog.v1.DebugService/ListAuditLines", &["operator"], Nothing),
@@ -107,6 +109,7 @@ const IDENTITIES: &[(&str, &str)] = &[
     ("public", "roles = ['public']"),
     ("operator", "roles = ['operator']"),
     ("admin", "roles = ['admin']"),
+    ("backup", "roles = ['backup']"),
     ("worker", "roles = ['producer', 'reader']"),
     ("judge", "roles = ['reader']\nanswers = true"),
     (

@@ -11,14 +11,14 @@ use crate::support::huntctl;
 
 const SCOPED: (&str, &str) = (
     "scoped",
-    "roles = ['producer', 'reader', 'operator', 'admin']\nanswers = true\n\
+    "roles = ['producer', 'reader', 'operator', 'admin', 'backup']\nanswers = true\n\
      hunts = ['own']\nsessions = ['own', 'group/own/*', 'group/foreign/own', 'group/all/own']",
 );
 
 /// Returns whether `hunts` and whether `sessions` limit a method; `None` if they rule it out.
 fn limits_of(method: &str) -> Option<(bool, bool)> {
     Some(match method {
-        "ListAuditLines" | "ListLogLines" => return None,
+        "ListAuditLines" | "ListLogLines" | "ReadLog" | "RecordBackup" => return None,
         "Append" | "AppendStream" | "Work" => (true, true),
         "OpenSession" | "ListSessions" => (false, true),
         "Read"

@@ -223,6 +223,10 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "5m",
             &format!("huntlog_storage_scrub_idle_seconds > {SCRUB_SECONDS}"),
         ),
+        BackupOld => (
+            "5m",
+            &format!("min by (job) (huntlog_backup_age_seconds > 0) > {BACKUP_AGE_SECONDS}"),
+        ),
         MemoryNearLimit => (
             "5m",
             &format!("huntlog:limit_used:ratio{{what='memory_bytes'}} > {LIMIT_RATIO}"),

@@ -175,6 +175,9 @@ const NODE: &[PanelRow] = &[
         graph("Scrub", "Bps", "{{instance}}",
             "rate(huntlog_storage_scrubbed_bytes_total{@}[~])")
             .runbook(ScrubStalled),
+        graph("Age of the last backup", "s", "{{instance}}",
+            "huntlog_backup_age_seconds{@} > 0")
+            .runbook(BackupOld),
         graph("Failing background jobs", "none", "{{task}}",
             "huntlog_jobs_failing{@}")
             .runbook(JobFailed),

@@ -20,6 +20,9 @@ impl<'e> ApplyContext<'_, 'e> {
         batch: &BatchRef<'e>,
         command: &EncodedCommandRef<'e>,
     ) -> BatchResult {
+        if let Some(forked) = self.forked_since(batch.epoch) {
+            return self.refuse(Refusal::Forked(forked));
+        }
         let payload_hash = batch.payload_hash();
         match self.sessions().admit(batch, payload_hash) {
             Admission::Apply { slot } => self.apply_batch(batch, command, slot, payload_hash),

@@ -1,14 +1,17 @@
-//! The commands that open sessions, raise the feature level and set the number of partitions.
+//! The commands that open sessions, and those that concern the whole partition.
 
 use super::ApplyContext;
-use crate::CommandResult;
 use crate::level::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_8};
 use crate::sessions::{Opened, Opening};
+use crate::{CommandResult, Fork, Forked, SessionRefusal};
 
 impl<'e> ApplyContext<'_, 'e> {
     pub(super) fn open_session(&mut self, opening: &Opening<'_>) -> CommandResult {
-        let log_index = self.log_id.index;
-        let opened = self.sessions().open(opening, log_index);
+        let epoch = self.view.token_at(self.log_id.index);
+        let opened = match self.forked_since(opening.epoch) {
+            Some(forked) if opening.epoch != 0 => Err(SessionRefusal::Forked(forked)),
+            _ => self.sessions().open(opening, epoch),
+        };
         self.scratch.record.opening(&opened);
         match opened {
             Err(refusal) => CommandResult::SessionRefused(refusal),
@@ -50,5 +53,37 @@ impl<'e> ApplyContext<'_, 'e> {
         }
         self.scratch.record.partitions(self.view.partition_count);
         CommandResult::Partitions(self.view.partition_count)
+    }
+
+    /// Returns the refusal for `epoch`, if it was issued before a restore.
+    pub(super) fn forked_since(&self, epoch: u64) -> Option<Forked> {
+        Some(Forked {
+            partition: self.view.partition,
+            cut: self.view.forks.cut_after(epoch)?,
+        })
+    }
+
+    /// Voids all epochs and fences, and pauses the groups. Sessions keep their last sequences, from
+    /// which producers learn what has survived.
+    pub(super) fn fork(&mut self, fork: Fork) -> CommandResult {
+        let reason = format!(
+            "restored from cluster {}; offsets from {} on are new events",
+            fork.parent_cluster_id, fork.cut.offset
+        );
+        let mut changed = Vec::new();
+        fork.put(&mut changed);
+        self.view.forks.push(fork);
+        let (groups, mut decision) = self.decision();
+        groups.suspend(&reason, &mut decision);
+        changed.append(&mut decision.changed);
+        self.scratch.controlled_group = true;
+        self.scratch.record.fork(&changed);
+        CommandResult::Recorded
+    }
+
+    pub(super) fn set_backup_time(&mut self, is_forgotten: bool) -> CommandResult {
+        self.view.backup_time_ms = (!is_forgotten).then_some(self.view.time_ms);
+        self.scratch.record.backup_time(is_forgotten);
+        CommandResult::Recorded
     }
 }

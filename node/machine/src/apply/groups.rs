@@ -13,9 +13,10 @@ use crate::workflow::{self, Step};
 use crate::{CommandResult, EventType, RejectReason};
 
 impl<'e> ApplyContext<'_, 'e> {
-    fn decision(&mut self) -> (&mut Groups, Decision<'_>) {
+    pub(super) fn decision(&mut self) -> (&mut Groups, Decision<'_>) {
         let decision = Decision {
             log_id: self.log_id,
+            token: self.view.token_at(self.log_id.index),
             level: self.view.level,
             time_ms: self.view.time_ms,
             end_offset: self.view.end_offset,

@@ -235,6 +235,8 @@ impl<'e> ApplyContext<'_, 'e> {
             CommandRef::Batch(batch) => CommandResult::Batch(self.batch(&batch, command)),
             CommandRef::RaiseLevel { level, .. } => self.raise_level(level),
             CommandRef::Partitions { count } => self.set_partition_count(count),
+            CommandRef::Fork(fork) => self.fork(fork),
+            CommandRef::BackupTime { is_forgotten } => self.set_backup_time(is_forgotten),
             CommandRef::Group(bytes) => {
                 self.change_group(GroupCommand::decode(bytes).expect(VALIDATED))
             }

@@ -9,6 +9,8 @@
 //!              | 6 group-command                            see `groups`
 //!              | 7 session:str epoch sequence hash:8 acks:bytes body
 //!                                                           a batch with acknowledgements
+//!              | 8 cluster-id:str log-index offset floor    a fork
+//!              | 9 is-forgotten:u8                          setting the time of the last backup
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision | 2 state-revision
 //! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
@@ -26,8 +28,8 @@ use super::event::{EventRef, put_event};
 use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
-use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, release_of};
-use crate::{Batch, ExpectedRevision};
+use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_9, release_of};
+use crate::{Batch, ExpectedRevision, Fork};
 
 const BATCH: u8 = 1;
 const OPEN_SESSION: u8 = 2;
@@ -36,6 +38,8 @@ const BATCH_KNOWN_AS: u8 = 4;
 const PARTITIONS: u8 = 5;
 const GROUP: u8 = 6;
 const BATCH_WITH_ACKS: u8 = 7;
+const FORK: u8 = 8;
+const BACKUP_TIME: u8 = 9;
 
 /// A command as it is written to the log. It is encoded where the request arrives, so
 /// that the proposer only copies bytes.
@@ -102,6 +106,7 @@ impl EncodedCommand {
         let (events, level) = match CommandRef::decode(&bytes)? {
             CommandRef::OpenSession { .. } | CommandRef::RaiseLevel { .. } => (0, FIRST_LEVEL),
             CommandRef::Partitions { .. } => (0, RELEASE_0_4),
+            CommandRef::Fork(_) | CommandRef::BackupTime { .. } => (0, RELEASE_0_9),
             CommandRef::Group(bytes) => GroupCommand::decode(bytes).map(|it| (0, it.level()))?,
             CommandRef::Batch(batch) => {
                 batch.acks()?;
@@ -269,6 +274,28 @@ pub fn encode_group_command(command: &GroupCommand) -> EncodedCommand {
     }
 }
 
+/// Encodes the command with which a restore ends the log that it has kept.
+#[must_use]
+pub fn encode_fork(fork: &Fork) -> EncodedCommand {
+    let mut out = vec![FORK];
+    fork.put(&mut out);
+    EncodedCommand {
+        bytes: out.into(),
+        events: 0,
+        level: RELEASE_0_9,
+    }
+}
+
+/// Encodes the command that records the entry's time as that of the last backup, or forgets it.
+#[must_use]
+pub fn encode_backup_time(is_forgotten: bool) -> EncodedCommand {
+    EncodedCommand {
+        bytes: vec![BACKUP_TIME, is_forgotten.into()].into(),
+        events: 0,
+        level: RELEASE_0_9,
+    }
+}
+
 /// Reads a number of partitions.
 pub(crate) fn read_partition_count(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
     let what = "number of partitions";
@@ -279,7 +306,7 @@ pub(crate) fn read_partition_count(reader: &mut Reader<'_>) -> Result<u32, Decod
 }
 
 /// A command, borrowed from an entry.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub enum CommandRef<'a> {
     /// An append.
     Batch(BatchRef<'a>),
@@ -307,6 +334,13 @@ pub enum CommandRef<'a> {
     },
     /// A [`GroupCommand`], still encoded.
     Group(&'a [u8]),
+    /// Starts the history of a restored cluster.
+    Fork(Fork),
+    /// Sets the time of the last backup.
+    BackupTime {
+        /// Whether to clear it instead.
+        is_forgotten: bool,
+    },
 }
 
 /// A batch, borrowed from an entry.
@@ -377,6 +411,16 @@ impl<'a> CommandRef<'a> {
                 let count = read_partition_count(&mut reader)?;
                 reader.finish("command")?;
                 Ok(Self::Partitions { count })
+            }
+            FORK => {
+                let fork = Fork::read(&mut reader)?;
+                reader.finish("command")?;
+                Ok(Self::Fork(fork))
+            }
+            BACKUP_TIME => {
+                let is_forgotten = reader.flag("backup time")?;
+                reader.finish("command")?;
+                Ok(Self::BackupTime { is_forgotten })
             }
             tag => Err(DecodeError::UnknownTag {
                 what: "command",

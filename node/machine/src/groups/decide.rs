@@ -42,6 +42,8 @@ pub enum GroupRefusal {
 /// The circumstances of one command, and what the digest will cover of its consequences.
 pub(crate) struct Decision<'a> {
     pub(crate) log_id: LogId,
+    /// The epoch or fence that the entry issues.
+    pub(crate) token: u64,
     pub(crate) level: u32,
     pub(crate) time_ms: u64,
     pub(crate) end_offset: u64,
@@ -71,6 +73,18 @@ impl Groups {
             group.put_progress(&mut decision.changed);
         }
         Ok(changed)
+    }
+
+    /// Pauses every group that is not paused yet, and removes all workers.
+    pub(crate) fn suspend(&mut self, reason: &str, decision: &mut Decision<'_>) {
+        for name in Vec::from_iter(self.by_name.keys().cloned()) {
+            let group = Arc::make_mut(&mut self.by_name[&name]);
+            group.paused.get_or_insert_with(|| reason.into());
+            group.shards = Arc::default();
+            Arc::make_mut(&mut group.shards).raise_fences(decision.token);
+            group.raise_version(decision);
+            group.put_progress(&mut decision.changed);
+        }
     }
 
     pub(super) fn group_mut(&mut self, name: &str) -> Result<&mut ConsumerGroup, GroupRefusal> {
@@ -182,7 +196,7 @@ impl ConsumerGroup {
             Control::Reset(offset) => {
                 *self = self.rewound(decision.offset_or_end(offset)?);
                 self.incarnation = decision.log_id.index;
-                Arc::make_mut(&mut self.shards).raise_fences(decision.log_id.index);
+                Arc::make_mut(&mut self.shards).raise_fences(decision.token);
                 self.shards.put(&mut decision.changed);
                 1
             }
@@ -290,7 +304,7 @@ impl ConsumerGroup {
 
         // Ownership.
         if moves_shards {
-            let (epoch, lease_ms) = (decision.log_id.index, self.policy.lease_ms);
+            let (epoch, lease_ms) = (decision.token, self.policy.lease_ms);
             let shards = Arc::make_mut(&mut self.shards);
             settle
                 .drained

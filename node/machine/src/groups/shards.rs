@@ -17,7 +17,7 @@ use crate::limits::{RETAINED_KEYS_MAX, SHARDS};
 pub struct Worker {
     /// The hash of the nonce that tells this process from others of the same name.
     pub nonce: u64,
-    /// The log index at which the worker joined.
+    /// The token of the entry at which the worker joined.
     pub epoch: u64,
     /// The lease of the policy under which the worker joined. The worker counts on it, so a later
     /// policy does not shorten it.
@@ -29,18 +29,18 @@ pub struct Worker {
 pub struct Shard {
     /// The owner's name; `None` only while the group has no worker that is not stopping.
     pub owner: Option<Arc<str>>,
-    /// The fence of the shard's deliveries. It is the log index of the grant, or more if one entry
-    /// grants the shard twice. It never falls.
+    /// The fence of the shard's deliveries. It is the token of the entry that granted it, or more
+    /// if one entry grants the shard twice. It never falls.
     pub fence: u64,
     /// Whether the shard is about to move, so that nothing more of it is delivered.
     pub draining: bool,
 }
 
 impl Shard {
-    fn grant(&mut self, owner: Option<Arc<str>>, log_index: u64) {
+    fn grant(&mut self, owner: Option<Arc<str>>, token: u64) {
         *self = Self {
             owner,
-            fence: log_index.max(self.fence.saturating_add(1)),
+            fence: token.max(self.fence.saturating_add(1)),
             draining: false,
         };
     }
@@ -154,16 +154,16 @@ impl Shards {
     }
 
     /// Raises every fence, so that everything in the workers' hands is void.
-    pub(super) fn raise_fences(&mut self, log_index: u64) {
+    pub(super) fn raise_fences(&mut self, token: u64) {
         self.retained.clear();
         for shard in &mut self.list {
-            shard.fence = log_index.max(shard.fence.saturating_add(1));
+            shard.fence = token.max(shard.fence.saturating_add(1));
         }
     }
 
     /// Grants the free shards, and marks as few shards as possible as draining, so that the
     /// workers' counts will differ by at most one.
-    pub(super) fn rebalance(&mut self, log_index: u64) {
+    pub(super) fn rebalance(&mut self, token: u64) {
         // The workers that own the most keep the remainder of the division.
         let mut workers: Vec<_> = self.workers.keys().collect();
         workers.retain(|name| !self.stopping.contains(*name));
@@ -190,7 +190,7 @@ impl Shards {
                 *left = left.saturating_sub(1);
                 Arc::clone(name)
             });
-            shard.grant(owner, log_index);
+            shard.grant(owner, token);
         }
     }
 

@@ -49,6 +49,9 @@ const PARTITIONS: u8 = 12;
 const NOT_HERE: u8 = 13;
 const GROUP: u8 = 14;
 const ACK_STALE: u8 = 15;
+const FORK: u8 = 16;
+const FORKED: u8 = 17;
+const BACKUP_TIME: u8 = 18;
 
 /// The head of a record, which readers need before they decode the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    ACK_STALE, APPLIED, DUPLICATE, DUPLICATE_DROPPED, FENCED, GROUP, LEVEL, NOT_HERE, PARTITIONS,
-    PAYLOAD_MISMATCH, REVISION_MISMATCH, RecordHeader, SEQUENCE_GAP, SESSION_CONTENDED,
-    SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL, VERSION_WITH_CHANGES,
+    ACK_STALE, APPLIED, BACKUP_TIME, DUPLICATE, DUPLICATE_DROPPED, FENCED, FORK, FORKED, GROUP,
+    LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, REVISION_MISMATCH, RecordHeader, SEQUENCE_GAP,
+    SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL, VERSION_WITH_CHANGES,
 };
 use crate::codec::runs::RunReader;
 use crate::codec::{DecodeError, Reader};
@@ -160,8 +160,8 @@ pub(super) fn read_result<'a>(reader: &mut Reader<'a>) -> Result<RecordedResult<
             return Ok(RecordedResult::Applied { runs, accepted });
         }
         DUPLICATE | DUPLICATE_DROPPED | PAYLOAD_MISMATCH | SESSION_UNKNOWN | SESSIONS_FULL
-        | SESSION_CONTENDED => {}
-        SEQUENCE_GAP | FENCED | LEVEL | PARTITIONS | NOT_HERE => {
+        | SESSION_CONTENDED | FORK | FORKED => {}
+        SEQUENCE_GAP | FENCED | LEVEL | PARTITIONS | NOT_HERE | BACKUP_TIME => {
             reader.varint("result")?;
         }
         REVISION_MISMATCH | GROUP | ACK_STALE => {

@@ -6,9 +6,9 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use super::changes::{Judged, put_change};
 use super::cut::{copy_results, leave_names_out};
 use super::{
-    ACK_STALE, APPLIED, DUPLICATE, DUPLICATE_DROPPED, FENCED, GROUP, LEVEL, NOT_HERE, PARTITIONS,
-    PAYLOAD_MISMATCH, REVISION_MISMATCH, RecordHeader, SEQUENCE_GAP, SESSION_CONTENDED,
-    SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL, VERSION_WITH_CHANGES,
+    ACK_STALE, APPLIED, BACKUP_TIME, DUPLICATE, DUPLICATE_DROPPED, FENCED, FORK, FORKED, GROUP,
+    LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, REVISION_MISMATCH, RecordHeader, SEQUENCE_GAP,
+    SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL, VERSION_WITH_CHANGES,
 };
 use crate::codec::Put;
 use crate::codec::runs::RunWriter;
@@ -165,6 +165,7 @@ impl RecordWriter {
                 out.put_u8(FENCED);
                 out.put_varint(*epoch);
             }
+            Refusal::Forked(_) => out.put_u8(FORKED),
             Refusal::SessionUnknown => out.put_u8(SESSION_UNKNOWN),
             // Only a retry of a refused batch gets here. The original refusal is recorded by
             // `revision_mismatch`, `not_here` or `ack_stale`.
@@ -185,6 +186,7 @@ impl RecordWriter {
                 out.put_u8(opened.fresh.into());
             }
             Err(SessionRefusal::TableFull { .. }) => out.put_u8(SESSIONS_FULL),
+            Err(SessionRefusal::Forked(_)) => out.put_u8(FORKED),
             Err(SessionRefusal::Contended) => out.put_u8(SESSION_CONTENDED),
             Err(SessionRefusal::Fenced { current, .. }) => {
                 out.put_u8(FENCED);
@@ -205,6 +207,19 @@ impl RecordWriter {
     pub(crate) fn partitions(&mut self, count: u32) {
         self.current.put_u8(PARTITIONS);
         self.current.put_varint(count.into());
+        self.fold();
+    }
+
+    /// Records a fork. The digest also covers what it has `changed`.
+    pub(crate) fn fork(&mut self, changed: &[u8]) {
+        self.current.put_u8(FORK);
+        self.fold();
+        self.payloads.put_raw(&xxh3_64(changed).to_le_bytes());
+    }
+
+    pub(crate) fn backup_time(&mut self, is_forgotten: bool) {
+        self.current.put_u8(BACKUP_TIME);
+        self.current.put_varint(is_forgotten.into());
         self.fold();
     }
 

@@ -45,7 +45,7 @@ pub(crate) struct Session {
     pub(crate) name: Arc<str>,
     /// The 128-bit XXH3 hash of the nonce that opened the epoch.
     pub(crate) nonce: [u8; 16],
-    /// The log index at which the session was last opened.
+    /// The token of the entry that last opened the session.
     pub(crate) epoch: u64,
     pub(crate) last_sequence: u64,
     /// The idle clock at the last use.
@@ -242,11 +242,11 @@ impl SessionTable<'_> {
         self.index.recency.remove(slot);
     }
 
-    /// Opens a session with the epoch `log_index`.
+    /// Opens a session with the epoch `token`.
     pub(crate) fn open(
         &mut self,
         opening: &Opening<'_>,
-        log_index: u64,
+        token: u64,
     ) -> Result<Opened, SessionRefusal> {
         let Opening { name, epoch, .. } = *opening;
         let nonce = xxh3_128(opening.nonce).to_le_bytes();
@@ -263,11 +263,11 @@ impl SessionTable<'_> {
                             current: session.epoch,
                         });
                     }
-                    if session.epoch >= log_index {
+                    if session.epoch >= token {
                         return Err(SessionRefusal::Contended);
                     }
                     session.nonce = nonce;
-                    session.epoch = log_index;
+                    session.epoch = token;
                     // An existing session without applied batches is fresh too. It may have
                     // been forgotten, and then recreated by a delayed open request. Its
                     // producer must still learn that the old state is gone.
@@ -275,7 +275,7 @@ impl SessionTable<'_> {
                 }
                 slot
             }
-            None => self.create(name, nonce, log_index)?,
+            None => self.create(name, nonce, token)?,
         };
         let session = self.touch(slot);
         Ok(Opened {
@@ -285,12 +285,7 @@ impl SessionTable<'_> {
         })
     }
 
-    fn create(
-        &mut self,
-        name: &str,
-        nonce: [u8; 16],
-        log_index: u64,
-    ) -> Result<u32, SessionRefusal> {
+    fn create(&mut self, name: &str, nonce: [u8; 16], token: u64) -> Result<u32, SessionRefusal> {
         let max_sessions = self.limits.max_sessions;
         if self.sessions.len() >= max_sessions as usize {
             let oldest = self
@@ -302,7 +297,7 @@ impl SessionTable<'_> {
         let session = Session {
             name: Arc::clone(&name),
             nonce,
-            epoch: log_index,
+            epoch: token,
             last_sequence: 0,
             used_ms: 0,
             used: 0,

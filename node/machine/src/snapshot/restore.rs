@@ -20,11 +20,12 @@ use crate::codec::{DecodeError, Reader};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
 use crate::level::{
-    FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_8, release_of,
+    FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_8,
+    RELEASE_0_9, release_of,
 };
 use crate::sessions::{Queued, ResultQueue, Session, Sessions};
 use crate::view::{Digests, Hunts};
-use crate::{Digest, HuntState, Limits, LogId, Machine, PartitionId, View};
+use crate::{Digest, Fork, HuntState, Limits, LogId, Machine, PartitionId, View};
 
 impl Machine {
     /// Restores a machine from a snapshot. It continues at the position at which the
@@ -165,6 +166,11 @@ impl Parts {
         }
         if level >= RELEASE_0_8 {
             parts.view.level_8_from = Some(reader.varint("first entry of level 8")?);
+        }
+        if level >= RELEASE_0_9 {
+            let what = "backup time";
+            parts.view.backup_time_ms = reader.option(what, |reader| reader.varint(what))?;
+            parts.view.forks.0 = reader.list("forks", Fork::read)?;
         }
         reader.finish("head")?;
         Ok(parts)

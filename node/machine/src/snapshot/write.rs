@@ -12,7 +12,7 @@ use crate::codec::Put;
 use crate::codec::definition::put_definition;
 use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
-use crate::level::{LEVELS, RELEASE_0_3, release_of};
+use crate::level::{LEVELS, RELEASE_0_3, RELEASE_0_9, release_of};
 use crate::limits::WINNERS_PER_FRAME_MAX;
 use crate::sessions::Session;
 use crate::{Digest, View};
@@ -130,6 +130,15 @@ impl View {
         }
         for first_index in [self.counted_from, self.level_8_from].into_iter().flatten() {
             out.put_varint(first_index);
+        }
+        if self.level >= RELEASE_0_9 {
+            out.put_option(self.backup_time_ms, Put::put_varint);
+            let forks = self
+                .forks
+                .0
+                .iter()
+                .filter(|_| !planted!(SnapshotWithoutForks));
+            out.put_list(&Vec::from_iter(forks), |out, fork| fork.put(out));
         }
     }
 }

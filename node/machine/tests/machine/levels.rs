@@ -9,13 +9,14 @@ use huntlog_ids::{NodeId, PartitionId};
 
 use crate::past::plays;
 use crate::support::{Replica, announce, batch, create, custom, small_definition};
-use crate::{groups, model};
+use crate::{forks, groups, model};
 use bytes::Bytes;
 use huntlog_machine::groups::GroupCommand;
 use huntlog_machine::{
     ApplyError, CommandRef, CommandResult, EncodedCommand, EntryRef, FIRST_LEVEL, LATEST_LEVEL,
-    LevelRange, Limits, LogId, Machine, RestoreError, encode_batch, encode_group_command,
-    encode_partitions, encode_raise_level, encode_reopen_session, release_of,
+    LevelRange, Limits, LogId, Machine, RestoreError, encode_backup_time, encode_batch,
+    encode_fork, encode_group_command, encode_partitions, encode_raise_level,
+    encode_reopen_session, release_of,
 };
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
@@ -84,6 +85,10 @@ fn write_the_fixture() {
             let acts = groups::any_acts().new_tree(&mut runner).expect("one");
             groups::run(&mut replica, out.len() % 2 == 0, &acts.current());
         }
+        replica.apply(0, &[encode_backup_time(partitions == 2)]);
+        forks::fork(&mut replica, "parent", 1 << 50);
+        replica.open(0, "restored", "nonce");
+        replica.append(0, &batch("restored", 1, 1, vec![custom("h", b"x")]));
         replica.blank();
         let tick = replica.entry(10_000_000, &[]);
         replica.apply_entry(tick).expect("sound");
@@ -114,6 +119,8 @@ fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
             encode_group_command(&GroupCommand::decode(bytes).expect("sound"))
         }
         CommandRef::OpenSession { name, nonce, epoch } => encode_reopen_session(name, nonce, epoch),
+        CommandRef::Fork(ref fork) => encode_fork(fork),
+        CommandRef::BackupTime { is_forgotten } => encode_backup_time(is_forgotten),
         CommandRef::Partitions { count } => encode_partitions(count),
         CommandRef::RaiseLevel { level, release } => {
             assert_eq!(release_of(level), Some(release));
@@ -246,11 +253,11 @@ fn raise_to(level: u8, release: &str) -> EncodedCommand {
 fn a_release_that_is_too_old_names_the_one_that_is_not() {
     let (mut replica, _) = replica();
     let state = replica.machine.view().state_hash();
-    let entry = replica.entry(6, &[raise_to(9, "7.8.9")]);
+    let entry = replica.entry(6, &[raise_to(99, "7.8.9")]);
     let error = replica.apply_entry(entry).expect_err("not known");
     let told = error.to_string();
     assert!(
-        told.contains("level 9") && told.contains("release 7.8.9"),
+        told.contains("level 99") && told.contains("release 7.8.9"),
         "{told}"
     );
     assert!(
@@ -289,9 +296,9 @@ fn snapshots_of_later_releases_are_named_as_such() {
         restore(version, 3),
         RestoreError::VersionUnknown(3)
     ));
-    let error = restore(level, 9);
+    let error = restore(level, 99);
     assert!(
-        matches!(&error, RestoreError::LevelUnknown { level: 9, release, .. } if release == "0.2.0"),
+        matches!(&error, RestoreError::LevelUnknown { level: 99, release, .. } if release == "0.2.0"),
         "{error}"
     );
     assert!(matches!(restore(level, 1), RestoreError::Decode(_)));

@@ -11,6 +11,7 @@ mod bounds;
 mod codec;
 mod digests;
 mod expansive;
+mod forks;
 mod golden;
 mod group_scripts;
 mod groups;

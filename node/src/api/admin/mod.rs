@@ -1,5 +1,6 @@
 //! `AdminService`: operating a cluster.
 
+mod backup;
 mod cluster_watch;
 mod members;
 mod node;
@@ -40,7 +41,8 @@ impl AdminApi {
     }
 }
 
-/// Handles a request that changes a node or the cluster. Refuses it if it cannot be audited.
+/// Handles a request that changes a node or the cluster, or copies its log. Refuses it if it cannot
+/// be audited.
 async fn audited<Q: Debug, A, F>(
     request: Request<Q>,
     handle: impl FnOnce(Q, Call) -> F,
@@ -213,6 +215,28 @@ impl AdminService for AdminApi {
         request: Request<v1::AcceptTimeRequest>,
     ) -> Result<Response<v1::AcceptTimeResponse>, Status> {
         audited(request, |request, call| self.accept(request, call)).await
+    }
+
+    type ReadLogStream = backup::LogStream;
+
+    async fn read_log(
+        &self,
+        request: Request<v1::ReadLogRequest>,
+    ) -> Result<Response<Self::ReadLogStream>, Status> {
+        audited(request, async |request, call| {
+            self.stream_log(request, call)
+                .await
+                .map(Response::new)
+                .map_err(|error| error.into_status(Operation::Read))
+        })
+        .await
+    }
+
+    async fn record_backup(
+        &self,
+        request: Request<v1::RecordBackupRequest>,
+    ) -> Result<Response<v1::RecordBackupResponse>, Status> {
+        audited(request, |request, call| self.set_backup_time(request, call)).await
     }
 
     async fn remove_member(

@@ -7,6 +7,7 @@ use huntlog_machine::FIRST_LEVEL;
 use huntlog_proto::peer;
 use huntlog_raft::{MemberNode, NodeId, PROTOCOL_VERSION, Peers, Purpose, member_from_proto};
 
+use super::error::FormationError;
 use crate::cluster::identity::{IdentityFault, NodeIdentity};
 use crate::limits;
 
@@ -45,6 +46,9 @@ pub fn take_adoption(
             "peer protocol {} is not {PROTOCOL_VERSION}",
             request.protocol_version
         ));
+    }
+    if identity.is_restored() {
+        return refuse(FormationError::Restored.to_string());
     }
     if request.cluster_name != own.cluster_name {
         return refuse(format!(

@@ -4,6 +4,9 @@ use huntlog_raft::NodeId;
 
 use crate::cluster::identity::IdentityFault;
 
+/// The end of the advice to a node that can only join under a new id.
+pub(super) const WITHOUT_QUORUM: &str = "Joining needs a quorum; without one, keep every directory as it is, and recover from the survivors with `huntctl backup --stale` and `huntlog-node restore`";
+
 /// Error that keeps a node out of the configured cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum FormationError {
@@ -57,7 +60,7 @@ pub enum FormationError {
     },
     /// An existing cluster has a different data directory on record for this node's id.
     #[error(
-        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied or belongs to another node. Reusing the id could lose acknowledged events: start the node on its own directory, never on an older copy, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
+        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied, belongs to another node, or is from the other side of a restore. Reusing the id could lose acknowledged events: start the node on its own directory, never on an older copy, or join under an id never used before. After a restore, keep all nodes of the old cluster stopped. {WITHOUT_QUORUM}"
     )]
     Replaced {
         /// The cluster.
@@ -89,6 +92,14 @@ pub enum FormationError {
         "the initial members belong to two clusters, {0} and {1}; correct cluster.initial_members"
     )]
     Split(String, String),
+    /// A restored directory would join a cluster that another node forms.
+    #[error(
+        "this node has a restored data directory, so it must form the new cluster: give it the lowest id of the members, and start all others with empty data directories"
+    )]
+    Restored,
+    /// The restored log could not be written.
+    #[error(transparent)]
+    Storage(#[from] huntlog_storage::WriteError),
     /// The identity could not be written.
     #[error(transparent)]
     Identity(#[from] IdentityFault),

@@ -10,6 +10,9 @@
 //! reports one. If that cluster has a different uuid on record for this node's id, this
 //! directory was emptied or replaced, and the start fails.
 //!
+//! A directory that a restore has written must be the coordinator's. Its first membership follows
+//! the restored entries, so nothing new is committed before a quorum has copied them.
+//!
 //! A node whose configuration names no initial members waits until an operator forms a cluster
 //! with it, or adds it to one.
 
@@ -19,7 +22,8 @@ use std::time::Duration;
 
 use huntlog_machine::{FIRST_LEVEL, LevelRange};
 use huntlog_proto::peer;
-use huntlog_raft::{LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, Peers};
+use huntlog_raft::{LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, Peers, restored};
+use huntlog_storage::Storage;
 use tokio::sync::watch;
 
 use super::adoption::give_cluster;
@@ -103,6 +107,9 @@ pub async fn form(
             continue;
         }
         let round = ask_around(&own, peers, initial).await?;
+        if identity.is_restored() && (!coordinator || round.cluster.is_some()) {
+            return Err(FormationError::Restored);
+        }
         if let Some((cluster_id, members)) = round.cluster {
             identity.join(&cluster_id, members, false, FIRST_LEVEL)?;
             break;
@@ -273,6 +280,40 @@ pub async fn finish_forming(
     if waiting.is_empty() {
         return Ok(());
     }
+    adopt_members(&identity, &peers).await?;
+    let initialized = waiting.iter().map(async |partition| {
+        if let Err(error) = partition.raft().initialize(members.clone()).await {
+            tracing::error!(partition = partition.id().0, %error, "the first membership was not written");
+        }
+    });
+    futures::future::join_all(initialized).await;
+    Ok(())
+}
+
+/// Does the same as [`finish_forming`] for a restored directory. It runs before Raft starts, since
+/// openraft initializes only empty logs.
+///
+/// # Errors
+/// When the stored members do not decode, or the log cannot be written.
+pub async fn finish_restoring(
+    identity: &NodeIdentity,
+    peers: &Peers,
+    storage: &Storage,
+) -> Result<(), FormationError> {
+    if !identity.is_restored() {
+        return Ok(());
+    }
+    adopt_members(identity, peers).await?;
+    let (own_id, members) = (identity.local().node_id, identity.members()?);
+    for partition in storage.partitions() {
+        restored::append_members(&storage.partition(partition), own_id, &members).await?;
+    }
+    Ok(())
+}
+
+/// Waits until every other initial member has stored the cluster's id.
+async fn adopt_members(identity: &NodeIdentity, peers: &Peers) -> Result<(), FormationError> {
+    let (own, members) = (identity.local(), identity.members()?);
     let request = peer::AdoptRequest {
         protocol_version: PROTOCOL_VERSION,
         cluster_name: own.cluster_name.clone(),
@@ -288,7 +329,7 @@ pub async fn finish_forming(
     };
     for (id, node) in members.iter().filter(|(id, _)| **id != own.node_id) {
         let mut told = false;
-        while let Err(status) = give_cluster(&peers, *id, node, &request).await {
+        while let Err(status) = give_cluster(peers, *id, node, &request).await {
             if status.code() == tonic::Code::FailedPrecondition && !told {
                 told = true;
                 tracing::warn!(
@@ -300,11 +341,5 @@ pub async fn finish_forming(
             tokio::time::sleep(ROUND_PAUSE).await;
         }
     }
-    let initialized = waiting.iter().map(async |partition| {
-        if let Err(error) = partition.raft().initialize(members.clone()).await {
-            tracing::error!(partition = partition.id().0, %error, "the first membership was not written");
-        }
-    });
-    futures::future::join_all(initialized).await;
     Ok(())
 }

@@ -77,6 +77,9 @@ impl ClusterState {
         }
         let round = ask_around(&own, self.peers(), listed).await?;
         if let Some((cluster_id, members)) = round.cluster {
+            if self.identity().is_restored() {
+                return Err(FormationError::Restored.into());
+            }
             self.adopt_cluster(&cluster_id, members, true, FIRST_LEVEL)?;
             return Ok(Initialized::Before);
         }

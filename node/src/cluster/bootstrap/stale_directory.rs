@@ -7,7 +7,7 @@ use huntlog_proto::peer;
 use huntlog_raft::{MemberNode, NodeId, PartitionId, Peers};
 use huntlog_storage::Storage;
 
-use super::error::FormationError;
+use super::error::{FormationError, WITHOUT_QUORUM};
 use super::formation::check_membership;
 use crate::cluster::consistency::fork::{Forked, compare_log};
 use crate::cluster::identity::{IdentityFault, NodeIdentity, RemovedFromCluster};
@@ -18,7 +18,7 @@ use crate::cluster::probe::{Recipient, probe_peer};
 pub enum StaleDirectory {
     /// Entries that this node has acknowledged are missing.
     #[error(
-        "node {peer} remembers that this node had acknowledged the log of partition {partition} up to index {remembered}, the data directory ends at {found}: it is an older copy. Starting it could lose acknowledged events: start the node on the directory that it used last, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
+        "node {peer} remembers that this node had acknowledged the log of partition {partition} up to index {remembered}, the data directory ends at {found}: it is an older copy. Starting it could lose acknowledged events: start the node on the directory that it used last, or join under an id never used before. {WITHOUT_QUORUM}"
     )]
     Log {
         /// The peer that remembers the entries.
@@ -32,7 +32,7 @@ pub enum StaleDirectory {
     },
     /// A vote that this node has given is missing.
     #[error(
-        "node {peer} remembers that this node had voted in term {remembered} of partition {partition}, the data directory says {found}: it is an older copy. Starting it could elect two leaders: start the node on the directory that it used last, or join under an id never used before. Joining needs a quorum; without one, keep every directory as it is"
+        "node {peer} remembers that this node had voted in term {remembered} of partition {partition}, the data directory says {found}: it is an older copy. Starting it could elect two leaders: start the node on the directory that it used last, or join under an id never used before. {WITHOUT_QUORUM}"
     )]
     Vote {
         /// The peer that remembers the vote.

@@ -129,7 +129,7 @@ impl RetentionTask {
     }
 
     async fn round(&self, delay: &mut TransferDelay) -> Result<(), RoundError> {
-        if delay.applies(self.group.sends_snapshot()) {
+        if delay.applies(self.has_transfer()) {
             return Ok(());
         }
         let log = self.replica.log();
@@ -160,8 +160,7 @@ impl RetentionTask {
                     })
                     .collect();
                 // A transfer may begin while the snapshots are verified.
-                if self.all_whole(resting_on).await? && !delay.applies(self.group.sends_snapshot())
-                {
+                if self.all_whole(resting_on).await? && !delay.applies(self.has_transfer()) {
                     self.give_up(base).await?;
                 }
                 Ok(())
@@ -183,6 +182,11 @@ impl RetentionTask {
             .skip_while(|segment| segment.last_index <= covered);
         covered < self.applied_index()
             && since.map(|segment| segment.bytes).sum::<u64>() >= self.snapshot_every_bytes
+    }
+
+    /// Returns whether a follower or a backup is reading the history that would be deleted next.
+    fn has_transfer(&self) -> bool {
+        self.group.sends_snapshot() || Arc::strong_count(&self.replica.backups) > 1
     }
 
     fn applied_index(&self) -> Option<u64> {
@@ -294,7 +298,8 @@ impl RetentionTask {
     }
 }
 
-/// The wait for followers that are being sent the base. They need the entries after it next.
+/// The wait for followers and backups that are being sent the base. They need the entries after it
+/// next.
 struct TransferDelay {
     last_without_transfer: Instant,
 }

@@ -2,6 +2,7 @@
 
 mod archive;
 mod folds;
+mod log_copy;
 mod peer_history;
 mod read_index;
 mod reader;
@@ -10,6 +11,7 @@ mod tail;
 
 pub(crate) use archive::LogArchive;
 pub(crate) use folds::{Folds, Work};
+pub(crate) use log_copy::{LogCopy, LogPart};
 pub(crate) use peer_history::HistoryElsewhere;
 pub(super) use peer_history::PeerHistory;
 pub(crate) use read_index::ReadIndexError;

@@ -17,6 +17,7 @@ use tower::{Layer, Service};
 
 use super::ConnectionInfo;
 use crate::admission::UnsentBytes;
+use crate::partition::Cuts;
 use crate::routing::NodeContext;
 use crate::status::{ApiError, Operation};
 use crate::telemetry::Method;
@@ -32,7 +33,11 @@ pub(crate) use errors::named_fault;
 pub(crate) struct RpcLayer {
     peers: Arc<Peers>,
     unsent: UnsentBytes,
+    cuts_of: Arc<CutsOf>,
 }
+
+/// [`Partitions::cuts_of`](crate::partition::Partitions::cuts_of) for this node.
+type CutsOf = dyn Fn(&str) -> Option<Cuts> + Send + Sync;
 
 impl RpcLayer {
     /// Creates the layer for the node of `context`.
@@ -40,6 +45,7 @@ impl RpcLayer {
         Self {
             peers: context.peers().clone(),
             unsent: context.budgets().unsent().clone(),
+            cuts_of: Arc::new(move |cluster_id| context.partitions().cuts_of(cluster_id)),
         }
     }
 }
@@ -50,8 +56,7 @@ impl<S> Layer<S> for RpcLayer {
     fn layer(&self, inner: S) -> GuardedService<S> {
         GuardedService {
             inner,
-            peers: self.peers.clone(),
-            unsent: self.unsent.clone(),
+            layer: self.clone(),
         }
     }
 }
@@ -60,8 +65,7 @@ impl<S> Layer<S> for RpcLayer {
 #[derive(Clone)]
 pub(crate) struct GuardedService<S> {
     inner: S,
-    peers: Arc<Peers>,
-    unsent: UnsentBytes,
+    layer: RpcLayer,
 }
 
 impl<S> Service<Request<Body>> for GuardedService<S>
@@ -79,12 +83,14 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let way = ConnectionInfo::usage_in(request.extensions()).map(|connection| ResponsePath {
             connection,
-            unsent: self.unsent.clone(),
+            unsent: self.layer.unsent.clone(),
             appends: Method::from_path(request.uri().path()).appends(),
             pages: None,
         });
-        let own = self.peers.identity();
-        let refused = wrong_cluster(&own, request.headers());
+        let own = self.layer.peers.identity();
+        let refused = wrong_cluster(&*self.layer.cuts_of, &own, request.headers());
+        // With the header, the client would take this node for one of an unrelated cluster.
+        let is_named = !matches!(refused, Some(ApiError::Starting));
         GuardedCall {
             // A refused request goes no further.
             inner: match refused {
@@ -92,7 +98,9 @@ where
                 None => Some(self.inner.call(request)),
             },
             refused,
-            cluster: HeaderValue::try_from(own.cluster_id).ok(),
+            cluster: HeaderValue::try_from(own.cluster_id)
+                .ok()
+                .filter(|_| is_named),
             way,
         }
     }
@@ -100,13 +108,17 @@ where
 
 /// Returns the error for a request that names a cluster other than this node's. A node that
 /// is not in a cluster yet accepts every request.
-fn wrong_cluster(own: &LocalIdentity, headers: &HeaderMap) -> Option<ApiError> {
+fn wrong_cluster(cuts_of: &CutsOf, own: &LocalIdentity, headers: &HeaderMap) -> Option<ApiError> {
     let wanted = headers.get(CLUSTER_ID_HEADER)?.as_bytes();
-    let elsewhere = !own.cluster_id.is_empty() && wanted != own.cluster_id.as_bytes();
-    elsewhere.then(|| ApiError::WrongCluster {
-        wanted: String::from_utf8_lossy(wanted).into_owned(),
-        node: own.node_id,
-        own: own.cluster_id.clone(),
+    if own.cluster_id.is_empty() || wanted == own.cluster_id.as_bytes() {
+        return None;
+    }
+    let wanted = String::from_utf8_lossy(wanted).into_owned();
+    let (node, own) = (own.node_id, own.cluster_id.clone());
+    Some(match cuts_of(&wanted) {
+        None => ApiError::Starting,
+        Some(cuts) if cuts.is_empty() => ApiError::WrongCluster { wanted, node, own },
+        Some(cuts) => ApiError::Restored { wanted, own, cuts },
     })
 }
 

@@ -6,12 +6,14 @@
 //! after [`Files::sync_dir`].
 
 mod os;
+mod overlay;
 mod read_only;
 mod remover;
 #[cfg(feature = "simulation")]
 mod sim;
 
 pub(crate) use os::OsFiles;
+pub(crate) use overlay::OverlayFiles;
 pub(crate) use read_only::ReadOnlyFiles;
 #[cfg(feature = "simulation")]
 pub use sim::{Crash, SimFiles};

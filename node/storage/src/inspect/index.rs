@@ -43,7 +43,7 @@ fn size_of(dir: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;

@@ -9,6 +9,7 @@ mod log;
 mod report;
 mod segments;
 
+pub(crate) use index::copy as copy_index;
 pub use report::{
     FilePosition, Finding, FrameCounts, IdentityInspection, IndexInspection, Inspection,
     MarkInspection, PartitionInspection, RecordsInspection, SegmentEntries, SegmentInspection,
@@ -105,25 +106,31 @@ pub enum InspectError {
 /// If a node has the directory open, or if there is no such directory. Damage inside it is
 /// a [`Finding`].
 pub fn inspect(dir: &Path, options: &InspectOptions) -> Result<Inspection, InspectError> {
-    let io = |operation, path: &Path| {
-        let path = path.display().to_string();
-        move |source| InspectError::Io {
-            operation,
-            path,
-            source,
-        }
-    };
-    fs::read_dir(dir).map_err(io("open", dir))?;
+    let _lock = lock_for_reading(dir)?;
+    let mut inspector = Inspector::new(dir, options).map_err(io_error("read", dir))?;
+    inspector.inspect().map_err(io_error("read", dir))?;
+    Ok(inspector.inspection)
+}
+
+fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> InspectError {
+    let path = path.display().to_string();
+    move |source| InspectError::Io {
+        operation,
+        path,
+        source,
+    }
+}
+
+/// Checks that `dir` is a data directory, and keeps nodes from starting on it.
+pub(crate) fn lock_for_reading(dir: &Path) -> Result<Option<fs::File>, InspectError> {
+    fs::read_dir(dir).map_err(io_error("open", dir))?;
     let has = |name| dir.join(name).exists();
     if !has(data_version::NAME) && !has(segment::DIR) {
         return Err(InspectError::NotADataDirectory {
             path: dir.display().to_string(),
         });
     }
-    let _lock = lock(dir)?;
-    let mut inspector = Inspector::new(dir, options).map_err(io("read", dir))?;
-    inspector.inspect().map_err(io("read", dir))?;
-    Ok(inspector.inspection)
+    lock(dir)
 }
 
 /// Takes a shared lock, which keeps nodes from starting on the directory; `None` if there

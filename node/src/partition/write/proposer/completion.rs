@@ -95,6 +95,7 @@ fn kind_of(result: &CommandResult) -> ProposalResult {
         CommandResult::Batch(BatchResult::Applied(_))
         | CommandResult::SessionOpened { .. }
         | CommandResult::Level(_)
+        | CommandResult::Recorded
         | CommandResult::Group(Ok(_))
         | CommandResult::Partitions(_) => ProposalResult::Applied,
         CommandResult::Batch(BatchResult::Duplicate(_) | BatchResult::DuplicateDropped { .. }) => {

@@ -1,0 +1,99 @@
+//! The calls for backups, and for cursors that outlive a restore.
+
+use huntlog_proto::CLUSTER_ID_HEADER;
+use huntlog_proto::v1::{self, ErrorReason};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::{Code, Response, Status};
+
+use super::Client;
+use crate::cluster::{MEMBERS_PARTITION, Repeat};
+use crate::error::CallError;
+use crate::read::{LogStream, VectorCursor};
+use crate::status::{own_refusal, refusal_of_status};
+
+impl Client {
+    /// Returns the cluster's id. A restored cluster has a new one.
+    ///
+    /// # Errors
+    /// As [`Self::partitions`].
+    pub async fn cluster_id(&self) -> Result<String, CallError> {
+        // Only members report the number of partitions, and every response has their id.
+        self.partitions().await?;
+        Ok(self.cluster.id().unwrap_or_default().to_owned())
+    }
+
+    /// Checks that this cluster has the events before `cursor`. A cursor without a cluster id
+    /// cannot be checked, and passes.
+    ///
+    /// # Errors
+    /// HISTORY_FORKED if a restore has cut a partition before the cursor's offset; WRONG_CLUSTER
+    /// if the cursor belongs to an unrelated cluster; no answer in time.
+    pub async fn check_cursor(&self, cursor: &VectorCursor) -> Result<(), CallError> {
+        let named = cursor.cluster_id().filter(|_| !planted!(CursorIdIgnored));
+        let Some(named) = named else { return Ok(()) };
+        if named == self.cluster_id().await? {
+            return Ok(());
+        }
+        let header = AsciiMetadataValue::try_from(named).map_err(|_| {
+            let message = format!("{named:?} is not the id of a cluster");
+            CallError::Refused(
+                own_refusal(Code::InvalidArgument, ErrorReason::Invalid, message).into(),
+            )
+        })?;
+        // A node refuses a request for another cluster, and says how that one is related to its own.
+        let ask = |attempt: crate::cluster::Attempt, mut request: tonic::Request<_>| {
+            request
+                .metadata_mut()
+                .insert(CLUSTER_ID_HEADER, header.clone());
+            async move {
+                let Err(status) = attempt.admin().get_status(request).await else {
+                    return Err(Status::unavailable("the node belongs to another cluster"));
+                };
+                let refusal = refusal_of_status(&status);
+                if refusal.reason != ErrorReason::HistoryForked
+                    && refusal.reason != ErrorReason::WrongCluster
+                {
+                    return Err(status);
+                }
+                let headers = status.metadata().clone();
+                Ok(Response::from_parts(headers, refusal, Default::default()))
+            }
+        };
+        let refusal = self
+            .ask(Repeat::Idempotent, v1::GetStatusRequest {}, ask)
+            .await?;
+        let mut offsets = (0..).zip(cursor.offsets());
+        match offsets.all(|(id, offset)| refusal.cut(id).is_some_and(|cut| *offset <= cut.offset)) {
+            true => Ok(()),
+            false => Err(CallError::Refused(refusal.into())),
+        }
+    }
+
+    /// Opens a stream of the answering node's log, for a backup.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn read_log(&self, mut request: v1::ReadLogRequest) -> Result<LogStream, CallError> {
+        self.fill_consistency(&mut request.consistency);
+        let timeout = self.timeout();
+        let call = self
+            .cluster
+            .call(request.partition, timeout, Repeat::Idempotent, |attempt| {
+                let request = attempt.request_without_deadline(request);
+                async move { attempt.admin().read_log(request).await }
+            });
+        let stream = call.await?;
+        Ok(LogStream { stream, timeout })
+    }
+
+    /// Records that a backup has just succeeded, or forgets the last one.
+    ///
+    /// # Errors
+    /// Refused, or no answer in time.
+    pub async fn record_backup(&self, forget: bool) -> Result<v1::RecordBackupResponse, CallError> {
+        let message = v1::RecordBackupRequest { forget };
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, rpc!(admin.record_backup))
+            .await
+    }
+}

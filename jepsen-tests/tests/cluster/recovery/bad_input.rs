@@ -1,0 +1,142 @@
+//! Mistakes and accidents: each gets a clear error, and damages neither backup nor cluster.
+
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use huntlog_backup::Directory;
+use huntlog_jepsen::{Cluster, binary};
+use huntlog_machine::{LATEST_LEVEL, Limits};
+use huntlog_node::config::{Config, Sources};
+use huntlog_node::platform::{OsPlatform, Platform as _};
+use huntlog_node::restore::{BackupSource, Replay, plan, write};
+use huntlog_storage::Options;
+use tokio::process::Command;
+
+use super::stored::{RETENTION, delete_history, files, with_fixture};
+use super::{back_up, cut_offset, node_command, play, restore, start, text, verify};
+use crate::members::Answer;
+use crate::support::{end_offset, ended};
+
+#[tokio::test]
+async fn a_changed_or_missing_byte_is_reported_with_its_file() {
+    let (_cluster, backup) = with_fixture();
+    let all = files(&backup);
+    assert!(all.keys().any(|path| text(path).ends_with(".snapshot")));
+    for (path, (_, bytes)) in &all {
+        let mut changed = bytes.clone();
+        changed[bytes.len() / 2] ^= 1;
+        for damaged in [&changed, &bytes[..bytes.len() - 1], &[]] {
+            fs::write(path, damaged).expect("written");
+            verify(&backup).await.failed(5, text(path));
+        }
+        fs::remove_file(path).expect("removed");
+        match path.ends_with("backup.json") {
+            true => verify(&backup).await.failed(2, "no backup.json"),
+            false => verify(&backup).await.failed(5, text(path)),
+        }
+        fs::write(path, bytes).expect("written");
+    }
+    verify(&backup).await.done();
+    node_command(&["inspect", text(&backup)])
+        .await
+        .failed(3, "restore --dry-run");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_refuses_what_does_not_fit_and_writes_nothing() {
+    let (mut cluster, backup) = with_fixture();
+    let target = cluster.node(1).spec().data_dir();
+    for time in ["2020-01-01T00:00:00Z", "2090-01-01T00:00:00Z"] {
+        let refused = restore(&mut cluster, 1, &backup, &["--to-time", time]).await;
+        refused.failed(2, "--to-time is outside the source, which covers 20");
+    }
+    let mut three = Cluster::prepare(3, "").expect("files");
+    restore(&mut three, 1, &backup, &[])
+        .await
+        .failed(2, "set it to 2");
+    restore(&mut three, 2, &backup, &[])
+        .await
+        .failed(2, "node 1 forms the cluster");
+    assert!(!target.exists() && !three.node(1).spec().data_dir().exists());
+
+    start(&mut cluster).await;
+    verify(&target).await.failed(3, "in use");
+    cluster.node(1).stop().await.expect("stopped");
+    let before = files(&target);
+    restore(&mut cluster, 1, &backup, &[])
+        .await
+        .failed(4, "is not empty");
+    assert!(files(&target) == before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_refuses_the_directory_of_an_interrupted_restore() {
+    let (mut cluster, backup) = with_fixture();
+    let sources = Sources {
+        file: cluster.node(1).spec().config_file(),
+        environment: Default::default(),
+        flags: Default::default(),
+    };
+    let config = Config::load(&sources).expect("valid").config;
+    let directory = Directory::find(&backup).expect("a backup");
+    let source = BackupSource::open(&directory).expect("complete");
+    let mut replay = Replay {
+        limits: &Limits::default(),
+        config: None,
+        progress: &|_| (),
+    };
+    let plan = plan(&source, None, replay).expect("verified");
+    let options = Options {
+        data_version_max: LATEST_LEVEL,
+        ..Options::default()
+    };
+    let (storage, _) = OsPlatform
+        .open_storage(&config.node, options)
+        .expect("opened");
+    replay.progress = &|_| panic!("interrupted");
+    let written = catch_unwind(AssertUnwindSafe(|| {
+        write(&source, &plan, replay, &config, &storage)
+    }));
+    assert!(written.is_err());
+    storage.close().expect("closed");
+
+    cluster.node(1).start().expect("started");
+    assert_eq!(ended(cluster.node(1)).await, 4);
+    assert!(cluster.node(1).log().contains("did not finish"));
+    fs::remove_dir_all(&config.node.data_dir).expect("removed");
+    restore(&mut cluster, 1, &backup, &[]).await.done();
+    start(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_cannot_go_on_stays_usable() {
+    let mut cluster = Cluster::prepare(1, RETENTION).expect("files");
+    start(&mut cluster).await;
+    let dir = cluster.dir().join("backup");
+    back_up(&cluster, &dir, &[]).await.done();
+    play(&cluster, "first").await;
+
+    // A limit on the size of files stands in for a full disk.
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "trap '' XFSZ; ulimit -f 4; exec \"$@\"", "sh"]);
+    limited.arg(binary("huntctl").expect("built"));
+    limited.args(["--endpoints", &cluster.endpoints()[0], "backup", text(&dir)]);
+    Answer::from(limited.output().await.expect("it runs")).failed(1, "the same command resumes");
+    assert_eq!(cut_offset(&verify(&dir).await.done()), 0);
+    back_up(&cluster, &dir, &[]).await.done();
+    let (before, end) = (files(&dir), end_offset(&cluster).await);
+
+    let other = Cluster::start(1).await.expect("another cluster");
+    back_up(&other, &dir, &[])
+        .await
+        .refused("has a backup of cluster");
+    back_up(&other, other.dir(), &[])
+        .await
+        .misused("is not empty");
+    delete_history(&cluster).await;
+    back_up(&cluster, &dir, &[])
+        .await
+        .refused("retention has overtaken");
+    assert!(files(&dir) == before);
+    assert_eq!(cut_offset(&verify(&dir).await.done()), end);
+}

@@ -1,0 +1,166 @@
+//! Every release restores the backups and data directories of earlier ones.
+//!
+//! `tests/data/backup-N` has a backup of each format. A release that introduces a format adds one,
+//! with `cargo test -p huntlog-jepsen --test cluster -- --ignored write_the_backup_fixture`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use huntlog_client::event;
+use huntlog_client::proto::ReadRequest;
+use huntlog_jepsen::Cluster;
+use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL};
+use serde_json::{Value, json};
+
+use super::{back_up, cut_offset, play, restore, start, verify};
+use crate::members::{ask, waits};
+use crate::support::patient_client;
+use crate::upgrade::{content, fixture, on_fixture, tar};
+
+pub(super) const RETENTION: &str = "[retention]\nmax_age_seconds = 1\n";
+
+fn backup_fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/data/backup-1")
+        .join(name)
+}
+
+/// Returns a cluster of two partitions that has not started, and the fixture's backup.
+pub(super) fn with_fixture() -> (Cluster, PathBuf) {
+    let cluster = Cluster::prepare(1, "").and_then(|it| it.with_partitions(2));
+    let cluster = cluster.expect("files");
+    tar(&["-xf"], &backup_fixture("data.tar.gz"), cluster.dir());
+    let backup = cluster.dir().join("data");
+    (cluster, backup)
+}
+
+/// Returns every file under `dir`, with its time and contents.
+pub(super) fn files(dir: &Path) -> BTreeMap<PathBuf, (std::time::SystemTime, Vec<u8>)> {
+    let mut all = BTreeMap::new();
+    for path in fs::read_dir(dir)
+        .expect("there")
+        .map(|it| it.expect("readable").path())
+    {
+        match fs::read(&path) {
+            Err(_) => all.extend(files(&path)),
+            Ok(bytes) => {
+                let time = path
+                    .metadata()
+                    .and_then(|it| it.modified())
+                    .expect("a time");
+                all.insert(path, (time, bytes));
+            }
+        }
+    }
+    all
+}
+
+/// Fills a segment, and waits until retention has deleted it. The cluster has the hunt `first`.
+pub(super) async fn delete_history(cluster: &Cluster) {
+    let client = patient_client(cluster);
+    let producer = client.session("filler").await.expect("a session");
+    let home = client.at(client.locate("first").await.expect("a partition"));
+    for round in 0.. {
+        let bytes = if round < 68 { 1_000_000 } else { 1 };
+        let filler = event::custom("first", "", "filler", vec![0; bytes]);
+        producer
+            .append(filler)
+            .await
+            .expect("room")
+            .await
+            .expect("appended");
+        if bytes == 1 {
+            client.take_snapshot().await.expect("a snapshot");
+            if home.read(ReadRequest::default()).next().await.is_err() {
+                break;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    }
+}
+
+/// Returns what users see of the hunts and the group.
+async fn seen(cluster: &Cluster) -> Value {
+    let endpoints = cluster.endpoints();
+    let mut seen = json!({ "groups": ask(&endpoints, &["group", "list"]).await.done().to_string().contains("mailer") });
+    for hunt in ["first", "second", "third"] {
+        seen[hunt] = ask(&endpoints, &["scoreboard", hunt]).await.done()["rows"].take();
+        assert!(seen[hunt][0].is_object(), "{hunt}");
+    }
+    seen
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "writes the fixture"]
+async fn write_the_backup_fixture() {
+    let cluster = Cluster::prepare(1, RETENTION).and_then(|it| it.with_partitions(2));
+    let mut cluster = cluster.expect("files");
+    start(&mut cluster).await;
+    let dir = cluster.dir().join("data");
+    play(&cluster, "first").await;
+    ask(&cluster.endpoints(), &["group", "create", "mailer"])
+        .await
+        .done();
+    delete_history(&cluster).await;
+    for hunt in ["second", "third"] {
+        play(&cluster, hunt).await;
+        back_up(&cluster, &dir, &[]).await.done();
+    }
+    fs::create_dir_all(backup_fixture("")).expect("made");
+    tar(
+        &["--gzip", "-cf"],
+        &backup_fixture("data.tar.gz"),
+        cluster.dir(),
+    );
+    let content = json!({"plan": verify(&dir).await.done(), "seen": seen(&cluster).await});
+    fs::write(backup_fixture("content.json"), format!("{content}\n")).expect("written");
+}
+
+/// The restored node has no initial members here, so an operator forms the cluster.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_each_format_restores() {
+    let (_files, backup) = with_fixture();
+    let expected = fs::read(backup_fixture("content.json")).expect("there");
+    let expected: Value = serde_json::from_slice(&expected).expect("JSON");
+    let cluster = Cluster::prepare_waiting(2).and_then(|it| it.with_partitions(2));
+    let mut cluster = cluster.expect("files");
+    let plan = restore(&mut cluster, 1, &backup, &[]).await.done();
+    for partition in 0..2 {
+        for key in ["first_offset", "cut_offset", "digest", "groups"] {
+            let expected = &expected["plan"]["partitions"][partition][key];
+            assert_eq!(&plan["partitions"][partition][key], expected, "{key}");
+        }
+    }
+    cluster.start_all().expect("started");
+    waits(&cluster, 1).await;
+    waits(&cluster, 2).await;
+    let members = cluster.nodes().iter().map(crate::members::as_member);
+    let members = Vec::from_iter(members);
+    let init = ["cluster", "init", &members[0], &members[1]];
+    ask(&cluster.endpoints(), &init).await.done();
+    cluster.wait_ready().await.expect("ready");
+    assert_eq!(seen(&cluster).await, expected["seen"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_directory_of_each_data_version_restores_and_stays_as_it_was() {
+    for version in FIRST_LEVEL..=LATEST_LEVEL {
+        let old = on_fixture(version);
+        let source = old.nodes()[0].spec().data_dir();
+        let before = files(&source);
+        let mut cluster = Cluster::prepare(1, "").expect("files");
+        let plan = restore(&mut cluster, 1, &source, &[]).await.done();
+        assert!(files(&source) == before, "version {version}");
+        start(&mut cluster).await;
+        let expected = fs::read(fixture(version, "content.json")).expect("there");
+        let expected: Value = serde_json::from_slice(&expected).expect("JSON");
+        let found = content(&cluster).await;
+        assert_eq!(cut_offset(&plan), expected["end_offset"]);
+        for key in ["events", "events_sha256", "hunts", "sessions"] {
+            assert_eq!(found[key], expected[key], "{key} of version {version}");
+        }
+        assert_eq!(plan["parent_cluster_id"], expected["cluster_id"]);
+        assert_ne!(found["cluster_id"], expected["cluster_id"]);
+    }
+}

@@ -1,0 +1,98 @@
+//! Backups: each partition's committed log, as `AdminService.ReadLog` streams it, in a directory.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `backup.json` | the manifest: the cluster, and the size and checksum of every other file |
+//! | `pP-N.snapshot` | piece N of the state at which partition P's retained log starts, if retention has deleted its beginning |
+//! | `pP-N.segment` | the next entries of partition P, as a `huntlog.v1.LogEntries` message |
+//!
+//! A file is synced before the manifest names it, and never changes afterwards. The manifest is
+//! replaced atomically. So a run can be interrupted anywhere, and the directory can be read or copied
+//! during one. There is no index.
+
+#[cfg(feature = "copy")]
+pub mod copy;
+mod directory;
+mod manifest;
+
+use std::io;
+
+use bytes::Bytes;
+use huntlog_ids::{LogId, NodeId};
+use huntlog_proto::v1::EntryId;
+
+pub use directory::Directory;
+pub use manifest::{FileKind, Head, MANIFEST, Manifest, PartitionBackup, StoredFile};
+
+/// The place where a backup's files are: a [`Directory`], or memory in the simulation.
+pub trait Medium: Send + Sync {
+    /// Returns a file's full name, for messages.
+    fn path(&self, name: &str) -> String;
+    /// Returns a file's size.
+    fn size(&self, name: &str) -> io::Result<u64>;
+    /// Reads a whole file.
+    fn read(&self, name: &str) -> io::Result<Bytes>;
+    /// Creates or replaces a file, atomically and durably.
+    fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
+}
+
+/// A fault of a backup's files.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// A file is missing, or is not as it was written.
+    #[error("{file} is damaged: {what}; replace it from a copy, or use another backup")]
+    Damaged {
+        /// The file.
+        file: String,
+        /// The fault.
+        what: String,
+    },
+    /// A later release wrote the backup.
+    #[error("{file} has backup format {format}, which release {release} wrote; use that release")]
+    Format {
+        /// The manifest.
+        file: String,
+        /// Its format.
+        format: u32,
+        /// The release that wrote it.
+        release: String,
+    },
+    /// The directory cannot take a backup.
+    #[error("{dir} {why}")]
+    Unusable {
+        /// The directory.
+        dir: String,
+        /// The cause, and what to do.
+        why: &'static str,
+    },
+    /// The operating system has refused.
+    #[error("{operation} {file} failed: {source}")]
+    Io {
+        /// The operation.
+        operation: &'static str,
+        /// The file.
+        file: String,
+        /// The cause.
+        source: io::Error,
+    },
+}
+
+/// Converts a log id to its form on the wire and in segments.
+#[must_use]
+pub fn entry_id(id: LogId) -> EntryId {
+    EntryId {
+        term: id.term,
+        node_id: id.node_id.0,
+        log_index: id.index,
+    }
+}
+
+/// Reverses [`entry_id`].
+#[must_use]
+pub fn log_id(id: EntryId) -> LogId {
+    LogId {
+        term: id.term,
+        node_id: NodeId(id.node_id),
+        index: id.log_index,
+    }
+}

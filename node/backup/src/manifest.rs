@@ -1,0 +1,271 @@
+//! The manifest, and reading the files that it names.
+
+use std::io;
+
+use bytes::Bytes;
+use huntlog_ids::LogId;
+use huntlog_proto::v1::{LogEntries, LogEntry};
+use prost::Message as _;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::{FileError, Medium};
+
+/// The name of the manifest.
+pub const MANIFEST: &str = "backup.json";
+
+const FORMAT: u32 = 1;
+
+/// The contents of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    format: u32,
+    /// The release that last wrote the manifest.
+    release: String,
+    /// The id of the cluster that was copied.
+    pub cluster_id: String,
+    /// That cluster's name.
+    pub cluster_name: String,
+    /// All its partitions, by number.
+    pub partitions: Vec<PartitionBackup>,
+}
+
+/// The copy of one partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionBackup {
+    /// The end of the last run that finished this partition. An interrupted run can have added
+    /// entries after it.
+    pub head: Option<Head>,
+    /// The last entry that the files hold or cover.
+    pub last: Option<LogId>,
+    /// The pieces of the snapshot.
+    pub snapshot: Vec<StoredFile>,
+    /// The segments.
+    pub segments: Vec<StoredFile>,
+}
+
+/// The state that a node reported at the end of its stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    /// The last entry.
+    pub log_index: u64,
+    /// The digest after that entry, in hex.
+    pub digest: String,
+    /// The offset after the last event.
+    pub end_offset: u64,
+    /// The time before which the copy has every acknowledged batch; `None` for a stale copy.
+    pub complete_until_ms: Option<u64>,
+}
+
+/// The size and the checksum of a file. Its name follows from its place in the manifest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredFile {
+    /// The size.
+    pub bytes: u64,
+    xxh3_128: String,
+}
+
+/// The kinds of a partition's files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileKind {
+    /// A piece of the snapshot.
+    Snapshot,
+    /// Entries.
+    Segment,
+}
+
+impl FileKind {
+    fn name(self, partition: u32, position: usize) -> String {
+        let extension = match self {
+            Self::Snapshot => "snapshot",
+            Self::Segment => "segment",
+        };
+        format!("p{partition}-{:06}.{extension}", position + 1)
+    }
+
+    /// Writes the file that follows `files`, and adds it to them.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub fn append(
+        self,
+        medium: &dyn Medium,
+        partition: u32,
+        files: &mut Vec<StoredFile>,
+        bytes: &[u8],
+    ) -> Result<(), FileError> {
+        write(medium, &self.name(partition, files.len()), bytes)?;
+        files.push(StoredFile {
+            bytes: bytes.len() as u64,
+            xxh3_128: checksum(bytes),
+        });
+        Ok(())
+    }
+}
+
+fn checksum(bytes: &[u8]) -> String {
+    hex::encode(xxh3_128(bytes).to_be_bytes())
+}
+
+/// Returns the manifest's first line, whose checksum covers every byte after it.
+fn first_line(rest: &[u8]) -> String {
+    format!("{{ \"xxh3_128\": \"{}\",", checksum(rest))
+}
+
+fn write(medium: &dyn Medium, name: &str, bytes: &[u8]) -> Result<(), FileError> {
+    medium.write(name, bytes).map_err(|source| FileError::Io {
+        operation: "writing",
+        file: medium.path(name),
+        source,
+    })
+}
+
+fn damaged(medium: &dyn Medium, name: &str, what: impl ToString) -> FileError {
+    FileError::Damaged {
+        file: medium.path(name),
+        what: what.to_string(),
+    }
+}
+
+fn unreadable(medium: &dyn Medium, name: &str, source: io::Error) -> FileError {
+    match source.kind() {
+        io::ErrorKind::NotFound => damaged(medium, name, "it is missing"),
+        _ => FileError::Io {
+            operation: "reading",
+            file: medium.path(name),
+            source,
+        },
+    }
+}
+
+fn check_size(medium: &dyn Medium, name: &str, file: &StoredFile) -> Result<(), FileError> {
+    match medium
+        .size(name)
+        .map_err(|it| unreadable(medium, name, it))?
+    {
+        size if size == file.bytes => Ok(()),
+        size => {
+            let what = format!("it has {size} bytes instead of {}", file.bytes);
+            Err(damaged(medium, name, what))
+        }
+    }
+}
+
+fn read_checked(medium: &dyn Medium, name: &str, file: &StoredFile) -> Result<Bytes, FileError> {
+    check_size(medium, name, file)?;
+    let bytes = medium
+        .read(name)
+        .map_err(|it| unreadable(medium, name, it))?;
+    match checksum(&bytes) == file.xxh3_128 {
+        true => Ok(bytes),
+        false => Err(damaged(medium, name, "it does not match its checksum")),
+    }
+}
+
+impl Manifest {
+    /// Returns the manifest of an empty backup.
+    #[must_use]
+    pub fn new(cluster_id: String, cluster_name: String, partitions: u32) -> Self {
+        Self {
+            format: FORMAT,
+            release: String::new(),
+            cluster_id,
+            cluster_name,
+            partitions: vec![PartitionBackup::default(); partitions as usize],
+        }
+    }
+
+    /// Reads the manifest; `None` if there is none.
+    ///
+    /// # Errors
+    /// When it cannot be read, is damaged, or has a later format.
+    pub fn load(medium: &dyn Medium) -> Result<Option<Self>, FileError> {
+        /// The fields that every format has.
+        #[derive(Deserialize)]
+        struct Version {
+            format: u32,
+            release: String,
+        }
+        let bytes = match medium.read(MANIFEST) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|error| unreadable(medium, MANIFEST, error))?,
+        };
+        let (first, rest) = bytes.split_at(bytes.iter().position(|it| *it == b'\n').unwrap_or(0));
+        if first != first_line(rest).as_bytes() {
+            return Err(damaged(medium, MANIFEST, "it does not match its checksum"));
+        }
+        let invalid = |error| damaged(medium, MANIFEST, error);
+        match serde_json::from_slice(&bytes).map_err(invalid)? {
+            Version { format: FORMAT, .. } => serde_json::from_slice(&bytes).map_err(invalid),
+            Version { format, release } => Err(FileError::Format {
+                file: medium.path(MANIFEST),
+                format,
+                release,
+            }),
+        }
+    }
+
+    /// Replaces the manifest.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub fn save(&mut self, medium: &dyn Medium) -> Result<(), FileError> {
+        env!("CARGO_PKG_VERSION").clone_into(&mut self.release);
+        let text = serde_json::to_string_pretty(self).expect("it has only plain fields") + "\n";
+        let rest = &text["{".len()..];
+        write(
+            medium,
+            MANIFEST,
+            (first_line(rest.as_bytes()) + rest).as_bytes(),
+        )
+    }
+
+    fn files(&self, partition: u32, kind: FileKind) -> impl Iterator<Item = (String, &StoredFile)> {
+        let backup = &self.partitions[partition as usize];
+        let files = match kind {
+            FileKind::Snapshot => &backup.snapshot,
+            FileKind::Segment => &backup.segments,
+        };
+        let files = files.iter().enumerate();
+        files.map(move |(position, file)| (kind.name(partition, position), file))
+    }
+
+    /// Checks that every file is there with its size, and returns their total size.
+    ///
+    /// # Errors
+    /// For the first file that is not.
+    pub fn check_sizes(&self, medium: &dyn Medium) -> Result<u64, FileError> {
+        let mut bytes = 0;
+        for (partition, _) in (0..).zip(&self.partitions) {
+            let snapshot = self.files(partition, FileKind::Snapshot);
+            for (name, file) in snapshot.chain(self.files(partition, FileKind::Segment)) {
+                check_size(medium, &name, file)?;
+                bytes += file.bytes;
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Reads and verifies the pieces of a partition's snapshot, one at a time.
+    pub fn read_snapshot<'a>(
+        &'a self,
+        medium: &'a dyn Medium,
+        partition: u32,
+    ) -> impl Iterator<Item = Result<Bytes, FileError>> + 'a {
+        let files = self.files(partition, FileKind::Snapshot);
+        files.map(move |(name, file)| read_checked(medium, &name, file))
+    }
+
+    /// Reads and verifies the segments of a partition, one at a time.
+    pub fn read_segments<'a>(
+        &'a self,
+        medium: &'a dyn Medium,
+        partition: u32,
+    ) -> impl Iterator<Item = Result<Vec<LogEntry>, FileError>> + 'a {
+        self.files(partition, FileKind::Segment)
+            .map(move |(name, file)| {
+                let decoded = LogEntries::decode(read_checked(medium, &name, file)?);
+                Ok(decoded.map_err(|it| damaged(medium, &name, it))?.entries)
+            })
+    }
+}

@@ -1,0 +1,133 @@
+//! The calls that a backup makes.
+
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use huntlog_backup::{entry_id, log_id};
+use huntlog_machine::{RELEASE_0_9, encode_backup_time};
+use huntlog_proto::v1::admin_service_client::AdminServiceClient;
+use huntlog_proto::v1::{self, read_log_response::Part};
+use huntlog_raft::{LogId, PartitionId};
+use tonic::{Response, Status};
+
+use super::AdminApi;
+use super::members::{RpcResult, refused};
+use crate::api::append::committed;
+use crate::api::reading::read_mark;
+use crate::partition::{LogPart, Partition};
+use crate::routing::{Call, Route};
+use crate::status::{ApiError, Operation};
+use crate::wire::{InvalidRequest, ReadLevel, consistency_from_proto, timestamp_of_ms};
+
+pub(super) type LogStream = BoxStream<'static, Result<v1::ReadLogResponse, Status>>;
+
+impl AdminApi {
+    pub(super) async fn stream_log(
+        &self,
+        request: v1::ReadLogRequest,
+        call: Call,
+    ) -> Result<LogStream, ApiError> {
+        let partition = self.context.to_read(PartitionId(request.partition))?;
+        let permit = self.context.budgets().reserve_backup_read()?;
+        let mut copy = partition.copy_log();
+        let level = consistency_from_proto(request.consistency);
+        let asked_at_ms = partition.replica().log_time_ms();
+        if request.after.is_none() || !planted!(BackupSkipsReadIndex) {
+            read_mark(&partition, level, &call).await?;
+        }
+
+        // Only applied entries are known to be committed (I22).
+        let view = partition.replica().machine().view().clone();
+        let (Some(mut last), Some(check)) = (view.last_applied(), view.digest()) else {
+            return Err(ApiError::Starting);
+        };
+        if planted!(BackupTakesUncommitted) {
+            last = partition.replica().log().last().unwrap_or(last);
+        }
+        let snapshot = match request.after.map(log_id) {
+            None => copy.open_base().await?,
+            Some(after) => {
+                check_continuation(&partition, after, last)?;
+                copy.skip_to(after.index + 1);
+                None
+            }
+        };
+        if snapshot.is_some_and(|base| base.index > last.index) {
+            // The leader's snapshot is being installed.
+            return Err(ApiError::Starting);
+        }
+
+        let head = Part::Head(v1::LogHead {
+            last: Some(entry_id(last)),
+            digest: check.digest.0.to_vec().into(),
+            end_offset: view.end_offset(),
+            snapshot: snapshot.map(entry_id),
+            complete_until: (level == ReadLevel::Linearizable)
+                .then(|| timestamp_of_ms(asked_at_ms)),
+        });
+        // The transport pulls each part, so nothing is read ahead of a slow client.
+        let rest = stream::try_unfold((copy, permit), move |(mut copy, permit)| async move {
+            let part = copy.next(last.index).await?;
+            Ok(part.map(|part| (part_to_proto(part), (copy, permit))))
+        });
+        let parts = stream::iter([Ok(head)]).chain(rest);
+        Ok(parts
+            .map_ok(|part| v1::ReadLogResponse { part: Some(part) })
+            .map_err(|error: ApiError| error.into_status(Operation::Read))
+            .boxed())
+    }
+
+    pub(super) async fn set_backup_time(
+        &self,
+        request: v1::RecordBackupRequest,
+        call: Call,
+    ) -> RpcResult<v1::RecordBackupResponse> {
+        let partition = self.context.to_write(PartitionId(0)).map_err(refused)?;
+        if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
+            let leader_level = partition.check_leaders_level(leader.id, RELEASE_0_9);
+            leader_level.map_err(refused)?;
+            let send = async |channel, request| {
+                AdminServiceClient::new(channel)
+                    .record_backup(request)
+                    .await
+            };
+            return self
+                .forward(&partition, &leader, &call, request, send)
+                .await;
+        }
+        let receiver = partition.submit(encode_backup_time(request.forget));
+        committed(receiver.map_err(refused)?, &call)
+            .await
+            .map_err(refused)?;
+        Ok(Response::new(v1::RecordBackupResponse {}))
+    }
+}
+
+/// Checks that this node's log, which is committed through `last`, continues the entry `after`.
+fn check_continuation(partition: &Partition, after: LogId, last: LogId) -> Result<(), ApiError> {
+    let log = partition.replica().log();
+    let is_other = log.id_at(after.index).is_some_and(|id| id != after);
+    if is_other || after.index > last.index {
+        let message = format!("this node's committed log ends at {last}, and has no entry {after}");
+        return Err(InvalidRequest::of_field("after", &message).into());
+    }
+    let (asked, earliest) = (after.index + 1, log.history_start());
+    match asked < earliest {
+        true => Err(ApiError::LogNotRetained { asked, earliest }),
+        false => Ok(()),
+    }
+}
+
+fn part_to_proto(part: LogPart) -> Part {
+    match part {
+        LogPart::Snapshot(bytes) => Part::Snapshot(bytes.into()),
+        LogPart::Entries(entries) => {
+            let entries = entries.into_iter().map(|entry| v1::LogEntry {
+                id: Some(entry_id(entry.id)),
+                payload: entry.payload,
+            });
+            Part::Entries(v1::LogEntries {
+                entries: entries.collect(),
+            })
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Reading the retained log as it is stored, for a backup.
+
+use std::io::{self, Read as _};
+use std::sync::Arc;
+
+use huntlog_raft::LogId;
+use huntlog_raft::blocking::spawn_blocking;
+use huntlog_storage::{LogEntry, ReadError, SnapshotReader, SnapshotStore};
+
+use super::ReadEventsError;
+use crate::limits;
+use crate::partition::Replica;
+
+/// A piece of a partition's copy.
+pub(crate) enum LogPart {
+    Snapshot(Vec<u8>),
+    Entries(Vec<LogEntry>),
+}
+
+/// A backup's position in the log. Retention waits while one exists.
+pub(crate) struct LogCopy {
+    replica: Arc<Replica>,
+    snapshots: SnapshotStore,
+    snapshot: Option<SnapshotReader>,
+    next_index: u64,
+    _holds_history: Arc<()>,
+}
+
+impl LogCopy {
+    pub(in crate::partition) fn new(replica: Arc<Replica>, snapshots: SnapshotStore) -> Self {
+        Self {
+            _holds_history: replica.backups.clone(),
+            replica,
+            snapshots,
+            snapshot: None,
+            next_index: 0,
+        }
+    }
+
+    pub(crate) fn skip_to(&mut self, index: u64) {
+        self.next_index = index;
+    }
+
+    /// Starts at the oldest snapshot that the retained log continues, if the log's beginning is
+    /// gone. Returns the snapshot's last entry.
+    pub(crate) async fn open_base(&mut self) -> Result<Option<LogId>, ReadEventsError> {
+        let log = self.replica.log();
+        let start = log.history_start();
+        if start == 0 {
+            return Ok(None);
+        }
+        let mut all = self.snapshots.list(log.id()).into_iter();
+        let base = all.find(|info| info.log_id.index + 1 >= start);
+        let (base, store) = (base.ok_or_else(|| self.not_kept())?, self.snapshots.clone());
+        let last = base.log_id;
+        let opened = spawn_blocking(move || store.open(&base)).await?;
+        self.snapshot = Some(opened.map_err(|error| unreadable(io::Error::other(error)))?);
+        self.next_index = last.index + 1;
+        Ok(Some(last))
+    }
+
+    /// Returns the next part; `None` once the entry at `last_index` has been returned.
+    pub(crate) async fn next(
+        &mut self,
+        last_index: u64,
+    ) -> Result<Option<LogPart>, ReadEventsError> {
+        let _permit = self.replica.place_to_read().await;
+        if let Some(mut reader) = self.snapshot.take() {
+            let read = spawn_blocking(move || {
+                let (mut bytes, limit) = (Vec::new(), limits::BACKUP_MESSAGE_BYTES_TARGET as u64);
+                reader.by_ref().take(limit).read_to_end(&mut bytes)?;
+                Ok((reader, bytes))
+            });
+            let (reader, bytes) = read.await?.map_err(unreadable)?;
+            if !bytes.is_empty() {
+                self.snapshot = Some(reader);
+                return Ok(Some(LogPart::Snapshot(bytes)));
+            }
+        }
+        if self.next_index > last_index {
+            return Ok(None);
+        }
+        // Blank entries have no payload, so their number needs its own limit.
+        let end = (last_index + 1).min(self.next_index + limits::BACKUP_MESSAGE_ENTRIES_MAX);
+        let (log, range) = (self.replica.log().clone(), self.next_index..end);
+        let read = move || log.read_history(range, limits::BACKUP_MESSAGE_BYTES_TARGET);
+        let entries = spawn_blocking(read).await??;
+        self.next_index = entries.last().ok_or_else(|| self.not_kept())?.id.index + 1;
+        Ok(Some(LogPart::Entries(entries)))
+    }
+
+    fn not_kept(&self) -> ReadError {
+        let log = self.replica.log();
+        ReadError::NotKept {
+            partition: log.id(),
+            index: self.next_index,
+            kept: log.history(),
+        }
+    }
+}
+
+fn unreadable(source: io::Error) -> ReadError {
+    let (file, source) = ("a snapshot".to_owned(), Arc::new(source));
+    ReadError::Io { file, source }
+}

@@ -1,0 +1,111 @@
+//! Restoring: the first data directory of a new cluster, from a backup or a stopped node.
+//!
+//! The source is replayed twice. [`plan`] verifies it and finds each partition's cut, and [`write`]
+//! stores the log through the cut, followed by a fork. Both run the state machine, so a source that
+//! verifies can be restored. The node that starts on the result forms the cluster
+//! (`cluster::finish_restoring`), and Raft copies the log to the others.
+
+mod plan;
+mod source;
+mod write;
+
+use huntlog_backup::FileError;
+use huntlog_machine::{ApplyError, LevelRange, Limits, RestoreError as SnapshotFault};
+use huntlog_raft::{EntryFormatError, MachineRules};
+use huntlog_storage::{FatalError, IdentityError, ReadError, ReadOnlyError, SnapshotError};
+
+pub use plan::{PartitionPlan, Plan, plan};
+pub use source::{BackupSource, DirectorySource, Source};
+pub use write::write;
+
+use crate::config::Config;
+use crate::partition::time_in_words;
+
+/// The settings of a replay.
+#[derive(Clone, Copy)]
+pub struct Replay<'a> {
+    /// The limits of the state machine.
+    pub limits: &'a Limits,
+    /// The new node's configuration, for the digests that it ignores.
+    pub config: Option<&'a Config>,
+    /// Called with the size of the entries that were just replayed.
+    pub progress: &'a dyn Fn(u64),
+}
+
+impl Replay<'_> {
+    fn rules(&self, partition: u32) -> MachineRules {
+        MachineRules {
+            limits: self.limits.clone(),
+            ignore_digests_through: self
+                .config
+                .map_or(0, |it| it.raft.ignored_digests(partition)),
+            levels: LevelRange::SUPPORTED,
+        }
+    }
+}
+
+/// The reason why a source does not verify, or a restore did not finish.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// A file of the backup is damaged.
+    #[error(transparent)]
+    Backup(#[from] FileError),
+    /// The data directory cannot be opened.
+    #[error(transparent)]
+    Directory(#[from] ReadOnlyError),
+    /// Its log cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The source lacks something.
+    #[error("{0}")]
+    Incomplete(String),
+    /// The snapshot at the start of a partition does not restore.
+    #[error("partition {0}: {1}")]
+    Snapshot(u32, #[source] SnapshotFault),
+    /// An entry is of a later release.
+    #[error(transparent)]
+    Format(#[from] EntryFormatError),
+    /// An entry cannot be applied.
+    #[error("partition {0}: {1}")]
+    Apply(u32, #[source] ApplyError),
+    /// The replay does not lead to the state that the source had.
+    #[error(
+        "partition {partition}: the replay does not reach digest {digest} at log index {log_index}; keep the source, and use another"
+    )]
+    Digest {
+        /// The partition.
+        partition: u32,
+        /// The entry.
+        log_index: u64,
+        /// The expected digest.
+        digest: String,
+    },
+    /// The time to restore to is outside the source.
+    #[error(
+        "--to-time is outside the source, which covers {} to {}; name a time in that range, or leave --to-time out to restore everything",
+        time_in_words(*.from_ms), time_in_words(*.to_ms)
+    )]
+    Time {
+        /// The earliest time that can be restored.
+        from_ms: u64,
+        /// The latest one.
+        to_ms: u64,
+    },
+    /// The new directory cannot be written.
+    #[error(
+        "writing the data directory failed: {0}; fix that, remove the directory, and restore again"
+    )]
+    Write(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+macro_rules! write_errors {
+    ($($error:ty),*) => {$(
+        impl From<$error> for RestoreError {
+            fn from(error: $error) -> Self {
+                Self::Write(error.into())
+            }
+        }
+    )*};
+}
+
+write_errors!(FatalError, IdentityError, SnapshotError);

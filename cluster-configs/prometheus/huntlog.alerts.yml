@@ -169,7 +169,7 @@ groups:
           severity: critical
         annotations:
           summary: "No majority of the voters is up and connected"
-          description: "Nothing can be appended. Nothing that was acknowledged is lost. Start the missing nodes on their own data directories, or repair the network. Never empty a directory, and never restore an older copy."
+          description: "Nothing can be appended. Nothing that was acknowledged is lost. Start the missing nodes on their own data directories, or repair the network. Never empty a directory, and never start a node on an older copy. If most disks are lost for good, form a new cluster from the survivors: `huntctl backup --stale DIR`, then `huntlog-node restore --from DIR`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#no_quorum
       - alert: HuntlogFailureToleranceZero
@@ -652,6 +652,16 @@ groups:
           description: "Damage to old segments goes undetected until the data is needed. Look for the scrub's warnings in the log. A restart begins a new pass."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#scrub_stalled
+      - alert: HuntlogBackupOld
+        expr: 'min by (job) (huntlog_backup_age_seconds > 0) > 93600'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last successful backup is more than 26 hours old"
+          description: "A restore would lose everything since then, and retention may overtake the backup. Run the backup by hand, and act on its error. If you no longer make backups, run `huntctl backup --forget`."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#backup_old
       - alert: HuntlogMemoryNearLimit
         expr: 'huntlog:limit_used:ratio{what="memory_bytes"} > 0.8'
         for: 5m

@@ -1,5 +1,6 @@
 //! The clients on both sides of a restore.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use huntlog_client::proto::control_group_request::Action;
@@ -315,8 +316,12 @@ impl Recovery {
         let read = timeout(PATIENCE, subscription.next()).await?;
         self.judged(check::told("I25", "a subscription", of_call(&read, 0), cut));
         for (it, producer) in plan.iter().zip(&old.producers) {
-            let response = match self.append(producer, it.partition).await {
-                Ok(()) => Ok(None),
+            let appended = match producer.append_batch(self.batch(it.partition, 2)).await {
+                Ok(ticket) => ticket.await,
+                Err(error) => Err(error),
+            };
+            let response = match appended {
+                Ok(_) => Ok(None),
                 Err(error) => cut_in(refusal_of_append(&error), it.partition, &error),
             };
             self.judged(check::told("I25", "a producer", response, Some(it.cut())));
@@ -330,16 +335,15 @@ impl Recovery {
         plan: &[RestoredPartition],
         client: &Client,
     ) -> Result<(), CallError> {
-        for group in client.list_groups(Default::default()).await?.groups {
+        for group in BTreeSet::from_iter(plan.iter().flat_map(|it| &it.groups)) {
             let request = proto::GetGroupRequest {
                 group: group.clone(),
                 ..Default::default()
             };
             let found = client.get_group(request).await?.partitions;
-            let paused = found
-                .iter()
-                .filter(|it| it.paused.is_some() && it.workers.is_empty());
-            if paused.count() != plan.iter().filter(|it| it.groups.contains(&group)).count() {
+            let is_paused =
+                |it: &proto::GroupPartition| it.paused.is_some() && it.workers.is_empty();
+            if found.is_empty() || !found.iter().all(is_paused) {
                 self.judged(Err(format!(
                     "I24: the restored group {group} is not paused: {found:?}"
                 )));

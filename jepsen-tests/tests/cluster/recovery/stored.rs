@@ -70,8 +70,12 @@ pub(super) async fn delete_history(cluster: &Cluster) {
             .expect("room")
             .await
             .expect("appended");
-        if bytes == 1 {
-            client.take_snapshot().await.expect("a snapshot");
+        // Retention deletes up to a snapshot within the full segment.
+        if round > 64 {
+            for partition in 0..cluster.partitions() {
+                let taken = client.at(partition).take_snapshot().await;
+                taken.expect("a snapshot");
+            }
             if home.read(ReadRequest::default()).next().await.is_err() {
                 break;
             }
@@ -85,7 +89,7 @@ async fn seen(cluster: &Cluster) -> Value {
     let endpoints = cluster.endpoints();
     let mut seen = json!({ "groups": ask(&endpoints, &["group", "list"]).await.done().to_string().contains("mailer") });
     for hunt in ["first", "second", "third"] {
-        seen[hunt] = ask(&endpoints, &["scoreboard", hunt]).await.done()["rows"].take();
+        seen[hunt] = ask(&endpoints, &["hunt", "scoreboard", hunt]).await.done()["rows"].take();
         assert!(seen[hunt][0].is_object(), "{hunt}");
     }
     seen

@@ -32,6 +32,7 @@ fn through_a_snapshot(replica: &mut Replica) {
 #[test]
 fn each_old_epoch_is_told_the_first_cut_after_it() {
     let mut replica = Replica::new();
+    replica.blank();
     let first = replica.epoch("s", "first");
     replica.append(
         1,

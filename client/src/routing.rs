@@ -7,17 +7,22 @@ use std::sync::Arc;
 use huntlog_proto::v1::{ErrorReason, Filter};
 use tonic::Code;
 
+use crate::cluster::Cluster;
 use crate::error::Refusal;
 use crate::status::own_refusal;
 
 /// Returns the partition of a hunt, existing or not, in a cluster with this many `partitions`.
+///
+/// For an id that is not ASCII, this uses the program's version of `unicode-normalization`. If the
+/// id has characters that only one of that version and the nodes' knows, the result can be wrong.
+/// [`Client::locate`](crate::Client::locate) asks a node instead.
 #[must_use]
 pub fn partition_of(hunt: &str, partitions: u32) -> u32 {
     huntlog_ids::partition_of(hunt, partitions).0
 }
 
 /// Returns `filter` without the hunts of other partitions, which `partition` would refuse as
-/// NOT_HERE; `None` if it names only such hunts.
+/// NOT_HERE; `None` if it names only such hunts. It uses [`partition_of`].
 #[must_use]
 pub fn narrow_filter(filter: &Filter, partition: u32, partitions: u32) -> Option<Filter> {
     let mut narrow = filter.clone();
@@ -29,16 +34,18 @@ pub fn narrow_filter(filter: &Filter, partition: u32, partitions: u32) -> Option
 
 /// Returns the partition that all `hunts` share. If they span several, the refusal names each
 /// partition with one of its hunts, and ends with `advice`.
-pub(crate) fn common_partition<'a>(
-    hunts: impl Iterator<Item = &'a String>,
+pub(crate) async fn common_partition(
+    cluster: &Cluster,
+    mut hunts: Vec<&String>,
     partitions: u32,
     advice: &str,
 ) -> Result<u32, Arc<Refusal>> {
     let mut found = BTreeMap::new();
-    // Most batches have one hunt, which is then hashed once.
-    let mut previous = None;
-    for hunt in hunts.filter(|hunt| previous.replace(*hunt) != Some(*hunt)) {
-        found.entry(partition_of(hunt, partitions)).or_insert(hunt);
+    // Most batches have one hunt, which is then located once.
+    hunts.dedup();
+    for hunt in hunts {
+        let partition = cluster.locate(hunt, partitions).await;
+        found.entry(partition).or_insert(hunt);
     }
     if found.len() <= 1 {
         return Ok(found.into_keys().next().unwrap_or_default());

@@ -15,10 +15,11 @@ use super::connection::{Claim, Command, Commands};
 use super::encoding::encode_body;
 use super::sequencer::Numbering;
 use super::session::{EncodedEvent, Owner, Payload, ProducerId, Work};
+use crate::cluster::Cluster;
 use crate::error::{AppendError, CallError, Cause, InvalidBatch};
 use crate::limits;
 use crate::options::SessionOptions;
-use crate::routing::{common_partition, partition_of};
+use crate::routing::common_partition;
 use crate::status::own_refusal;
 
 /// A session opened by this client. Appends are sent in the order submitted, numbered,
@@ -29,7 +30,8 @@ use crate::status::own_refusal;
 /// *routing* producer sends each batch to the partition of its hunts, and opens the session there
 /// with the first one. Once it is fenced in one partition, it stops in all of them. A *pinned*
 /// producer sends everything to one partition, which refuses other partitions' hunts as NOT_HERE.
-/// In a cluster with one partition, every producer is pinned.
+/// In a cluster with one partition, every producer is pinned. A routing producer asks a node for the
+/// partition of a hunt whose id is not ASCII, so its first append to that hunt can wait for a second.
 ///
 /// After a producer is dropped, its submissions are completed in the background.
 #[derive(Debug)]
@@ -43,6 +45,7 @@ pub struct Producer {
 /// The state that a producer shares with the pinned producers derived from it.
 #[derive(Debug)]
 struct Shared {
+    cluster: Arc<Cluster>,
     id: ProducerId,
     name: Arc<str>,
     partitions: u32,
@@ -53,7 +56,7 @@ struct Shared {
 impl Producer {
     /// Claims the session's name, and opens the session if it has a `pin`.
     pub(crate) async fn start(
-        id: ProducerId,
+        cluster: Arc<Cluster>,
         name: Arc<str>,
         options: SessionOptions,
         pin: Option<u32>,
@@ -69,7 +72,8 @@ impl Producer {
         };
         let producer = Self {
             shared: Arc::new(Shared {
-                id,
+                id: cluster.next_producer(),
+                cluster,
                 name,
                 partitions,
                 commands,
@@ -158,9 +162,11 @@ impl Producer {
     pub async fn append(&self, event: v1::Event) -> Result<Ticket<EventAppended>, AppendError> {
         let bytes = event.encoded_len();
         check_event(0, bytes)?;
-        let partition = self
-            .pin
-            .unwrap_or_else(|| partition_of(&event.hunt, self.shared.partitions));
+        let (cluster, partitions) = (&self.shared.cluster, self.shared.partitions);
+        let partition = match self.pin {
+            Some(partition) => partition,
+            None => cluster.locate(&event.hunt, partitions).await,
+        };
         let permit = self
             .room(partition, bytes + limits::EVENT_OVERHEAD_BYTES)
             .await;
@@ -262,14 +268,14 @@ impl Producer {
             (Some(partition), _) => partition,
             (None, Numbering::At(_)) => return Err(invalid(InvalidBatch::NotPinned)),
             (None, Numbering::Next) => {
-                let hunts = events.iter().map(|event| &event.hunt);
-                let hunts = hunts.chain(expected.iter().map(|expected| &expected.hunt));
+                let mut hunts = Vec::from_iter(events.iter().map(|event| &event.hunt));
+                hunts.extend(expected.iter().map(|expected| &expected.hunt));
                 let advice = "nothing was sent: send one batch for each partition";
-                common_partition(hunts, self.shared.partitions, advice).map_err(|refusal| {
-                    AppendError::NotApplied {
+                common_partition(&self.shared.cluster, hunts, self.shared.partitions, advice)
+                    .await
+                    .map_err(|refusal| AppendError::NotApplied {
                         cause: Cause::Refused(refusal),
-                    }
-                })?
+                    })?
             }
         };
         let body = encode_body(events, expected, acks);

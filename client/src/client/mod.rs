@@ -16,12 +16,11 @@ use crate::cluster::{Attempt, Cluster, Repeat};
 use crate::error::{CallError, ConfigError};
 use crate::options::{ClientOptions, SessionOptions};
 use crate::read::{Pages, Reader, Start, StartAll, Subscription, SubscriptionAll};
-use crate::routing::partition_of;
 
 /// A client of one cluster. Cloning it is cheap and shares its connections.
 #[derive(Debug, Clone)]
 pub struct Client {
-    cluster: Arc<Cluster>,
+    pub(crate) cluster: Arc<Cluster>,
     connections: Arc<[Commands]>,
     buffer: Arc<Buffer>,
     /// The partition given to [`Self::at`].
@@ -100,12 +99,13 @@ impl Client {
         self.cluster.partitions(self.timeout()).await
     }
 
-    /// Returns the partition of a hunt, whether the hunt exists or not.
+    /// Returns the partition of a hunt, whether the hunt exists or not. For an id that is not
+    /// ASCII it asks a node, and uses [`partition_of`](crate::partition_of) if none tells it.
     ///
     /// # Errors
     /// As [`Self::partitions`].
     pub async fn locate(&self, hunt: &str) -> Result<u32, CallError> {
-        Ok(partition_of(hunt, self.partitions().await?))
+        Ok(self.cluster.locate(hunt, self.partitions().await?).await)
     }
 
     /// Asks a node for the partition of a hunt. Unlike [`Self::locate`], this checks the id.
@@ -148,8 +148,17 @@ impl Client {
         self.cluster.watch_leaders();
         let pin = self.pin.or((partitions == 1).then(|| self.partition()));
         let commands = self.connection_of(name).clone();
-        let (id, buffer) = (self.cluster.next_producer(), Arc::clone(&self.buffer));
-        Producer::start(id, name.into(), options, pin, partitions, commands, buffer).await
+        let (cluster, buffer) = (Arc::clone(&self.cluster), Arc::clone(&self.buffer));
+        Producer::start(
+            cluster,
+            name.into(),
+            options,
+            pin,
+            partitions,
+            commands,
+            buffer,
+        )
+        .await
     }
 
     fn connection_of(&self, session: &str) -> &Commands {

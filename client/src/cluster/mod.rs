@@ -4,9 +4,11 @@ mod calls;
 mod channels;
 mod directory;
 mod leaders;
+mod locations;
 mod members;
 mod responses;
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -44,6 +46,8 @@ pub(crate) struct Cluster {
     pub(crate) channels: Arc<Channels>,
     /// The number of partitions, from the first member that reports it.
     partitions: OnceLock<u32>,
+    /// The partitions that nodes have reported for hunts whose ids are not ASCII.
+    locations: tokio::sync::Mutex<HashMap<String, u32>>,
     /// Whether the leaders are watched.
     watching: AtomicBool,
     leaders_reported: watch::Sender<()>,
@@ -75,6 +79,7 @@ impl Cluster {
             directory: Mutex::new(Directory::new(addresses, options.follow_leader)),
             channels: Arc::default(),
             partitions: OnceLock::new(),
+            locations: tokio::sync::Mutex::default(),
             watching: AtomicBool::new(false),
             leaders_reported: watch::Sender::new(()),
             better_informed: watch::Sender::new("".into()),

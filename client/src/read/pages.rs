@@ -82,8 +82,9 @@ impl<M> Pages<M> {
                 .partitions(self.cluster.options.timeout)
                 .await?;
             let advice = "offsets belong to one partition: read each partition separately, or subscribe to all";
-            self.partition =
-                common_partition(filter.hunts.iter(), count, advice).map_err(CallError::Refused)?;
+            let hunts = Vec::from_iter(&filter.hunts);
+            let common = common_partition(&self.cluster, hunts, count, advice).await;
+            self.partition = common.map_err(CallError::Refused)?;
             self.pinned = true;
         }
         Ok(self.partition)

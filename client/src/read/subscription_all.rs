@@ -1,6 +1,6 @@
 //! Subscriptions to all partitions at once.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use huntlog_proto::v1::{CommittedEvent, ErrorReason, Filter};
@@ -12,7 +12,6 @@ use super::{Start, Subscription, VectorCursor};
 use crate::cluster::Cluster;
 use crate::error::CallError;
 use crate::limits;
-use crate::routing::narrow_filter;
 use crate::status::own_refusal;
 
 /// The start of a subscription to all partitions.
@@ -79,10 +78,21 @@ impl SubscriptionAll {
         let window_bytes =
             limits::STREAM_WINDOW_BYTES.min(limits::CONNECTION_WINDOW_BYTES / 2 / partitions);
         let mut fetches = JoinSet::new();
-        let filter = filter.unwrap_or_default();
+        let mut filter = filter.unwrap_or_default();
+        let has_hunts = !filter.hunts.is_empty();
+        let mut hunts_by_partition: HashMap<u32, Vec<String>> = HashMap::new();
+        for hunt in std::mem::take(&mut filter.hunts) {
+            let partition = cluster.locate(&hunt, partitions).await;
+            hunts_by_partition.entry(partition).or_default().push(hunt);
+        }
         for (partition, offset) in (0..).zip(&offsets) {
-            let Some(filter) = narrow_filter(&filter, partition, partitions) else {
+            let hunts = hunts_by_partition.remove(&partition).unwrap_or_default();
+            if has_hunts && hunts.is_empty() {
                 continue;
+            }
+            let filter = Filter {
+                hunts,
+                ..filter.clone()
             };
             let start = if from == StartAll::End {
                 Start::End

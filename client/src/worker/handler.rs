@@ -11,7 +11,6 @@ use huntlog_proto::v1;
 
 use super::Shared;
 use crate::limits;
-use crate::routing::partition_of;
 
 pub(super) type Handler =
     Box<dyn Fn(Delivery) -> BoxFuture<'static, Result<Done, HandlerError>> + Send + Sync>;
@@ -162,21 +161,19 @@ pub(super) async fn handle(
             );
         }
     };
-    let home = |effect: &v1::Event| partition_of(&effect.hunt, shared.partitions);
-    match done
-        .effects
-        .iter()
-        .find(|effect| shared.partitions > 1 && home(effect) != partition)
-    {
-        None => Ok(done),
-        Some(effect) => Err(NotDone::retry(format_args!(
-            "{}: the event is in partition {partition}, and an effect for hunt {:?} in {}",
-            v1::ErrorReason::SpansPartitions.name(),
-            effect.hunt,
-            home(effect)
-        ))
-        .into()),
+    if shared.partitions > 1 {
+        for v1::Event { hunt, .. } in &done.effects {
+            let home = shared.client.cluster.locate(hunt, shared.partitions).await;
+            if home != partition {
+                return Err(NotDone::retry(format_args!(
+                    "{}: the event is in partition {partition}, and an effect for hunt {hunt:?} in {home}",
+                    v1::ErrorReason::SpansPartitions.name(),
+                ))
+                .into());
+            }
+        }
     }
+    Ok(done)
 }
 
 #[cfg(test)]

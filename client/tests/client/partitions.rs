@@ -283,3 +283,38 @@ async fn reads_find_their_partitions_and_a_cursor_resumes_after_every_event() {
         .expect_err("spans");
     assert!(error.to_string().starts_with("SPANS_PARTITIONS"), "{error}");
 }
+
+/// The scripted node disagrees with the library, as one with other Unicode tables can.
+#[tokio::test]
+async fn a_node_locates_ids_that_are_not_ascii() {
+    let (peers, client) = cluster();
+    let home = (partition_of("café", 3) + 1) % 3;
+    let other = |hunt: &str| (hunt.to_owned(), (partition_of(hunt, 3) + 1) % 3);
+    peers.state().homes = [other("café"), other("cafe")].into();
+    let producer = client.session("s").await.expect("opens");
+    let note = || event::custom("café", "", "m", Vec::new());
+    let single = producer.append(note()).await.expect("valid");
+    single.await.expect("acknowledged");
+    let batch = producer.append_batch(vec![note()]).await.expect("valid");
+    batch.await.expect("acknowledged");
+    assert_eq!(peers.state().at(home).log.len(), 2);
+
+    let filter = Some(Filter {
+        hunts: vec!["café".to_owned()],
+        ..Filter::default()
+    });
+    let mut reader = client.read(ReadRequest {
+        filter: filter.clone(),
+        ..ReadRequest::default()
+    });
+    let page = reader.next_page().await.expect("read");
+    assert_eq!(page.expect("a page").len(), 2);
+    let all = client.subscribe_all(StartAll::End, filter).await;
+    assert_eq!(all.expect("starts").cursor().offsets()[home as usize], 2);
+
+    // ASCII needs no lookup, and a refused lookup falls back on the library's own tables.
+    for hunt in ["cafe", "thé"] {
+        let located = client.locate(hunt).await.expect("located");
+        assert_eq!(located, partition_of(hunt, 3));
+    }
+}

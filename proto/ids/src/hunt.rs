@@ -31,7 +31,8 @@ pub fn composed(id: &str) -> Cow<'_, str> {
 /// Returns the partition of a hunt in a cluster of `partitions`. As on the wire, 0 means 1.
 ///
 /// The composed id is hashed, so a batch stays in its partition when the leader composes its ids.
-/// Nodes use this rule when they apply the log, so it must never change.
+/// Nodes use this rule when they apply the log, so it must never change. They pin the Unicode tables
+/// in `huntlog-machine`; a program without that crate may have other tables.
 #[must_use]
 pub fn partition_of(hunt: &str, partitions: u32) -> PartitionId {
     if partitions <= 1 {

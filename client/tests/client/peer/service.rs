@@ -439,9 +439,14 @@ impl proto::hunt_service_server::HuntService for Service {
 
     async fn locate_hunt(
         &self,
-        _: Request<proto::LocateHuntRequest>,
+        request: Request<proto::LocateHuntRequest>,
     ) -> Result<Response<proto::LocateHuntResponse>, Status> {
-        Err(Status::unimplemented("the library computes it"))
+        // Each answer is given once, so a client that asks again is refused.
+        let partition = self.shared.state().homes.remove(&request.get_ref().hunt);
+        Ok(Response::new(proto::LocateHuntResponse {
+            partition: partition.ok_or_else(|| Status::unimplemented("it is not scripted"))?,
+            ..Default::default()
+        }))
     }
 
     async fn list_players(

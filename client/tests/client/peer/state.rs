@@ -73,6 +73,8 @@ pub(crate) struct State {
     /// The offset below which events have been removed.
     pub released: u64,
     pub hunts: Hunts,
+    /// The partitions that `LocateHunt` reports.
+    pub homes: HashMap<String, u32>,
     /// The faults to inject into the next appends, one entry per append.
     pub faults: VecDeque<Option<Fault>>,
     /// The generator of random faults, and the share of appends that they hit.
@@ -107,6 +109,7 @@ impl State {
             leader: Some(0),
             term: 0,
             watches: Vec::new(),
+            homes: HashMap::new(),
             log: Vec::new(),
             released: 0,
             hunts: Hunts::default(),

@@ -1,5 +1,6 @@
 //! The command line of `huntlog-node`, and the meaning of its exit status.
 
+mod config;
 mod inspect;
 mod restore;
 
@@ -9,6 +10,7 @@ use std::{
     process::{ExitCode, Termination},
 };
 
+pub use config::{ConfigCommand, ConfigFailure};
 pub use inspect::{InspectArgs, InspectFailure};
 pub use restore::{RestoreArgs, RestoreFailure};
 
@@ -68,6 +70,9 @@ pub enum Command {
     /// of one cluster with each other.
     #[command(after_help = EXIT_STATUS_HELP)]
     Check(CheckArgs),
+    /// Write a configuration file, or show the configuration that a node would run with.
+    #[command(subcommand)]
+    Config(ConfigCommand),
     /// Show what a data directory holds and whether it is sound. Changes nothing; the node
     /// must not be running.
     #[command(after_help = EXIT_STATUS_HELP)]

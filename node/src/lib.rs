@@ -30,6 +30,7 @@ mod routing;
 pub mod server;
 pub mod signals;
 mod status;
+pub mod supervisor;
 pub mod telemetry;
 mod transport;
 pub mod wire;

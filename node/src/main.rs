@@ -9,12 +9,14 @@ use std::time::Duration;
 use clap::{CommandFactory as _, Parser as _};
 use clap_complete::Shell;
 use huntlog_node::cli::{
-    CheckArgs, Cli, Command, ExitStatus, InspectArgs, InspectFailure, RestoreArgs, RunArgs,
+    CheckArgs, Cli, Command, ConfigCommand, ConfigFailure, ExitStatus, InspectArgs, InspectFailure,
+    RestoreArgs, RunArgs,
 };
 use huntlog_node::cluster::FormationError;
 use huntlog_node::config::Config;
 use huntlog_node::server::{Node, NodeError};
 use huntlog_node::signals::StopSignals;
+use huntlog_node::supervisor;
 use huntlog_node::telemetry::{LogQueue, Metrics, init_logs};
 use rustix::fs::Mode;
 use tokio::signal::unix::Signal;
@@ -24,6 +26,15 @@ use tokio::signal::unix::Signal;
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// jemalloc's options: unused memory goes back to the system after half a second instead of ten,
+/// which saves about 20 MB. They are in the source because `cargo install` ignores
+/// `.cargo/config.toml`. `_RJEM_MALLOC_CONF` overrides them at run time.
+#[cfg(feature = "jemalloc")]
+#[expect(unsafe_code, reason = "jemalloc finds its options by this name")]
+// SAFETY: jemalloc declares the symbol as a weak pointer to a C string, for programs to define.
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static ALLOCATOR_OPTIONS: &[u8; 19] = b"dirty_decay_ms:500\0";
 
 /// Longest time that background work may keep the process from ending.
 const EXIT_PATIENCE: Duration = Duration::from_secs(2);
@@ -36,6 +47,7 @@ fn main() -> ExitStatus {
     }
     match Cli::parse().command {
         Command::Check(arguments) => check(&arguments),
+        Command::Config(command) => config(&command),
         Command::Inspect(arguments) => inspect(&arguments),
         Command::Restore(arguments) => restore(&arguments),
         Command::Run(arguments) => run(&arguments),
@@ -68,6 +80,24 @@ fn check(arguments: &CheckArgs) -> ExitStatus {
     let mut out = std::io::stdout().lock();
     let checked = arguments.check(&mut out);
     checked.unwrap_or_else(|error| unwritten(&error))
+}
+
+fn config(command: &ConfigCommand) -> ExitStatus {
+    match command.run(&mut std::io::stdout().lock()) {
+        Ok(warnings) => {
+            complain(warnings);
+            ExitStatus::Success
+        }
+        Err(ConfigFailure::Faults(faults)) => {
+            complain(&faults.0);
+            ExitStatus::Configuration
+        }
+        Err(ConfigFailure::Write(error)) => unwritten(&error),
+        Err(error) => {
+            complain([error]);
+            ExitStatus::Environment
+        }
+    }
 }
 
 fn inspect(arguments: &InspectArgs) -> ExitStatus {
@@ -188,6 +218,10 @@ async fn run_node(
         Ok(node) => node,
         Err(error) => return give_up(&error, logs),
     };
+    // This does not wait for a quorum, or the first node of a cluster would never finish starting.
+    if let Err(error) = supervisor::notify_ready() {
+        tracing::warn!(%error, "cannot tell the supervisor at NOTIFY_SOCKET that the node has started");
+    }
     loop {
         tokio::select! {
             () = signals.recv() => {

@@ -13,6 +13,7 @@ mod forks;
 mod groups;
 mod held_links;
 mod hostile;
+mod installed;
 mod manual;
 mod members;
 mod monitoring;

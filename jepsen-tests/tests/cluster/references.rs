@@ -12,6 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use huntlog_ids::{NodeId, PartitionId};
+use huntlog_node::config::template::{ABOUT, commented, wrap};
 use huntlog_node::config::{KEYS, flag, variable};
 use huntlog_node::telemetry::{Health, Job, Method, Metrics, RpcPort};
 
@@ -29,18 +30,6 @@ fn assert_current(name: &str, wanted: &str) {
         same,
         "{name} is stale: run this test with UPDATE_DOCUMENTS=1"
     );
-}
-
-/// Fills lines of at most 100 columns, each of which starts with `prefix`.
-fn wrap(prefix: &str, text: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.len() + word.len() < 100 => *line += &format!(" {word}"),
-            _ => lines.push(format!("{prefix}{word}")),
-        }
-    }
-    lines.join("\n") + "\n"
 }
 
 /// Escapes Markdown's special characters outside of code spans.
@@ -152,39 +141,32 @@ fn the_command_line_reference_is_current() {
 
 #[test]
 fn the_configuration_references_are_current() {
-    let about = "Each key can also be set by an environment variable or by a flag of \
-        `huntlog-node run`: for example, `HUNTLOG_RAFT__HEARTBEAT_MS=30` or \
-        `--raft-heartbeat-ms=30`. Flags override variables, variables override the file, and the \
-        file overrides the defaults. `huntlog-node check FILE...` validates configuration files.";
-    let mut file = format!(
-        "# {GENERATED}\n#\n# Every configuration key, with the values of three-node/node1.toml.\n#\n{}",
-        wrap("# ", about)
+    let sample = repository().join("cluster-configs/three-node/node1.toml");
+    let sample = fs::read_to_string(sample).expect("readable");
+    let keys = commented(|key| {
+        let (_, name) = key.path.split_once('.')?;
+        let example = sample.split_once(&format!("\n{name} = ")).map(|(_, rest)| {
+            let end = if rest.starts_with('[') { "\n\n" } else { "\n" };
+            rest.split(end).next().expect("a value").to_owned()
+        });
+        example.or_else(key.default)
+    });
+    let file = format!(
+        "# {GENERATED}\n#\n# Every configuration key, with the values of three-node/node1.toml.\n#\n{keys}"
     );
     let mut page = format!(
         "<!-- {GENERATED} -->\n# Configuration\n\nA node reads one TOML file. \
          [reference.toml](../../cluster-configs/reference.toml) is a complete\nexample.\n\n{}",
-        wrap("", about)
+        wrap("", ABOUT)
     );
-    let sample = repository().join("cluster-configs/three-node/node1.toml");
-    let sample = fs::read_to_string(sample).expect("readable");
     let mut current = "";
     for key in KEYS {
-        let (section, name) = key.path.split_once('.').expect("a section");
+        let (section, _) = key.path.split_once('.').expect("a section");
         if std::mem::replace(&mut current, section) != section {
-            file += &format!("\n[{section}]");
             page += &format!("\n## {section}\n");
             page += &table_head(&["Key, variable and flag", "Default", "Meaning"]);
         }
         let default = (key.default)();
-        let example = sample.split_once(&format!("\n{name} = ")).map(|(_, rest)| {
-            let end = if rest.starts_with('[') { "\n\n" } else { "\n" };
-            rest.split(end).next().expect("a value")
-        });
-        let value = example.or(default.as_deref()).expect(key.path);
-        let note = default
-            .as_ref()
-            .map_or("Required.".into(), |it| format!("Default: {it}"));
-        file += &format!("\n{}# {note}\n{name} = {value}\n", wrap("# ", key.help));
         let (path, variable, flag) = (key.path, variable(key.path), flag(key.path));
         let default = default.map_or("required".into(), |it| format!("`{it}`"));
         let cells = row(&[

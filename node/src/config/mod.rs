@@ -21,9 +21,12 @@ mod members;
 mod raw;
 mod security;
 mod sources;
+pub mod template;
 #[cfg(test)]
 mod tests;
 mod validate;
+
+use std::collections::BTreeMap;
 
 pub use address::{Address, AddressError};
 pub use cluster_files::disagreements;
@@ -48,6 +51,8 @@ pub struct Loaded {
     pub config: Config,
     /// The faults that do not keep the node from starting; each is a warning.
     pub warnings: Vec<Fault>,
+    /// The place in the file, the variable or the flag that sets a key, by the key's path.
+    pub origins: BTreeMap<String, String>,
 }
 
 impl Config {
@@ -59,7 +64,11 @@ impl Config {
     pub fn load(sources: &Sources) -> Result<Loaded, Faults> {
         let mut findings = fault::Findings::default();
         let text = sources.read_file(&mut findings);
+        let mut origins = BTreeMap::new();
         let config = sources.gather(&text, &mut findings).and_then(|raw| {
+            for value in &raw {
+                origins.insert(value.name.clone(), sources.origin(&text, value.place));
+            }
             let mut settings = keys::Settings::read(&raw, &mut findings);
             exemption::apply(&raw, &mut settings, &mut findings);
             validate::check_listeners(&settings, &mut findings);
@@ -85,6 +94,7 @@ impl Config {
             Some(config) if sound => Ok(Loaded {
                 config,
                 warnings: faults,
+                origins,
             }),
             _ => Err(Faults(faults)),
         }

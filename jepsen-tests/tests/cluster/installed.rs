@@ -1,0 +1,92 @@
+//! Tests of what an installation relies on: `config`, readiness for systemd, allocator options.
+
+use std::fs;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::process::Command;
+use std::time::Duration;
+
+use huntlog_jepsen::{Cluster, binary};
+
+/// Runs a program, and returns its exit status, its output and its errors.
+fn run(program: &str, arguments: &[&str], variables: &[(&str, &str)]) -> (i32, String, String) {
+    let mut command = Command::new(binary(program).expect("it is built"));
+    command.args(arguments).env_clear().envs(variables.to_vec());
+    let output = command.output().expect("it starts");
+    let [out, errors] =
+        [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
+    (output.status.code().expect("it exits"), out, errors)
+}
+
+#[test]
+fn config_show_reads_back_what_config_init_wrote() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("etc/node.toml");
+    let file = file.to_str().expect("UTF-8");
+    let member = r#"{ id = 7, peer_address = "[::1]:7651", client_address = "localhost:7650" }"#;
+    let members = format!("--cluster-initial-members=[{member}]");
+    let flags = ["--node-id=7", "--node-data-dir=a \"b\"\\\x7f", &members];
+    let init = [&["config", "init", file][..], &flags].concat();
+    assert_eq!(run("huntlog-node", &init, &[]).0, 0);
+    let written = fs::read_to_string(file).expect("written");
+
+    let show = ["config", "show", "-c", file, "--raft-heartbeat-ms=40"];
+    let variables = [
+        ("HUNTLOG_RAFT__HEARTBEAT_MS", "20"),
+        ("HUNTLOG_CLUSTER__NAME", "quay"),
+        ("RUST_LOG", "debug"),
+    ];
+    let (_, shown, errors) = run("huntlog-node", &show, &variables);
+    let shown = Vec::from_iter(shown.split_whitespace()).join(" ");
+    let line = 1 + written.lines().position(|it| it == "id = 7").expect("set");
+    for expected in [
+        &*format!("node.id = 7 # {file}:{line}:6"),
+        r#"node.data_dir = "a \"b\"\\\u007f" #"#,
+        member,
+        r#"cluster.name = "quay" # HUNTLOG_CLUSTER__NAME"#,
+        "raft.heartbeat_ms = 40 # --raft-heartbeat-ms",
+        "raft.election_min_ms = 100 # default",
+        r#"log.level = "debug" # RUST_LOG"#,
+    ] {
+        assert!(shown.contains(expected), "{expected}: {shown}{errors}");
+    }
+    assert!(!shown.contains("exemption"), "{shown}");
+
+    // An existing file is kept, and an invalid configuration is not written.
+    assert_eq!(run("huntlog-node", &init[..3], &[]).0, 3);
+    assert_eq!(fs::read_to_string(file).expect("kept"), written);
+    let (status, out, errors) = run("huntlog-node", &["config", "init", "--tls-cert=a"], &[]);
+    assert_eq!((status, &*out), (2, ""));
+    assert!(errors.contains("config init: error: tls.key"), "{errors}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn systemd_is_notified_once_the_ports_listen_without_a_quorum() {
+    let mut cluster = Cluster::prepare(5, "").expect("files");
+    let path = cluster.dir().join("notify").display().to_string();
+    let sockets = [
+        (path.clone(), SocketAddr::from_pathname(&path)),
+        (format!("@{path}"), SocketAddr::from_abstract_name(&path)),
+    ];
+    for (id, (name, address)) in (1..).zip(sockets) {
+        let socket = UnixDatagram::bind_addr(&address.expect("valid")).expect("bound");
+        let patience = Some(Duration::from_mins(1));
+        socket.set_read_timeout(patience).expect("set");
+        let node = cluster.node(id);
+        node.start_with(&[("NOTIFY_SOCKET", &name)])
+            .expect("started");
+        let mut message = [0; 16];
+        let length = socket.recv(&mut message).expect("notified");
+        assert_eq!(&message[..length], b"READY=1");
+        std::net::TcpStream::connect(node.spec().client_address()).expect("it listens");
+    }
+}
+
+#[test]
+fn the_programs_carry_their_allocator_options() {
+    for program in ["huntlog-node", "huntctl"] {
+        let variables = [("_RJEM_MALLOC_CONF", "stats_print:true")];
+        let (_, _, report) = run(program, &["--version"], &variables);
+        assert!(report.contains("opt.dirty_decay_ms: 500 "), "{report}");
+    }
+}

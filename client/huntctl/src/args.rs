@@ -22,6 +22,7 @@ use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
 use crate::group::args::GroupCommand;
 use crate::group::handler::VARIABLES;
+use crate::local::args::LocalCommand;
 use crate::output::Format;
 use crate::security::args::{
     AccessCommand, AuditCommand, CertCommand, ContextCommand, TokenCommand,
@@ -61,7 +62,7 @@ pub(crate) struct Arguments {
     pub context: Option<String>,
     /// Time limit of a request, retries included, such as 500ms or 2m [default: 10s; replay
     /// and play: 5m; member promote and member replace: 30m; doctor, top and debug: 2s; bench
-    /// connect: 1m].
+    /// connect, cluster up and cluster restart: 1m].
     #[arg(long, global = true, value_parser = parse_duration, value_name = "DURATION")]
     pub timeout: Option<Duration>,
     /// Format of the results.
@@ -112,7 +113,9 @@ impl Arguments {
         if matches!(
             self.command,
             Command::Member(_)
-                | Command::Cluster(ClusterCommand::Init { .. } | ClusterCommand::Finalize)
+                | Command::Cluster(AnyClusterCommand::Remote(
+                    ClusterCommand::Init { .. } | ClusterCommand::Finalize
+                ))
         ) {
             options.answer_timeout = CHANGE_ANSWER_TIMEOUT;
         }
@@ -146,9 +149,9 @@ pub(crate) enum Command {
     /// Show the producers' sessions.
     #[command(subcommand)]
     Session(SessionCommand),
-    /// Form, check and upgrade the cluster.
+    /// Form, check and upgrade the cluster, or run one on this machine.
     #[command(subcommand)]
-    Cluster(ClusterCommand),
+    Cluster(AnyClusterCommand),
     /// Show and change the members of the cluster.
     #[command(subcommand)]
     Member(MemberCommand),
@@ -215,6 +218,15 @@ pub(crate) enum Command {
         /// The directory, such as /usr/local/share/man/man1.
         dir: PathBuf,
     },
+}
+
+/// The subcommands of `cluster`: those that call a cluster, and those for local processes.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AnyClusterCommand {
+    #[command(flatten)]
+    Remote(ClusterCommand),
+    #[command(flatten)]
+    Local(LocalCommand),
 }
 
 /// Returns the completion script of `shell`.

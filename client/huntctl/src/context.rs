@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
 use crate::failure::Failure;
+use crate::output;
 
 /// The settings for calling a cluster, as flags give them and as `context add` stores them.
 #[derive(Debug, Clone, Default, clap::Args, Serialize, Deserialize)]
@@ -99,15 +100,20 @@ pub(crate) struct ContextsFile {
     pub path: PathBuf,
 }
 
-pub(crate) fn locate_file() -> Result<PathBuf, Failure> {
-    let directory = |name| {
+/// Returns the XDG base directory that `variable` names, or else `default` in the home directory.
+pub(crate) fn user_directory(variable: &str, default: &str) -> Option<PathBuf> {
+    let directory = |name: &str| {
         env::var_os(name)
             .filter(|it| !it.is_empty())
             .map(PathBuf::from)
     };
-    let base = directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")));
+    directory(variable).or_else(|| Some(directory("HOME")?.join(default)))
+}
+
+pub(crate) fn locate_file() -> Result<PathBuf, Failure> {
     let fault = "contexts are kept under XDG_CONFIG_HOME or HOME; set one of them";
-    base.map(|base| base.join("huntlog/contexts.toml"))
+    user_directory("XDG_CONFIG_HOME", ".config")
+        .map(|base| base.join("huntlog/contexts.toml"))
         .ok_or_else(|| Failure::Usage(fault.to_owned()))
 }
 
@@ -135,8 +141,22 @@ impl ContextsFile {
         Ok(Self { path, ..file })
     }
 
+    /// Writes the file, and warns if a variable overrides its current context.
+    pub(crate) fn save(&self) -> Result<(), Failure> {
+        self.write()
+            .map_err(Failure::io(format!("writing {}", self.path.display())))?;
+        for variable in ["HUNTLOG_ENDPOINTS", "HUNTLOG_CONTEXT"] {
+            if self.current.is_some() && env::var_os(variable).is_some_and(|it| !it.is_empty()) {
+                output::warn(&[format!(
+                    "the current context is not used while {variable} is set"
+                )]);
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces the file by a rename. Like every temporary file, the new one has mode 0600.
-    pub(crate) fn write(&self) -> io::Result<()> {
+    fn write(&self) -> io::Result<()> {
         let text = toml::to_string(self).map_err(io::Error::other)?;
         let directory = self.path.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(directory)?;

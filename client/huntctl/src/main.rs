@@ -12,6 +12,7 @@ mod flags;
 mod group;
 mod interrupt;
 mod load;
+mod local;
 mod output;
 mod past;
 mod progress;
@@ -25,7 +26,7 @@ use anyhow::Context;
 use clap::CommandFactory as _;
 use tracing_subscriber::EnvFilter;
 
-use args::{Arguments, Command};
+use args::{AnyClusterCommand, Arguments, Command};
 use command::args::HuntCommand;
 use command::{backup, cluster, event, hunt, leader, member, node, player, session, snapshot};
 use destination::Destination;
@@ -39,6 +40,13 @@ use security::{access, audit, cert, contexts, token};
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// jemalloc's options, the same as a node's.
+#[cfg(feature = "jemalloc")]
+#[expect(unsafe_code, reason = "jemalloc finds its options by this name")]
+// SAFETY: jemalloc declares the symbol as a weak pointer to a C string, for programs to define.
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static ALLOCATOR_OPTIONS: &[u8; 19] = b"dirty_decay_ms:500\0";
 
 fn main() -> anyhow::Result<ExitCode> {
     if group::watchdog::is_this_process() {
@@ -99,7 +107,13 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Player(command) => player::run(&destination()?, format, command).await,
         Command::Group(command) => group::run(&client()?, format, command, arguments.timeout).await,
         Command::Session(command) => session::run(&client()?, format, command).await,
-        Command::Cluster(command) => cluster::run(&destination()?, format, command).await,
+        Command::Cluster(AnyClusterCommand::Local(command)) => {
+            let name = command.cluster_name(endpoints_given, context)?;
+            interruptible(local::run(&name, format, command, arguments.timeout)).await
+        }
+        Command::Cluster(AnyClusterCommand::Remote(command)) => {
+            cluster::run(&destination()?, format, command).await
+        }
         Command::Member(command) => interruptible(member::run(&client()?, format, command)).await,
         Command::Leader(command) => leader::run(&client()?, format, command).await,
         Command::Node(command) => node::run(&destination()?, format, command).await,

@@ -3,7 +3,7 @@
 //! ([`verify`]).
 //!
 //! Each tool returns a report and prints nothing. [`nodes`], [`exposition`] and [`scoreboard`]
-//! observe a cluster, for these tools and for their callers.
+//! observe a cluster, for these tools and for their callers. [`launch`] starts nodes on this machine.
 
 pub mod args;
 pub mod bench;
@@ -11,6 +11,7 @@ mod error;
 pub mod exposition;
 mod feedback;
 mod latency;
+pub mod launch;
 mod ledger;
 mod monitor;
 pub mod nodes;

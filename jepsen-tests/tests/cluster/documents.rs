@@ -14,6 +14,9 @@ const TLS_PAGE: &str = "docs/operating/tls.md";
 const PARTITIONS_PAGE: &str = "docs/operating/partitions.md";
 const CLIENTS_PAGE: &str = "docs/developing/clients.md";
 const TUTORIAL_PAGE: &str = "docs/organising/tutorial.md";
+const INSTALL_PAGE: &str = "docs/operating/install.md";
+const LOCAL_PAGE: &str = "docs/developing/local-cluster.md";
+const STATUSES_PAGE: &str = "docs/reference/exit-statuses.md";
 const ACCESS_PAGE: &str = "docs/operating/access.md";
 
 /// A test program for the producer in docs/developing/clients.md. The producer must survive a lost
@@ -166,8 +169,10 @@ async fn run(blocks: &[Block], python: Option<&Path>) -> Option<Vec<String>> {
         .current_dir(dir.path())
         .env("PATH", std::env::join_paths(paths).expect("no colons"))
         .env("CARGO_TARGET_DIR", dir.path().join("target"))
-        // The pages neither use nor change the contexts of the user who runs the tests.
+        // The pages neither use nor change the contexts and clusters of the user who runs the tests.
         .env("XDG_CONFIG_HOME", dir.path().join("config"))
+        .env("XDG_DATA_HOME", dir.path().join("share"))
+        .env_remove("HUNTLOG_ENDPOINTS")
         .env_remove("HUNTLOG_CONTEXT")
         .stdin(Stdio::null())
         .kill_on_drop(true)
@@ -189,7 +194,7 @@ async fn check(page: &str) {
 #[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
     let mut all: Vec<Block> = match page {
-        "README.md" | "docs/operating/install.md" | TUTORIAL_PAGE | TLS_PAGE | PARTITIONS_PAGE => {
+        "README.md" | INSTALL_PAGE | LOCAL_PAGE | TUTORIAL_PAGE | TLS_PAGE | PARTITIONS_PAGE => {
             Vec::new()
         }
         ACCESS_PAGE => {
@@ -203,6 +208,13 @@ async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
             readme.retain(|block| !block.commands.starts_with("scripts/"));
             // The last block stops the cluster.
             readme.pop();
+            if page.starts_with("docs/operating/") || page == STATUSES_PAGE {
+                // Operators start nodes by hand. Of the README's blocks, only the hunt is used.
+                let mut install = blocks(INSTALL_PAGE).into_iter();
+                let start = install.find(|it| it.shown.starts_with("healthy"));
+                readme.retain(|block| block.commands.contains("hunt create"));
+                readme.insert(0, start.expect("the page starts a cluster"));
+            }
             readme
         }
     };

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use huntlog_load::bench::{FIRST_ACCESS, tls_configuration};
+use huntlog_load::launch::{FIRST_ACCESS, tls_configuration};
 use huntlog_tls::issue::{Authority, valid_for};
 use huntlog_tls::{Authorities, Certificate, Chain, Holder, in_utc};
 use serde_json::{Value, json};

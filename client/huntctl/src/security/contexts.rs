@@ -1,7 +1,5 @@
 //! `huntctl context`.
 
-use std::env;
-
 use huntlog_client::ClientOptions;
 use huntlog_load::nodes::only;
 use serde_json::json;
@@ -54,15 +52,7 @@ pub(crate) fn run(flags: &Context, format: Format, command: ContextCommand) -> R
             String::new()
         }
     };
-    file.write()
-        .map_err(Failure::io(format!("writing {}", file.path.display())))?;
-    for variable in ["HUNTLOG_ENDPOINTS", "HUNTLOG_CONTEXT"] {
-        if file.current.is_some() && env::var_os(variable).is_some_and(|it| !it.is_empty()) {
-            output::warn(&[format!(
-                "the current context is not used while {variable} is set"
-            )]);
-        }
-    }
+    file.save()?;
     match (format, &file.current) {
         (Format::Json, _) => print_contexts(&file, format),
         (_, Some(name)) => output::line(&format!("{done}the current context is {name}")),

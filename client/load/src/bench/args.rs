@@ -542,7 +542,8 @@ fn event_bytes() -> RangedU64ValueParser<u32> {
     RangedU64ValueParser::new().range(1..=most as u64)
 }
 
-fn parse_nodes(text: &str) -> Result<u16, String> {
+/// Parses the size of a cluster to start on this machine.
+pub fn parse_nodes(text: &str) -> Result<u16, String> {
     match text.parse() {
         Ok(nodes @ (1 | 3 | 5)) => Ok(nodes),
         _ => Err("a cluster of 1, 3 or 5 nodes can be spawned".to_owned()),

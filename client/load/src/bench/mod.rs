@@ -39,7 +39,6 @@ pub use observe::NodeUsage;
 pub use recorder::Interval;
 pub use report::{Report, RunReport};
 pub use spawn::Cluster;
-pub use spawn::{FIRST_ACCESS, tls_configuration};
 use target::Target;
 
 /// Runs a benchmark. Unless it [needs a cluster](BenchCommand::needs_cluster), only the time limits

@@ -1,22 +1,19 @@
 //! A cluster spawned for a benchmark: real processes on loopback, with their files in a
 //! temporary directory. The processes and the directory are removed at the end.
 
-use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 use huntlog_client::{Client, ClientOptions, Tls};
-use huntlog_tls::Holder;
-use huntlog_tls::issue::{Authority, valid_for};
 use tempfile::TempDir;
 
 use super::args::CommonArguments;
 use crate::error::LoadError;
 use crate::exposition::Scraper;
+use crate::launch::{LocalNode, node_binary, write_files};
 use crate::nodes::only;
 
 /// The longest wait until nodes are ready, and until they agree on a leader.
@@ -24,20 +21,6 @@ const PATIENCE: Duration = Duration::from_mins(2);
 
 /// The interval at which a node's state is polled, because there is no event to wait for.
 const POLL: Duration = Duration::from_millis(5);
-
-/// The validity of the certificates, in days: long enough that no node warns of their expiry.
-const CERTIFICATE_DAYS: u16 = 365;
-
-/// The access file of a new cluster, with the one identity `admin`.
-pub const FIRST_ACCESS: &str = r#"# The identities that the nodes admit. Keep this file the same on every node, and check it
-# with `huntctl access check`.
-
-[[identity]]
-name = "admin"
-roles = ["producer", "reader", "operator", "admin"]
-lifecycle = true
-answers = true
-"#;
 
 /// The addresses of a cluster, and the credentials for it.
 #[derive(Default)]
@@ -63,11 +46,7 @@ pub(super) struct Spawned {
 
 #[derive(Debug)]
 struct Node {
-    id: u64,
-    client: String,
-    peer: String,
-    admin: String,
-    directory: PathBuf,
+    local: LocalNode,
     binary: PathBuf,
     partitions: Option<u32>,
     process: Option<Child>,
@@ -82,39 +61,25 @@ impl Spawned {
             None => TempDir::with_prefix("huntlog-bench-"),
         };
         let directory = directory.map_err(LoadError::io("making the cluster's directory"))?;
-        let addresses: Vec<String> = ports(count * 3, arguments.spawn_port)?
-            .into_iter()
-            .map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST))
-            .collect();
-        let nodes = (1..).zip(addresses.chunks(3)).map(|(id, addresses)| Node {
-            id,
-            client: addresses[0].clone(),
-            peer: addresses[1].clone(),
-            admin: addresses[2].clone(),
-            directory: directory.path().join(format!("node{id}")),
+        let ports = ports(count * 3, arguments.spawn_port)?;
+        let local = Vec::from_iter(
+            (1..)
+                .zip(ports.as_chunks().0)
+                .map(|(id, ports)| LocalNode::new(directory.path(), id, *ports)),
+        );
+        let certs = arguments.spawn_tls.then(|| directory.path().join("certs"));
+        write_files(&local, "name = \"bench\"\n", certs.as_deref())?;
+        let nodes = local.into_iter().map(|local| Node {
+            local,
             binary: binary.clone(),
             partitions: arguments.partitions,
             process: None,
         });
         let mut cluster = Self {
             nodes: nodes.collect(),
-            certs: arguments.spawn_tls.then(|| directory.path().join("certs")),
+            certs,
             _directory: directory,
         };
-        if let Some(certs) = &cluster.certs {
-            write_certificates(certs, &cluster.nodes).map_err(|error| {
-                LoadError::io("writing the certificates")(std::io::Error::other(error))
-            })?;
-        }
-        for node in &cluster.nodes {
-            let mut text = configuration(node, &cluster.nodes);
-            if let Some(certs) = &cluster.certs {
-                text += &tls_configuration(certs, node.id);
-            }
-            fs::create_dir(&node.directory)
-                .and_then(|()| fs::write(node.file("node.toml"), text))
-                .map_err(LoadError::io("writing a node's configuration"))?;
-        }
         for node in &mut cluster.nodes {
             node.start()?;
         }
@@ -144,12 +109,18 @@ impl Spawned {
 
     /// Returns the nodes' client addresses.
     pub(super) fn endpoints(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| node.client.clone()).collect()
+        self.nodes
+            .iter()
+            .map(|node| node.local.client.clone())
+            .collect()
     }
 
     /// Returns the nodes' admin addresses, which serve their metrics.
     pub(super) fn admin_addresses(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| node.admin.clone()).collect()
+        self.nodes
+            .iter()
+            .map(|node| node.local.admin.clone())
+            .collect()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -160,11 +131,13 @@ impl Spawned {
     pub(super) async fn wait_ready(&mut self) -> Result<Duration, LoadError> {
         let began = Instant::now();
         for node in &mut self.nodes {
-            while !Scraper::default().is_ready(&node.admin).await {
+            while !node.local.is_ready().await {
                 node.must_run()?;
                 if began.elapsed() > PATIENCE {
-                    let id = node.id;
-                    return Err(node.failed(&format!("node {id} is not ready after 2 minutes")));
+                    let id = node.local.id;
+                    return Err(node
+                        .local
+                        .failed(&format!("node {id} is not ready after 2 minutes")));
                 }
                 tokio::time::sleep(POLL).await;
             }
@@ -178,7 +151,10 @@ impl Spawned {
         &mut self,
         options: &ClientOptions,
     ) -> Result<Vec<usize>, LoadError> {
-        let clients = self.nodes.iter().map(|node| only(&node.client, options));
+        let clients = self
+            .nodes
+            .iter()
+            .map(|node| only(&node.local.client, options));
         let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
         let began = Instant::now();
         loop {
@@ -190,10 +166,10 @@ impl Spawned {
                 ));
             }
             let agreed = said.iter().all(|leaders| *leaders == said[0]);
-            let position = |id: &u64| self.nodes.iter().position(|node| node.id == *id);
+            let position = |id: &u64| self.nodes.iter().position(|node| node.local.id == *id);
             let leaders: Option<Vec<usize>> = said[0].iter().map(position).collect();
             let share = said[0].len() / self.len()..=said[0].len().div_ceil(self.len());
-            let led = |node: &Node| said[0].iter().filter(|id| **id == node.id).count();
+            let led = |node: &Node| said[0].iter().filter(|id| **id == node.local.id).count();
             let even = self.nodes.iter().all(|node| share.contains(&led(node)));
             if let Some(leaders) = leaders.filter(|_| agreed && even) {
                 return Ok(leaders);
@@ -219,7 +195,7 @@ impl Spawned {
     pub(super) async fn restart_cold(&mut self) -> Result<(), LoadError> {
         for node in &mut self.nodes {
             node.kill()?;
-            drop_from_page_cache(&node.directory)
+            drop_from_page_cache(&node.local.directory)
                 .map_err(LoadError::io("dropping files from the page cache"))?;
         }
         self.nodes.iter_mut().try_for_each(Node::start)?;
@@ -233,34 +209,14 @@ impl Spawned {
 }
 
 impl Node {
-    fn file(&self, name: &str) -> PathBuf {
-        self.directory.join(name)
-    }
-
     fn start(&mut self) -> Result<(), LoadError> {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.file("node.log"))
-            .map_err(LoadError::io("opening a node's log"))?;
-        let process = Command::new(&self.binary)
-            .arg("run")
-            .arg("--config")
-            .arg(self.file("node.toml"))
-            // An inherited variable would take precedence over a line in the file.
-            .envs(
-                self.partitions
-                    .map(|count| ("HUNTLOG_CLUSTER__PARTITIONS", count.to_string())),
-            )
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            // A Ctrl-C at the terminal reaches only this process, which then kills the
-            // nodes itself.
-            .process_group(0)
-            .spawn()
-            .map_err(LoadError::io(format!("starting {}", self.binary.display())))?;
-        self.process = Some(process);
+        let mut command = self.local.command(&self.binary)?;
+        // An inherited variable would take precedence over a line in the file.
+        if let Some(count) = self.partitions {
+            command.env("HUNTLOG_CLUSTER__PARTITIONS", count.to_string());
+        }
+        let starting = LoadError::io(format!("starting {}", self.binary.display()));
+        self.process = Some(command.spawn().map_err(starting)?);
         Ok(())
     }
 
@@ -272,26 +228,11 @@ impl Node {
             .kill()
             .and_then(|()| process.wait())
             .map(drop)
-            .map_err(LoadError::io(format!("killing node {}", self.id)))
+            .map_err(LoadError::io(format!("killing node {}", self.local.id)))
     }
 
     fn must_run(&mut self) -> Result<(), LoadError> {
-        let Some(process) = &mut self.process else {
-            return Ok(());
-        };
-        match process.try_wait() {
-            Ok(None) => Ok(()),
-            Ok(Some(status)) => Err(self.failed(&format!("node {} ended: {status}", self.id))),
-            Err(error) => Err(LoadError::io(format!("watching node {}", self.id))(error)),
-        }
-    }
-
-    /// Creates a failure with the last lines of the node's output.
-    fn failed(&self, words: &str) -> LoadError {
-        let log = fs::read_to_string(self.file("node.log")).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        let last = lines[lines.len().saturating_sub(10)..].join("\n");
-        LoadError::Unavailable(format!("{words}; its last lines:\n{last}"))
+        (self.process.as_mut()).map_or(Ok(()), |process| self.local.must_run(process))
     }
 }
 
@@ -317,22 +258,6 @@ fn drop_from_page_cache(path: &Path) -> std::io::Result<()> {
     )?)
 }
 
-/// Returns the path of `huntlog-node` in the directory of this binary. Both are of the same
-/// build.
-fn node_binary() -> Result<PathBuf, LoadError> {
-    let own = std::env::current_exe().map_err(LoadError::io("locating this executable"))?;
-    let directory = own.parent().unwrap_or(Path::new("."));
-    let binary = directory.join("huntlog-node");
-    if binary.is_file() {
-        Ok(binary)
-    } else {
-        Err(LoadError::Usage(format!(
-            "--spawn needs {}, which is not there; build or install it beside huntctl",
-            binary.display()
-        )))
-    }
-}
-
 /// Finds `count` free ports, from `first` on if it is given. All stay bound until the last
 /// is found, so that no port is returned twice.
 fn ports(count: u16, first: Option<u16>) -> Result<Vec<u16>, LoadError> {
@@ -352,46 +277,4 @@ fn ports(count: u16, first: Option<u16>) -> Result<Vec<u16>, LoadError> {
     ports
         .collect::<std::io::Result<_>>()
         .map_err(LoadError::io("looking for free ports"))
-}
-
-fn configuration(node: &Node, members: &[Node]) -> String {
-    let data_dir = toml::Value::from(node.file("data").to_string_lossy().into_owned());
-    let mut text = format!(
-        "[node]\nid = {}\ndata_dir = {data_dir}\n\n[listen]\nclient = \"{}\"\npeer = \"{}\"\nadmin = \"{}\"\n\n[cluster]\nname = \"bench\"\n",
-        node.id, node.client, node.peer, node.admin
-    );
-    for member in members {
-        let _ = write!(
-            text,
-            "\n[[cluster.initial_members]]\nid = {}\npeer_address = \"{}\"\nclient_address = \"{}\"\n",
-            member.id, member.peer, member.client
-        );
-    }
-    text
-}
-
-/// Writes a new CA, the certificates of the nodes and of `admin`, and the access file.
-fn write_certificates(
-    dir: &Path,
-    nodes: &[Node],
-) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    let validity = || valid_for(CERTIFICATE_DAYS);
-    let (authority, ca) = Authority::generate(validity())?;
-    fs::create_dir(dir)?;
-    ca.write(dir, "ca")?;
-    let admin = authority.issue(&Holder::Client("admin".to_owned()), &[""; 0], validity())?;
-    admin.write(dir, "admin")?;
-    for Node { id, .. } in nodes {
-        let issued = authority.issue(&Holder::Node(*id), &["127.0.0.1"], validity())?;
-        issued.write(dir, &format!("node{id}"))?;
-    }
-    Ok(fs::write(dir.join("access.toml"), FIRST_ACCESS)?)
-}
-
-/// Returns the sections of a node's configuration that name its certificate files in `dir`.
-pub fn tls_configuration(dir: &Path, id: u64) -> String {
-    let [cert, key] = ["pem", "key"].map(|extension| format!("node{id}.{extension}"));
-    let [cert, key, ca, access] = [&cert, &key, "ca.pem", "access.toml"]
-        .map(|name| toml::Value::from(dir.join(name).display().to_string()));
-    format!("[tls]\ncert = {cert}\nkey = {key}\nca = {ca}\n[security]\naccess_file = {access}\n")
 }

@@ -23,7 +23,8 @@ pub(super) struct Startup<'a> {
     cluster: &'a LocalCluster,
     has_created: bool,
     children: Vec<(&'a LocalNode, Child)>,
-    deadline: Instant,
+    began: Instant,
+    timeout: Duration,
 }
 
 impl<'a> Startup<'a> {
@@ -42,7 +43,8 @@ impl<'a> Startup<'a> {
             cluster,
             has_created: false,
             children: Vec::new(),
-            deadline: Instant::now() + timeout.unwrap_or(PATIENCE),
+            began: Instant::now(),
+            timeout: timeout.unwrap_or(PATIENCE),
         };
         if is_new {
             cluster.create_directory()?;
@@ -99,7 +101,7 @@ impl<'a> Startup<'a> {
         for (node, child) in &mut self.children {
             node.must_run(child)?;
         }
-        if Instant::now() > self.deadline {
+        if self.began.elapsed() > self.timeout {
             let words = format!("node {} is not ready within --timeout", awaited.id);
             return Err(awaited.failed(&words).into());
         }

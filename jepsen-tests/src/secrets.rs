@@ -21,7 +21,7 @@ use crate::config::NodeSpec;
 
 /// The identity of the harness itself, with every right.
 const ROOT: &str = "[[identity]]\nname = 'root'\nlifecycle = true\nanswers = true\n\
-    roles = ['producer', 'reader', 'operator', 'admin', 'backup']\n";
+    roles = ['producer', 'reader', 'operator', 'admin']\n";
 
 /// A CA in a directory, which has `ca.pem`, and `NAME.pem` with `NAME.key` for each client.
 #[derive(Debug, Clone)]

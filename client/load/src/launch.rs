@@ -22,7 +22,7 @@ pub const FIRST_ACCESS: &str = r#"# The identities that the nodes admit. Keep th
 
 [[identity]]
 name = "admin"
-roles = ["producer", "reader", "operator", "admin"]
+roles = ["producer", "reader", "operator", "admin", "backup"]
 lifecycle = true
 answers = true
 "#;

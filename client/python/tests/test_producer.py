@@ -232,3 +232,29 @@ def test_forks_and_exit(python, hunt, client, payloads):
     assert process.returncode == 0
     assert payloads(hunt) == ["child", "child", "parent", "at exit"]
     assert len({it.session for it in client.read(hunt, kinds="custom")}) == 3
+
+
+def test_calls_keep_their_order_while_a_hunt_is_located(nodes, hunt, payloads):
+    texts = [str(number) for number in range(40)]
+
+    async def main():
+        async with huntlog.AsyncClient(nodes.endpoints) as client, client.producer() as producer:
+            await asyncio.gather(*(producer.append(note(hunt, text)) for text in texts))
+
+    asyncio.run(main())
+    assert payloads(hunt) == texts
+
+
+FORKSERVER = """
+import multiprocessing, sys
+event = f"huntlog.events.custom({sys.argv[1]!r}, 'note', 'x')"
+code = f"import huntlog; huntlog.Client().producer().submit({event})"
+child = multiprocessing.get_context("forkserver").Process(target=exec, args=[code])
+child.start()
+child.join()
+"""
+
+
+def test_a_child_of_multiprocessing_flushes_at_exit(python, hunt, payloads):
+    assert python(FORKSERVER, hunt).wait(30) == 0
+    assert payloads(hunt) == ["x"]

@@ -155,7 +155,8 @@ impl Producer {
     }
 
     /// Submits one event, which shares a batch with others submitted at about the same
-    /// time. Waits only while the client's buffer is full.
+    /// time. Waits only while the client's buffer is full, or to [locate](crate::Client::locate) a
+    /// new hunt whose id is not ASCII.
     ///
     /// # Errors
     /// NOT_APPLIED when the event is too large or the client is closed.
@@ -184,7 +185,7 @@ impl Producer {
     }
 
     /// Submits events atomically: they are logged together, in this order, or not at all.
-    /// Waits only while the client's buffer is full.
+    /// Waits only as [`Self::append`] does.
     ///
     /// # Errors
     /// NOT_APPLIED when the batch is empty or too large, when a routing producer finds its hunts in

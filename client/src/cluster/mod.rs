@@ -8,7 +8,6 @@ mod locations;
 mod members;
 mod responses;
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -47,7 +46,7 @@ pub(crate) struct Cluster {
     /// The number of partitions, from the first member that reports it.
     partitions: OnceLock<u32>,
     /// The partitions that nodes have reported for hunts whose ids are not ASCII.
-    locations: tokio::sync::Mutex<HashMap<String, u32>>,
+    locations: tokio::sync::Mutex<locations::Locations>,
     /// Whether the leaders are watched.
     watching: AtomicBool,
     leaders_reported: watch::Sender<()>,

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use huntlog_client::{
-    CallError, Client, Start, StartAll, VectorCursor, narrow_filter, partition_of, proto,
-};
+use huntlog_client::{CallError, Client, Start, StartAll, VectorCursor, proto};
 use huntlog_json::time::format_time;
 use huntlog_json::{input, parse_events};
 use huntlog_load::nodes::choose_partitions;
@@ -88,6 +86,8 @@ struct Selection {
     partitions: Vec<u32>,
     /// The cluster's number of partitions.
     count: u32,
+    /// The partition of each of the filter's hunts.
+    located: Vec<u32>,
     /// The id that printed positions carry, if any.
     cluster_id: Option<String>,
 }
@@ -103,7 +103,8 @@ impl Selection {
         let chosen = arguments.partition;
         let filter = parse_filter(arguments)?;
         let count = client.partitions().await?;
-        let homes = BTreeSet::from_iter(filter.hunts.iter().map(|it| partition_of(it, count)));
+        let located = partitions::locate_all(client, &filter.hunts).await?;
+        let homes = BTreeSet::from_iter(located.iter().copied());
         let mut partitions = Vec::from_iter(choose_partitions(count, chosen)?);
         partitions.retain(|partition| homes.is_empty() || homes.contains(partition));
         let fault = match &from {
@@ -133,11 +134,19 @@ impl Selection {
         };
         Ok(Self {
             filter,
+            located,
             from,
             partitions,
             count,
             cluster_id,
         })
+    }
+
+    /// Returns the filter without the hunts of other partitions, which `partition` would refuse.
+    fn filter_of(&self, partition: u32) -> proto::Filter {
+        let (mut filter, mut located) = (self.filter.clone(), self.located.iter());
+        filter.hunts.retain(|_| located.next() == Some(&partition));
+        filter
     }
 
     /// Returns the first offset of each partition.
@@ -180,7 +189,7 @@ async fn tail(
             .map_or(Start::End, Start::Offset);
         let mut subscription = client
             .at(partition)
-            .subscribe(start, narrow_filter(&selection.filter, partition, count));
+            .subscribe(start, Some(selection.filter_of(partition)));
         for left in (0..limit).rev() {
             let event = subscription.next().await?;
             print(format, &event, count)?;
@@ -241,7 +250,7 @@ async fn read(
     for &partition in &selection.partitions {
         let offset = &mut offsets[partition as usize];
         request.from_offset = *offset;
-        request.filter = narrow_filter(&selection.filter, partition, selection.count);
+        request.filter = Some(selection.filter_of(partition));
         let client = client.at(partition);
         let (events, next, is_at_end) =
             read_partition(&client, format, request.clone(), selection).await?;

@@ -2,12 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use huntlog_client::CallError;
 use huntlog_client::{Client, proto};
 use huntlog_load::nodes::{NodeReport, choose_partitions};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::output::{self, Format};
+
+/// Returns the partition of each hunt.
+pub(crate) async fn locate_all(client: &Client, hunts: &[String]) -> Result<Vec<u32>, CallError> {
+    futures::future::try_join_all(hunts.iter().map(|hunt| client.locate(hunt))).await
+}
 
 /// Names partitions for people, such as `partitions 1, 3`.
 pub(super) fn in_words(partitions: &[u32]) -> String {

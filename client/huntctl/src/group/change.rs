@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use huntlog_client::proto::control_group_request::Action;
 use huntlog_client::proto::{self, ErrorReason};
-use huntlog_client::{CallError, Client, partition_of};
+use huntlog_client::{CallError, Client};
 use serde_json::{Value, json};
 
 use super::args::{
@@ -39,7 +39,9 @@ impl Change<'_> {
             start,
         } = arguments;
         let (count, chosen) = (self.client.partitions().await?, filter.partition);
-        let homes = BTreeSet::from_iter(filter.hunt.iter().map(|hunt| partition_of(hunt, count)));
+        let homes = BTreeSet::from_iter(
+            crate::command::partitions::locate_all(self.client, &filter.hunt).await?,
+        );
         warn_of_future(&start);
         warn_of_unknown_hunts(self.client, &filter.hunt).await;
         let ordering = match ordering {

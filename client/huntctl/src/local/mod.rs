@@ -96,10 +96,15 @@ async fn up(
             cluster.layout.as_flags()
         )));
     }
-    if cluster.name_is_taken(&ContextsFile::read(locate_file()?)?) {
+    // A context that the user has made is not adopted, since `down --purge` would delete it.
+    let contexts = ContextsFile::read(locate_file()?)?;
+    if cluster.name_is_taken(&contexts) || (is_new && contexts.contexts.contains_key(name)) {
         return Err(Failure::Usage(format!(
-            "the context {name} is that of another cluster; choose another --name"
+            "the context {name} is that of another cluster; choose another --name, or remove the context"
         )));
+    }
+    if is_new {
+        store.check_ports_apart(&cluster)?;
     }
 
     // Start the nodes that are not running.

@@ -1,5 +1,6 @@
 //! The files of local clusters, in the user's data directory.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -132,10 +133,37 @@ impl Store {
             .ok_or_else(|| Failure::Usage(self.describe_absence(name)))
     }
 
-    pub(super) fn describe_absence(&self, name: &str) -> String {
+    /// Returns the clusters whose layout can be read, by name.
+    fn all(&self) -> Vec<LocalCluster> {
         let entries = fs::read_dir(&self.clusters).into_iter().flatten().flatten();
-        let mut names = Vec::from_iter(entries.map(|it| it.file_name().display().to_string()));
-        names.sort();
+        let found = entries.filter_map(|it| self.find(it.file_name().to_str()?).ok()?);
+        let mut all = Vec::from_iter(found);
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all
+    }
+
+    /// Fails if the new `cluster` would share a port with a stopped one, whose context would then
+    /// lead to it.
+    pub(super) fn check_ports_apart(&self, cluster: &LocalCluster) -> Result<(), Failure> {
+        let addresses = |it: &LocalCluster| {
+            let all = it
+                .nodes
+                .iter()
+                .flat_map(|it| [&it.client, &it.peer, &it.admin]);
+            BTreeSet::from_iter(all.cloned())
+        };
+        let mut all = self.all().into_iter();
+        match all.find(|other| !addresses(other).is_disjoint(&addresses(cluster))) {
+            None => Ok(()),
+            Some(other) => Err(Failure::Usage(format!(
+                "these ports belong to the local cluster {}; choose another --port",
+                other.name
+            ))),
+        }
+    }
+
+    pub(super) fn describe_absence(&self, name: &str) -> String {
+        let names = Vec::from_iter(self.all().into_iter().map(|it| it.name));
         let advice = match names.is_empty() {
             true => "`huntctl cluster up` creates one".to_owned(),
             false => format!("--name can be {}", names.join(", ")),
@@ -151,6 +179,12 @@ impl LocalCluster {
 
     /// Makes the cluster's directory, which must not exist.
     pub(super) fn create_directory(&self) -> Result<(), Failure> {
+        if self.directory.exists() {
+            return Err(Failure::Usage(format!(
+                "{} has no {LAYOUT_FILE}; remove that directory, or choose another --name",
+                self.directory.display()
+            )));
+        }
         let parent = self.directory.parent().map_or(Ok(()), fs::create_dir_all);
         parent
             .and_then(|()| fs::create_dir(&self.directory))

@@ -197,4 +197,17 @@ fn other_clusters_and_contexts_are_left_alone() {
     }
     user.fail("cluster down --purge", 0, "there is no local cluster dev");
     assert!(user.succeed("context list").contains("dev"));
+    user.fail(
+        "cluster up --port PORT --nodes 1",
+        2,
+        "context dev is that of another",
+    );
+
+    user.succeed("cluster up --port PORT --nodes 1 --name first");
+    user.succeed("cluster down --name first");
+    user.fail(
+        "cluster up --port PORT --name second",
+        2,
+        "belong to the local cluster first",
+    );
 }

@@ -61,7 +61,7 @@ class Error(Exception):
     def cuts(self) -> dict[int, Cut]:
         """The cut of each partition that a HISTORY_FORKED concerns; otherwise empty."""
         indexes, offsets = (
-            {int(it[0]): int(it[1]) for it in re.findall(r"(\d+):(\d+)", self.metadata.get(key, ""))}
+            {int(at): int(it) for at, it in re.findall(r"(\d+):(\d+)", self.metadata.get(key, ""))}
             for key in ("cut_log_index", "cut_offset")
         )
         return {partition: Cut(indexes[partition], offsets[partition]) for partition in offsets}

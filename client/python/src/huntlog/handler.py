@@ -21,6 +21,8 @@ class Delivery:
     """The attempt at the first event, from 1."""
     fence: int
     """Rises when the key moves to another process. A database should refuse a lower one."""
+    receipt: pb.Receipt = field(default_factory=pb.Receipt)
+    """The delivery's id and key. `receipt.replay` marks a parked event, which is out of order."""
     cancelled: threading.Event = field(default_factory=threading.Event)
     """Set when the result is no longer wanted. A thread cannot be stopped, so it should check."""
 

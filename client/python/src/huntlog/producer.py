@@ -2,7 +2,9 @@
 
 import asyncio
 import atexit
+import functools
 import logging
+import multiprocessing.util
 import os
 import time
 import uuid
@@ -26,9 +28,11 @@ log = logging.getLogger("huntlog")
 _producers: weakref.WeakSet["AsyncProducer"] = weakref.WeakSet()
 
 
-async def prepare(cluster: Cluster, batch: Batch, timeout: float) -> tuple[int, Append]:
+async def prepare(
+    cluster: Cluster, batch: Batch, timeout: float, deadline: float | None = None
+) -> tuple[int, Append]:
     """Checks a batch, and finds its partition."""
-    append = Append(batch, batch.ByteSize(), timeout, time.monotonic() + timeout)
+    append = Append(batch, batch.ByteSize(), timeout, deadline or time.monotonic() + timeout)
     if not 0 < len(batch.events) <= limits.BATCH_EVENTS or append.size > limits.BATCH_BYTES:
         limit = f"1 to {limits.BATCH_EVENTS} events and at most {limits.BATCH_BYTES} bytes"
         message = f"a batch has {limit}, not {len(batch.events)} and {append.size}"
@@ -71,7 +75,7 @@ class AsyncProducer:
     ) -> list[Outcome]:
         """Appends events of one partition atomically, and returns the outcome of each.
 
-        Raises `NotApplied` or `OutcomeUnknown`. Cancelling the call does not withdraw the events.
+        Raises `NotApplied` or `OutcomeUnknown`. A cancelled call may still be applied.
         """
         future = await self._enqueue(events, expect, timeout)
         try:
@@ -132,17 +136,19 @@ class AsyncProducer:
             raise TypeError("each argument must be an Event; pass a list as *events")
         timeout = self._cluster.timeout if timeout is None else check_timeout("timeout", timeout)
         batch = Batch(events=events, expected_revisions=expect)
-        partition, append = await prepare(self._cluster, batch, timeout)
+        deadline = time.monotonic() + timeout
 
-        # Wait for room, in the order of arrival.
-        size = append.size + limits.APPEND_OVERHEAD_BYTES
+        # The lock is fair and covers the lookup of a new hunt, so that calls keep their order.
         try:
-            async with asyncio.timeout(append.deadline - time.monotonic()), self._admission:
+            async with asyncio.timeout(timeout) as limit, self._admission:
+                limit.reschedule(None)  # The lookup has a better error for its own timeout.
+                partition, append = await prepare(self._cluster, batch, timeout, deadline)
+                size = append.size + limits.APPEND_OVERHEAD_BYTES
                 while self._buffered_bytes + size > limits.BUFFER_BYTES:
                     self._freed.clear()
-                    await self._freed.wait()
+                    await asyncio.wait_for(self._freed.wait(), deadline - time.monotonic())
         except TimeoutError:
-            message = f"the producer's buffer stayed full for {timeout:g} s"
+            message = f"the buffer stayed full, or earlier calls found no node, for {timeout:g} s"
             raise NotApplied(message, "DEADLINE", transient=True) from None
         if self._is_closed or self._cluster.closed:
             raise NotApplied("the producer or its client is closed", "CLOSED")
@@ -152,6 +158,7 @@ class AsyncProducer:
         if partition not in self._sessions:
             self._sessions[partition] = Session(self._cluster, partition, self._owner)
             _producers.add(self)
+            _flush_at_exit_of_child()
         self._sessions[partition].add(append)
         self._buffered_bytes += size
         self._unresolved.add(append.future)
@@ -186,3 +193,10 @@ def _flush_at_exit() -> None:
     # The I/O thread is a daemon, so buffered events would be dropped without a word.
     if _loop.is_started():
         _loop.run(close_all, None)
+
+
+@functools.cache
+def _flush_at_exit_of_child() -> None:
+    # A process that multiprocessing has forked skips `atexit`, and runs only these finalizers.
+    if multiprocessing.parent_process():
+        multiprocessing.util.Finalize(None, _flush_at_exit, exitpriority=0)

@@ -140,7 +140,7 @@ class AsyncWorker:
         assert self._launch
         receipt = message.receipt
         key = receipt.hunt, receipt.player
-        delivery = Delivery(list(message.events), receipt.attempt, receipt.fence)
+        delivery = Delivery(list(message.events), receipt.attempt, receipt.fence, receipt)
         # A handler can outlive its delivery. It keeps its slot and its key until it ends.
         while earlier := self._running.get(key):
             await asyncio.wait([earlier])

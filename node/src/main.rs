@@ -260,6 +260,7 @@ fn give_up(error: &NodeError, logs: &LogQueue) -> ExitStatus {
         NodeError::Partition(error) if error.is_lasting() => ExitStatus::Data,
         NodeError::Open(_)
         | NodeError::Identity(_)
+        | NodeError::Restoring(_)
         | NodeError::Formation(_)
         | NodeError::Stale(_)
         | NodeError::Removed(_)

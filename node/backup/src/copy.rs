@@ -2,6 +2,7 @@
 //! operation: each partition gets the entries after its last one.
 
 use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
@@ -63,6 +64,19 @@ pub struct Summary {
     pub total_bytes: u64,
     /// The addresses at which no member responded.
     pub unreachable: Vec<String>,
+    /// The entries that members have stored, and not applied.
+    pub unapplied: Vec<Unapplied>,
+}
+
+/// Entries of a member that follow the backup's end.
+#[derive(Debug)]
+pub struct Unapplied {
+    /// The member's address.
+    pub node: String,
+    /// The partition.
+    pub partition: u32,
+    /// Their log indexes.
+    pub indexes: RangeInclusive<u64>,
 }
 
 /// The reason why a run did not finish. What it has copied is kept.
@@ -83,7 +97,7 @@ pub enum CopyError {
     },
     /// Retention has deleted the entries that follow the backup.
     #[error(
-        "retention has overtaken this backup: it ends at log index {last} of partition {partition}, and no reachable node has the next entry; it can still be restored; start a new directory, and back up more often or retain more"
+        "retention has overtaken this backup: it ends at log index {last} of partition {partition}, and no reachable node has the next entry; what it holds is unchanged; start a new directory, and back up more often or retain more"
     )]
     Overtaken {
         /// The partition.
@@ -165,11 +179,32 @@ pub async fn back_up(
     let total_bytes = run.manifest.check_sizes(medium)?;
     let mut unreachable = client.known_nodes();
     unreachable.retain(|address| nodes.iter().all(|node| node.address != *address));
+    let unapplied = (0..partitions).filter_map(|partition| {
+        let (node, replica) =
+            replicas_of(&nodes, partition).max_by_key(|(_, it)| it.last_log_index)?;
+        let indexes = run.last_index(partition)? + 1..=replica.last_log_index;
+        (!indexes.is_empty()).then(|| Unapplied {
+            node: node.address.clone(),
+            partition,
+            indexes,
+        })
+    });
     Ok(Summary {
+        unapplied: unapplied.collect(),
         manifest: run.manifest,
         added_bytes: total_bytes - bytes_before,
         total_bytes,
         unreachable,
+    })
+}
+
+fn replicas_of(
+    nodes: &[Node],
+    partition: u32,
+) -> impl Iterator<Item = (&Node, &proto::PartitionStatus)> {
+    nodes.iter().filter_map(move |node| {
+        let mut all = node.status.partitions.iter();
+        Some((node, all.find(|it| it.partition == partition)?))
     })
 }
 
@@ -224,10 +259,7 @@ impl Run<'_> {
     /// Tries the replicas in turn: first those with the longest history, and followers before the
     /// leader. A stale copy goes on until it has what the most advanced one has applied.
     async fn copy_partition(&mut self, nodes: &[Node], partition: u32) -> Result<(), CopyError> {
-        let mut replicas = Vec::from_iter(nodes.iter().filter_map(|node| {
-            let mut all = node.status.partitions.iter();
-            Some((node, all.find(|it| it.partition == partition)?))
-        }));
+        let mut replicas = Vec::from_iter(replicas_of(nodes, partition));
         replicas.sort_by_key(|(_, it)| (it.first_log_index, it.role() == proto::Role::Leader));
         let newest = replicas.iter().map(|(_, it)| it.applied_log_index).max();
         let mut errors = Vec::new();

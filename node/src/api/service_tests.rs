@@ -663,12 +663,15 @@ async fn an_operator_sees_the_node_and_its_sessions() {
     for number in 0..3 {
         cluster.open(&format!("t{number}"), 1).await;
     }
-    let status = cluster
-        .admin()
-        .get_status(v1::GetStatusRequest {})
-        .await
-        .expect("answered")
-        .into_inner();
+    // A watcher sets the readiness, and can lag behind the first writes.
+    let status = loop {
+        let status = cluster.admin().get_status(v1::GetStatusRequest {}).await;
+        let status = status.expect("answered").into_inner();
+        if status.partitions[0].ready {
+            break status;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
     assert_eq!(
         (status.node_id, status.version.as_str()),
         (1, env!("CARGO_PKG_VERSION"))
@@ -676,7 +679,6 @@ async fn an_operator_sees_the_node_and_its_sessions() {
     assert_eq!(status.cluster_name, "test");
     let partition = &status.partitions[0];
     assert_eq!(partition.role(), v1::Role::Leader);
-    assert!(partition.ready);
     assert_eq!((partition.leader_id, partition.end_offset), (1, 1));
     assert_eq!((partition.sessions, partition.hunts), (4, 1));
     assert_eq!(partition.members.len(), 1);

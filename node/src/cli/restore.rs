@@ -10,14 +10,14 @@ use huntlog_backup::{Directory, FileError};
 use huntlog_json::text::printable;
 use huntlog_json::time::{ns_of, parse_time};
 use huntlog_machine::LATEST_LEVEL;
-use huntlog_storage::{InspectError, Options, ReadOnlyError, ReadOnlyStorage};
+use huntlog_storage::{InspectError, Options, ReadOnlyError, ReadOnlyStorage, Storage};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::inspect::Output;
 use super::{ExitStatus, SettingArgs};
 use crate::config::{Config, Sources};
 use crate::partition::time_in_words;
-use crate::platform::{OsPlatform, Platform as _, PlatformStorageError};
+use crate::platform::{OsPlatform, Platform as _, RestoreMarker};
 use crate::restore::{self, BackupSource, DirectorySource, Plan, Replay, RestoreError, Source};
 
 /// The arguments of `restore`.
@@ -71,9 +71,6 @@ pub enum RestoreFailure {
         "{0} is neither a backup nor a data directory: it has no backup.json and no data-version"
     )]
     NoSource(String),
-    /// The target cannot be opened.
-    #[error(transparent)]
-    Target(#[from] PlatformStorageError),
     /// The source does not verify, or the target cannot be written.
     #[error(transparent)]
     Restore(#[from] RestoreError),
@@ -94,8 +91,7 @@ impl RestoreFailure {
             Self::Restore(Directory(ReadOnlyError::Open(error))) if error.is_lasting() => {
                 ExitStatus::Faults
             }
-            Self::Target(_)
-            | Self::Report(_)
+            Self::Report(_)
             | Self::Restore(Write(_) | Directory(_) | Backup(FileError::Io { .. })) => {
                 ExitStatus::Environment
             }
@@ -116,6 +112,7 @@ impl RestoreArgs {
             .map(|file| self.load(file))
             .transpose()?;
         let target = config.as_ref().filter(|_| !self.dry_run);
+        config.as_ref().map_or(Ok(()), check_coordinator)?;
         target.map_or(Ok(()), |config| check_target(config, &self.from))?;
         if let Some(backup) = Directory::find(&self.from) {
             let source = BackupSource::open(&backup)?;
@@ -154,7 +151,7 @@ impl RestoreArgs {
     ) -> Result<(), RestoreFailure> {
         let target = config.filter(|_| !self.dry_run);
         let partitions = u64::from(source.partitions());
-        if let Some(config) = target.filter(|it| it.cluster.partitions != partitions) {
+        if let Some(config) = config.filter(|it| it.cluster.partitions != partitions) {
             return Err(RestoreFailure::Configuration(format!(
                 "the source has {partitions} partitions, and the configuration has cluster.partitions = {}; a restore cannot change the number: set it to {partitions} on all nodes",
                 config.cluster.partitions
@@ -188,13 +185,16 @@ impl RestoreArgs {
             data_version_max: LATEST_LEVEL,
             ..Options::default()
         };
-        let (storage, _) = OsPlatform.open_storage(&config.node, options)?;
+        let dir = &config.node.data_dir;
+        let marker = RestoreMarker::create(dir).map_err(unwritten)?;
+        let (storage, _) = Storage::open(dir, options).map_err(unwritten)?;
         bar.reset();
         bar.set_message("writing");
         let written = restore::write(source, &plan, replay, config, &storage);
         bar.finish_and_clear();
         written?;
-        storage.close().map_err(RestoreError::from)?;
+        storage.close().map_err(unwritten)?;
+        marker.remove().map_err(unwritten)?;
         let done = format!(
             "Restored into {}. Start this node, and the others with empty data directories.",
             config.node.data_dir.display()
@@ -211,14 +211,23 @@ impl RestoreArgs {
     }
 }
 
-fn check_target(config: &Config, source: &Path) -> Result<(), RestoreFailure> {
-    let (own_id, dir) = (config.node.id, &config.node.data_dir);
+fn unwritten(error: impl std::error::Error + Send + Sync + 'static) -> RestoreError {
+    RestoreError::Write(error.into())
+}
+
+fn check_coordinator(config: &Config) -> Result<(), RestoreFailure> {
+    let own_id = config.node.id;
     let members = config.cluster.initial_members.iter();
     if let Some(lowest) = members.map(|it| it.id).min().filter(|id| *id != own_id) {
         return Err(RestoreFailure::Configuration(format!(
             "this is node {own_id}, and node {lowest} forms the cluster: restore only there, and start the others with empty data directories"
         )));
     }
+    Ok(())
+}
+
+fn check_target(config: &Config, source: &Path) -> Result<(), RestoreFailure> {
+    let dir = &config.node.data_dir;
     // Other errors are reported when the directory is created.
     let mut names = fs::read_dir(dir).into_iter().flatten().flatten();
     if names.any(|entry| entry.file_name() != "lost+found") {

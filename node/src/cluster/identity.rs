@@ -38,11 +38,6 @@ pub enum IdentityFault {
         /// The number in the configuration.
         configured: u32,
     },
-    /// A restore into the directory did not finish.
-    #[error(
-        "a restore into this data directory did not finish; remove the directory, and run `huntlog-node restore` again"
-    )]
-    Restoring,
     /// The members in the directory do not decode.
     #[error("the members in the data directory do not decode: {0}; restore the identity file")]
     Members(#[from] prost::DecodeError),
@@ -91,7 +86,7 @@ pub fn load_or_mint(
 ) -> Result<NodeIdentity, IdentityFault> {
     let identity = match storage.identity() {
         Some(identity) => identity,
-        None => mint(storage, cluster_name, node_id)?,
+        None => mint(storage, cluster_name, node_id, 0)?,
     };
     let foreign = |field, found: &dyn ToString, configured: &dyn ToString| IdentityFault::Foreign {
         field,
@@ -105,9 +100,6 @@ pub fn load_or_mint(
         return Err(foreign("cluster", &identity.cluster_name, &cluster_name));
     }
     let adoption = peer::AdoptRequest::decode(identity.members.clone())?;
-    if adoption.restoring {
-        return Err(IdentityFault::Restoring);
-    }
     let found = adoption.partition_count.max(1);
     let has_log = !identity.cluster_id.is_empty() || is_restored(storage);
     if has_log && found != partitions {
@@ -125,26 +117,28 @@ pub fn load_or_mint(
     })
 }
 
-fn mint(storage: &Storage, cluster_name: &str, node_id: NodeId) -> Result<Identity, IdentityError> {
-    let identity = fresh_identity(cluster_name, node_id, &mut peer::AdoptRequest::default());
-    storage.save_identity(&identity)?;
-    Ok(identity)
-}
-
-/// Returns the identity of a new directory that belongs to no cluster yet, with `adoption` in it.
-pub(crate) fn fresh_identity(
+/// Gives a new directory an identity that belongs to no cluster yet. `partition_count` is 0 unless
+/// the directory gets a log before it gets a cluster.
+pub(crate) fn mint(
+    storage: &Storage,
     cluster_name: &str,
     node_id: NodeId,
-    adoption: &mut peer::AdoptRequest,
-) -> Identity {
-    adoption.closed_by_default = true;
-    Identity {
+    partition_count: u32,
+) -> Result<Identity, IdentityError> {
+    let adoption = peer::AdoptRequest {
+        closed_by_default: true,
+        partition_count,
+        ..peer::AdoptRequest::default()
+    };
+    let identity = Identity {
         cluster_id: String::new(),
         cluster_name: cluster_name.to_owned(),
         node_id,
         node_uuid: new_uuid(),
         members: adoption.encode_to_vec().into(),
-    }
+    };
+    storage.save_identity(&identity)?;
+    Ok(identity)
 }
 
 fn is_restored(storage: &Storage) -> bool {

@@ -28,7 +28,7 @@ pub use consistency::digests::{
     Disagreement, compare_digests, compare_with_leader, respond_to_comparison,
 };
 pub use consistency::fork::{Forked, respond_to_log_comparison};
-pub(crate) use identity::fresh_identity;
+pub(crate) use identity::mint;
 pub use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch, load_or_mint};
 pub use leadership::balance::balance_leaders;
 pub use leadership::transfer::{drain_partitions, transfer_leader};

@@ -54,6 +54,49 @@ pub(super) fn prepare(path: &Path) -> Result<(), DataDirError> {
         ))
 }
 
+/// The refusal of a directory that has a [`RestoreMarker`].
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "a restore into {} did not finish; remove the directory, and run `huntlog-node restore` again", .0.display()
+)]
+pub struct UnfinishedRestore(PathBuf);
+
+/// The first file that a restore writes, and the last that it removes. Without it, a node would
+/// take an interrupted restore's directory for a new one, and form an empty cluster.
+#[derive(Debug)]
+pub struct RestoreMarker(PathBuf);
+
+impl RestoreMarker {
+    const NAME: &str = "restoring";
+
+    /// Creates the data directory `dir` if it is missing, and the marker in it.
+    ///
+    /// # Errors
+    /// When either cannot be written, or another restore has its marker there.
+    pub fn create(dir: &Path) -> io::Result<Self> {
+        prepare(dir).map_err(io::Error::other)?;
+        File::create_new(dir.join(Self::NAME))?;
+        File::open(dir)?.sync_all()?;
+        Ok(Self(dir.to_owned()))
+    }
+
+    /// Removes the marker.
+    ///
+    /// # Errors
+    /// When the directory cannot be written.
+    pub fn remove(self) -> io::Result<()> {
+        fs::remove_file(self.0.join(Self::NAME))?;
+        File::open(self.0)?.sync_all()
+    }
+
+    pub(super) fn check_absent(dir: &Path) -> Result<(), UnfinishedRestore> {
+        match dir.join(Self::NAME).exists() {
+            true => Err(UnfinishedRestore(dir.to_owned())),
+            false => Ok(()),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

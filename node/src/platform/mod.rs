@@ -24,7 +24,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use crate::config::{ListenConfig, NodeConfig};
 use crate::limits;
 
-pub use data_dir::DataDirError;
+pub use data_dir::{DataDirError, RestoreMarker, UnfinishedRestore};
 pub(crate) use facts::describe_host;
 pub use ports::{BindError, Port};
 
@@ -48,6 +48,9 @@ pub enum PlatformStorageError {
     /// The data in the directory cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
+    /// A restore has begun to write the directory.
+    #[error(transparent)]
+    Restoring(#[from] UnfinishedRestore),
 }
 
 /// The services that a node needs from its computer. The default methods use the computer
@@ -128,6 +131,7 @@ pub trait Platform: Send + Sync + 'static {
         options: Options,
     ) -> Result<(Storage, OpenReport), PlatformStorageError> {
         data_dir::prepare(&node.data_dir)?;
+        RestoreMarker::check_absent(&node.data_dir)?;
         Ok(Storage::open(&node.data_dir, options)?)
     }
 }

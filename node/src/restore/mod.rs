@@ -51,7 +51,10 @@ pub enum RestoreError {
     #[error(transparent)]
     Backup(#[from] FileError),
     /// The data directory cannot be opened.
-    #[error(transparent)]
+    #[error(
+        "the source was not changed, and cannot be opened. If it is damaged, use another node's directory or a backup; if a write failed, free space in {scratch}, or set TMPDIR. The cause: {0}",
+        scratch = std::env::temp_dir().display()
+    )]
     Directory(#[from] ReadOnlyError),
     /// Its log cannot be read.
     #[error(transparent)]

@@ -70,6 +70,10 @@ pub fn plan(
         partitions.push(planned);
         times.push(covered);
     }
+    if partitions.iter().all(|it| it.cut_log_index.is_none()) {
+        let text = "the source has no entry that is known to be committed; use another";
+        return Err(RestoreError::Incomplete(text.to_owned()));
+    }
     let from_ms = times.iter().filter_map(|it| it.base_ms).max();
     let from_ms = from_ms.or(times.iter().filter_map(|it| it.first_entry_ms).min());
     // Without a quorum's word, nothing shows that an idle partition has missed no entry.
@@ -155,6 +159,9 @@ fn plan_partition(
             cut
         }
     };
+    if planned.cut_log_index.is_none() {
+        left_out.push("everything, since the source has no committed entry of it".to_owned());
+    }
     (planned.first_offset, planned.left_out) = (first_offset, left_out);
     Ok((planned, times))
 }

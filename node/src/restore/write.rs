@@ -6,19 +6,17 @@ use bytes::Bytes;
 use huntlog_machine::{
     Cut, EntryBuilder, Fork, LATEST_LEVEL, Machine, encode_fork, encode_raise_level, release_of,
 };
-use huntlog_proto::peer::AdoptRequest;
 use huntlog_raft::{LogId, NodeId, PartitionId, SnapshotDescription, restored};
-use huntlog_storage::{Identity, LogEntry, PartitionLog, Storage};
-use prost::Message as _;
+use huntlog_storage::{LogEntry, PartitionLog, Storage};
 
 use super::plan::describe;
 use super::source::apply;
 use super::{PartitionPlan, Plan, Replay, RestoreError, Source};
-use crate::cluster::fresh_identity;
+use crate::cluster::mint;
 use crate::config::Config;
 
 /// Writes `source` through the cuts of `plan` into the empty `target`, for the node of `config`.
-/// Until this returns, a node refuses to start on the directory. Blocks.
+/// No node may start on the directory unless this succeeds. Blocks.
 ///
 /// # Errors
 /// When the target cannot be written, or the source has changed since the plan was made.
@@ -31,14 +29,8 @@ pub fn write(
 ) -> Result<(), RestoreError> {
     let release = release_of(LATEST_LEVEL).expect("it is this release's");
     target.raise_data_version(LATEST_LEVEL, release)?;
-    let mut adoption = AdoptRequest {
-        partition_count: source.partitions(),
-        restoring: true,
-        ..AdoptRequest::default()
-    };
     let (name, id) = (&config.cluster.name, NodeId(config.node.id));
-    let identity = fresh_identity(name, id, &mut adoption);
-    target.save_identity(&identity)?;
+    mint(target, name, id, source.partitions())?;
 
     for planned in &plan.partitions {
         let log = source.open(planned.partition, &replay.rules(planned.partition))?;
@@ -66,13 +58,7 @@ pub fn write(
         }
         writer.fork(&plan.parent_cluster_id, planned)?;
     }
-
-    adoption.restoring = false;
-    let members = adoption.encode_to_vec().into();
-    Ok(target.save_identity(&Identity {
-        members,
-        ..identity
-    })?)
+    Ok(())
 }
 
 /// One partition of the new directory. Writes take no callback: a failed one fails the storage, and

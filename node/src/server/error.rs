@@ -11,7 +11,7 @@ use crate::cluster::{
     StaleDirectory,
 };
 use crate::partition::{PartitionStartError, QuorumDisagrees};
-use crate::platform::{BindError, DataDirError, PlatformStorageError};
+use crate::platform::{BindError, DataDirError, PlatformStorageError, UnfinishedRestore};
 
 /// Error that keeps a node from starting, or has stopped it.
 #[derive(Debug, thiserror::Error)]
@@ -74,6 +74,9 @@ pub enum NodeError {
     /// The cluster has removed this node.
     #[error(transparent)]
     Removed(#[from] RemovedFromCluster),
+    /// A restore into the data directory did not finish.
+    #[error(transparent)]
+    Restoring(#[from] UnfinishedRestore),
     /// A part of the node panicked.
     #[error("a part of the node panicked: {0}; restart the node")]
     Panicked(String),
@@ -96,6 +99,7 @@ impl From<PlatformStorageError> for NodeError {
         match error {
             PlatformStorageError::DataDir(error) => error.into(),
             PlatformStorageError::Open(error) => error.into(),
+            PlatformStorageError::Restoring(error) => error.into(),
         }
     }
 }

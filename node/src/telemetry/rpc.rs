@@ -37,6 +37,7 @@ impl Method {
             "/GetScoreboardHistory",
             "/InstallSnapshot",
             "/Read",
+            "/ReadLog",
             "/ServerReflectionInfo",
             "/Subscribe",
             "/Watch",

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use bytesize::ByteSize;
 use clap::Args;
-use huntlog_backup::copy::{CopyError, Progress, Settings, Summary, back_up};
+use huntlog_backup::copy::{CopyError, Progress, Settings, Summary, Unapplied, back_up};
 use huntlog_backup::{Directory, FileError};
 use huntlog_client::proto::ErrorReason;
 use huntlog_client::{CallError, Client};
@@ -15,6 +15,9 @@ use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
+
+const FROM_DIRECTORY: &str =
+    "stop the node, and name its directory in `huntlog-node restore --from`";
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArguments {
@@ -78,16 +81,38 @@ pub(crate) async fn run(
     )
     .await;
     bar.finish_and_clear();
-    let summary = copied.map_err(explain)?;
-    if !arguments.stale {
-        record(&client).await;
-    } else if !summary.unreachable.is_empty() {
+    let summary = copied.map_err(|error| match explain(error) {
+        Failure::Unavailable(words) if arguments.stale => {
+            Failure::Unavailable(format!("{words}; if it fails again, {FROM_DIRECTORY}"))
+        }
+        failure => failure,
+    })?;
+    match arguments.stale {
+        true => warn_of_omissions(&summary),
+        false => record(&client).await,
+    }
+    print(format, &summary)
+}
+
+fn warn_of_omissions(summary: &Summary) {
+    if !summary.unreachable.is_empty() {
         output::warn(&[format!(
             "these nodes did not respond, and may have newer events: {}",
             summary.unreachable.join(", ")
         )]);
     }
-    print(format, &summary)
+    for Unapplied {
+        node,
+        partition,
+        indexes,
+    } in &summary.unapplied
+    {
+        output::warn(&[format!(
+            "partition {partition}: log indexes {} to {} are left out, since {node} has not applied them; if it has restarted, its log can prove more of them committed: {FROM_DIRECTORY}",
+            indexes.start(),
+            indexes.end()
+        )]);
+    }
 }
 
 /// Records the backup's time. The backup is complete even if that fails.

@@ -1,21 +1,26 @@
 //! Mistakes and accidents: each gets a clear error, and damages neither backup nor cluster.
 
 use std::fs;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::process::Output;
 
-use huntlog_backup::Directory;
 use huntlog_jepsen::{Cluster, binary};
-use huntlog_machine::{LATEST_LEVEL, Limits};
-use huntlog_node::config::{Config, Sources};
-use huntlog_node::platform::{OsPlatform, Platform as _};
-use huntlog_node::restore::{BackupSource, Replay, plan, write};
-use huntlog_storage::Options;
 use tokio::process::Command;
 
 use super::stored::{RETENTION, delete_history, files, with_fixture};
 use super::{back_up, cut_offset, node_command, play, restore, start, text, verify};
 use crate::members::Answer;
 use crate::support::{end_offset, ended};
+
+/// Runs a program that is killed once it writes a large file. If `before` ignores that signal, the
+/// write fails instead, as on a full disk.
+async fn with_small_files(before: &str, program: &str, arguments: &[&str]) -> Output {
+    let script = format!("{before} ulimit -c 0; ulimit -f 4; exec \"$@\"");
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", &script, "sh"])
+        .arg(binary(program).expect("built"));
+    command.args(arguments).output().await.expect("it runs")
+}
 
 #[tokio::test]
 async fn a_changed_or_missing_byte_is_reported_with_its_file() {
@@ -72,38 +77,25 @@ async fn a_restore_refuses_what_does_not_fit_and_writes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_refuses_the_directory_of_an_interrupted_restore() {
     let (mut cluster, backup) = with_fixture();
-    let sources = Sources {
-        file: cluster.node(1).spec().config_file(),
-        environment: Default::default(),
-        flags: Default::default(),
-    };
-    let config = Config::load(&sources).expect("valid").config;
-    let directory = Directory::find(&backup).expect("a backup");
-    let source = BackupSource::open(&directory).expect("complete");
-    let mut replay = Replay {
-        limits: &Limits::default(),
-        config: None,
-        progress: &|_| (),
-    };
-    let plan = plan(&source, None, replay).expect("verified");
-    let options = Options {
-        data_version_max: LATEST_LEVEL,
-        ..Options::default()
-    };
-    let (storage, _) = OsPlatform
-        .open_storage(&config.node, options)
-        .expect("opened");
-    replay.progress = &|_| panic!("interrupted");
-    let written = catch_unwind(AssertUnwindSafe(|| {
-        write(&source, &plan, replay, &config, &storage)
-    }));
-    assert!(written.is_err());
-    storage.close().expect("closed");
+    let spec = cluster.node(1).spec().clone();
+    let config = spec.config_file();
+    let arguments = [
+        "restore",
+        "--from",
+        text(&backup),
+        "--config",
+        text(&config),
+    ];
+    let killed = with_small_files("", "huntlog-node", &arguments).await;
+    assert!(
+        !killed.status.success() && spec.data_dir().exists(),
+        "{killed:?}"
+    );
 
     cluster.node(1).start().expect("started");
     assert_eq!(ended(cluster.node(1)).await, 4);
     assert!(cluster.node(1).log().contains("did not finish"));
-    fs::remove_dir_all(&config.node.data_dir).expect("removed");
+    fs::remove_dir_all(spec.data_dir()).expect("removed");
     restore(&mut cluster, 1, &backup, &[]).await.done();
     start(&mut cluster).await;
 }
@@ -116,12 +108,9 @@ async fn a_backup_that_cannot_go_on_stays_usable() {
     back_up(&cluster, &dir, &[]).await.done();
     play(&cluster, "first").await;
 
-    // A limit on the size of files stands in for a full disk.
-    let mut limited = Command::new("sh");
-    limited.args(["-c", "trap '' XFSZ; ulimit -f 4; exec \"$@\"", "sh"]);
-    limited.arg(binary("huntctl").expect("built"));
-    limited.args(["--endpoints", &cluster.endpoints()[0], "backup", text(&dir)]);
-    Answer::from(limited.output().await.expect("it runs")).failed(1, "the same command resumes");
+    let arguments = ["--endpoints", &cluster.endpoints()[0], "backup", text(&dir)];
+    let failed = with_small_files("trap '' XFSZ;", "huntctl", &arguments).await;
+    Answer::from(failed).failed(1, "the same command resumes");
     assert_eq!(cut_offset(&verify(&dir).await.done()), 0);
     back_up(&cluster, &dir, &[]).await.done();
     let (before, end) = (files(&dir), end_offset(&cluster).await);

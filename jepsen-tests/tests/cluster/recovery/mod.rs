@@ -135,9 +135,10 @@ async fn two_of_three_disks_are_destroyed_under_load() {
         "I22: a backup has succeeded without a quorum"
     );
     refused.unavailable("--stale");
-    back_up(&cluster, &backup, &["--stale"])
+    let stale = back_up(&cluster, &backup, &["--stale"])
         .await
         .done_saying("did not respond");
+    assert!(stale["added_bytes"].as_u64() > Some(0), "{stale}");
     assert!(
         verify(&backup).await.json().is_object(),
         "I22: the backup does not verify"

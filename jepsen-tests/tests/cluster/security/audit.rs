@@ -139,8 +139,8 @@ async fn ten_refusals_a_second_are_recorded_and_the_rest_counted() {
 
 #[tokio::test]
 async fn an_unwritable_log_stops_administration_and_nothing_else() {
-    let callers = Callers::start(1, &[]).await;
-    let (root, channel) = (callers.client(1, "root"), callers.channel(1, "root").await);
+    let callers = Callers::start(1, &[("olga", "roles = ['operator', 'admin', 'backup']")]).await;
+    let (root, channel) = (callers.client(1, "root"), callers.channel(1, "olga").await);
     assert_eq!(callers.audit_lines(1).await[0]["event"], "start");
     // Replace the file by a directory, which makes writes fail even for the superuser.
     let file = callers.spec(1).data_dir().join("audit.log");

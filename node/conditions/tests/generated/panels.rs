@@ -175,8 +175,8 @@ const NODE: &[PanelRow] = &[
         graph("Scrub", "Bps", "{{instance}}",
             "rate(huntlog_storage_scrubbed_bytes_total{@}[~])")
             .runbook(ScrubStalled),
-        graph("Age of the last backup", "s", "{{instance}}",
-            "huntlog_backup_age_seconds{@} > 0")
+        graph("Age of the last backup, or 0", "s", "{{instance}}",
+            "huntlog_backup_age_seconds{@}")
             .runbook(BackupOld),
         graph("Failing background jobs", "none", "{{task}}",
             "huntlog_jobs_failing{@}")

@@ -75,11 +75,14 @@ impl Groups {
         Ok(changed)
     }
 
-    /// Pauses every group that is not paused yet, and removes all workers.
+    /// Pauses every group, and removes all workers. An earlier reason for a pause is kept too.
     pub(crate) fn suspend(&mut self, reason: &str, decision: &mut Decision<'_>) {
         for name in Vec::from_iter(self.by_name.keys().cloned()) {
             let group = Arc::make_mut(&mut self.by_name[&name]);
-            group.paused.get_or_insert_with(|| reason.into());
+            group.paused = Some(match &group.paused {
+                None => reason.into(),
+                Some(earlier) => format!("{reason}; before that: {earlier}").into(),
+            });
             group.shards = Arc::default();
             Arc::make_mut(&mut group.shards).raise_fences(decision.token);
             group.raise_version(decision);

@@ -9,7 +9,7 @@ use super::{Replay, RestoreError, Source};
 use crate::limits;
 use crate::partition::wall_clock_ms;
 
-/// What a restore keeps and leaves out.
+/// The cuts of a restore, and the parts that it leaves out.
 #[derive(Debug, Clone, Serialize)]
 pub struct Plan {
     /// The id of the source's cluster.

@@ -35,7 +35,7 @@ pub struct SourceLog<'a> {
     pub(super) chunks: Box<dyn Iterator<Item = Result<Vec<LogEntry>, RestoreError>> + 'a>,
     /// The state that the cluster reported, in a backup.
     pub(super) head: Option<&'a Head>,
-    /// What the source has, and a restore cannot use.
+    /// The parts of the source that a restore cannot use.
     pub(super) left_out: Vec<String>,
 }
 

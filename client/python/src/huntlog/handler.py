@@ -7,6 +7,7 @@ from typing import ClassVar
 
 from .v1 import group_service_pb2 as pb
 from .v1.event_pb2 import CommittedEvent, Event
+from .v1.event_service_pb2 import Receipt
 
 Output = Event | Iterable[Event] | None
 """A handler's result: the events to append exactly once, together with the acknowledgement."""
@@ -21,7 +22,7 @@ class Delivery:
     """The attempt at the first event, from 1."""
     fence: int
     """Rises when the key moves to another process. A database should refuse a lower one."""
-    receipt: pb.Receipt = field(default_factory=pb.Receipt)
+    receipt: Receipt = field(default_factory=Receipt)
     """The delivery's id and key. `receipt.replay` marks a parked event, which is out of order."""
     cancelled: threading.Event = field(default_factory=threading.Event)
     """Set when the result is no longer wanted. A thread cannot be stopped, so it should check."""

@@ -43,7 +43,7 @@ impl Program for Archiver {
                     producers.insert(partition, producer);
                 }
                 if random.one_in(2) {
-                    // Whatever goes wrong for good shows in the last run, after the faults.
+                    // A lasting fault shows in the last run, after the faults.
                     let _ = self
                         .recovery
                         .back_up(&client, &options, random.one_in(2))

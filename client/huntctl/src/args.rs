@@ -17,6 +17,7 @@ use crate::command::args::{
     PlayerCommand, SessionCommand,
 };
 use crate::command::backup::BackupArguments;
+use crate::console::ConsoleArguments;
 use crate::context::Context;
 use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
@@ -192,6 +193,8 @@ pub(crate) enum Command {
     Doctor(DoctorArguments),
     /// Show a live table of every node's rate, latency, lag, disk and health.
     Top(TopArguments),
+    /// Serve a read-only web console on this machine, with the cluster, its hunts and their past.
+    Console(ConsoleArguments),
     /// Fetch a node's last log lines or slow requests, or a diagnostic bundle from all nodes.
     #[command(subcommand)]
     Debug(DebugCommand),

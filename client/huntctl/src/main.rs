@@ -3,6 +3,7 @@
 mod append;
 mod args;
 mod command;
+mod console;
 mod context;
 mod definition_file;
 mod destination;
@@ -130,6 +131,10 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Audit(command) => audit::run(&destination()?, format, command).await,
         Command::Doctor(doctor) => doctor::run(sampler()?, format, doctor).await,
         Command::Top(top) => top::run(sampler()?, format, top).await,
+        Command::Console(console) => {
+            let commands = console::Commands::new(flags, context);
+            console::run(&destination()?, commands, format, console).await
+        }
         Command::Debug(command) => interruptible(debug::run(sampler()?, format, command)).await,
         Command::Replay(replay) => interruptible(load::replay(&client()?, format, replay)).await,
         Command::Play(play) => interruptible(load::play(&client()?, format, play)).await,

@@ -268,7 +268,7 @@ fn status(player: &proto::Player) -> String {
     short_name(player.status().as_str_name(), "PLAYER_STATUS_")
 }
 
-fn describe_status(player: &proto::Player) -> String {
+pub(crate) fn describe_status(player: &proto::Player) -> String {
     status(player) + if player.hidden { ", hidden" } else { "" }
 }
 

@@ -82,7 +82,7 @@ fn voters_to_spare(partition: &Replicas<'_>) -> Option<f64> {
 /// Returns the number of further failures that the partition can survive, and the evidence. The
 /// tolerance that the nodes report takes precedence: they may reach a voter that huntctl cannot
 /// reach, or vice versa.
-fn failure_tolerance(partition: &Replicas<'_>) -> (f64, String) {
+pub(super) fn failure_tolerance(partition: &Replicas<'_>) -> (f64, String) {
     let voters = voters(partition);
     let majority = (voters.len() / 2 + 1) as f64;
     let is_up = |voter: &proto::Member| {

@@ -109,7 +109,7 @@ pub(super) fn report_lines(findings: &[Finding]) -> Vec<String> {
 }
 
 /// Shell-quotes text from a node, for use in a command that an operator may paste.
-fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "./:_-".contains(c);
     match text.chars().all(is_plain) {
         true => text.to_owned(),

@@ -9,6 +9,7 @@ pub(crate) mod debug;
 pub(crate) mod doctor;
 mod finding;
 mod node_checks;
+pub(crate) mod overview;
 mod partitions;
 mod redact;
 mod sample;
@@ -16,4 +17,5 @@ mod sample;
 mod tests;
 pub(crate) mod top;
 
+pub(crate) use finding::shell_word;
 pub(crate) use sample::Sampler;

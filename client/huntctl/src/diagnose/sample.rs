@@ -46,6 +46,8 @@ pub(super) struct NodeSample {
     pub diagnostics: proto::GetDiagnosticsResponse,
     /// The reason why there are no diagnostics.
     pub missing: Option<String>,
+    /// Whether that reason is a role that the caller lacks.
+    pub is_forbidden: bool,
     pub config: Value,
     pub metrics: Exposition,
     /// The increase of the metrics in the last five to ten minutes, or since the node's start.
@@ -135,12 +137,15 @@ async fn ask_node(client: Client, address: String, status: proto::GetStatusRespo
             true => format!("its release, {}, has no diagnostics", status.version),
             false => error.to_string(),
         });
+    let is_forbidden = matches!(&diagnostics, Err(CallError::Refused(refusal))
+        if refusal.reason == proto::ErrorReason::Forbidden);
     let diagnostics = diagnostics.unwrap_or_default();
     let metrics = Exposition::parse(&diagnostics.metrics);
     NodeSample {
         address,
         status: newer.unwrap_or(status),
         missing,
+        is_forbidden,
         clock_ahead_seconds: diagnostics
             .clock
             .map(|it| it.seconds as f64 - wall_ns() as f64 / 1e9),

@@ -3,7 +3,7 @@
 pub(crate) mod args;
 mod change;
 pub(crate) mod handler;
-mod show;
+pub(crate) mod show;
 pub(crate) mod watchdog;
 mod work;
 

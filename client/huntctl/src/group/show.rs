@@ -53,11 +53,11 @@ fn loss_of(state: &proto::GroupPartition) -> Option<proto::GroupLoss> {
     }))
 }
 
-fn partition_of(state: &proto::GroupPartition) -> u32 {
+pub(crate) fn partition_of(state: &proto::GroupPartition) -> u32 {
     state.as_of.unwrap_or_default().partition
 }
 
-fn losses(name: &str, group: &proto::GetGroupResponse) -> Vec<String> {
+pub(crate) fn losses(name: &str, group: &proto::GetGroupResponse) -> Vec<String> {
     let describe = |state| Some(describe_loss(name, partition_of(state), loss_of(state)?));
     group.partitions.iter().filter_map(describe).collect()
 }
@@ -79,7 +79,7 @@ fn seconds(duration: Option<prost_types::Duration>) -> f64 {
 }
 
 /// Returns the figures of some partitions together.
-fn figures(states: &[proto::GroupPartition]) -> Value {
+pub(crate) fn figures(states: &[proto::GroupPartition]) -> Value {
     let lags = || states.iter().filter_map(|state| state.lag);
     let sum = |count: fn(&proto::GroupPartition) -> u32| {
         states.iter().map(count).map(u64::from).sum::<u64>()
@@ -155,7 +155,7 @@ fn partition_json(state: &proto::GroupPartition) -> Value {
 }
 
 /// Returns what is wrong with a group's partitions, each with its remedy.
-fn differences(group: &proto::GetGroupResponse) -> Vec<String> {
+pub(crate) fn differences(group: &proto::GetGroupResponse) -> Vec<String> {
     let mut found = Vec::from_iter(
         group
             .unread_partitions

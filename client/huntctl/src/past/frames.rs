@@ -34,7 +34,7 @@ impl Rows {
 }
 
 /// Gives each frame all its rows, by rank, in place of those that have changed.
-pub(super) fn make_whole(mut frames: Vec<ScoreboardFrame>) -> Vec<ScoreboardFrame> {
+pub(crate) fn make_whole(mut frames: Vec<ScoreboardFrame>) -> Vec<ScoreboardFrame> {
     let mut rows = Rows::default();
     for frame in &mut frames {
         rows.apply(frame);
@@ -45,7 +45,7 @@ pub(super) fn make_whole(mut frames: Vec<ScoreboardFrame>) -> Vec<ScoreboardFram
 
 /// Turns the frames of all `changes` into whole frames by the events' own times. They reach from
 /// the first to the last of `ends`, or else of the changes.
-pub(super) fn by_occurred_times(
+pub(crate) fn by_occurred_times(
     mut changes: Vec<ScoreboardFrame>,
     timeline: &Timeline,
     ends: [Option<Timestamp>; 2],

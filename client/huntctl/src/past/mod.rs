@@ -2,11 +2,11 @@
 
 mod amend;
 pub(crate) mod args;
-mod frames;
+pub(crate) mod frames;
 mod history;
 pub(crate) mod moment;
 mod plot;
-mod what_if;
+pub(crate) mod what_if;
 
 pub(crate) use amend::amend;
 pub(crate) use history::history;

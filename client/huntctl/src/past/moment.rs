@@ -86,7 +86,7 @@ impl FromStr for At {
 
 impl At {
     /// Returns the time that this names by the events' own clock, which starts with the first one.
-    pub(super) fn occurred_time(self, timeline: &Timeline) -> Option<Timestamp> {
+    pub(crate) fn occurred_time(self, timeline: &Timeline) -> Option<Timestamp> {
         match self {
             Self::Exactly(moment) => match moment.moment? {
                 Moment::Time(time) => Some(time),
@@ -113,7 +113,7 @@ pub(crate) async fn resolve(
 }
 
 /// Converts a moment by `timeline`, or else by the log's time.
-pub(super) async fn resolve_by(
+pub(crate) async fn resolve_by(
     client: &Client,
     hunt: &str,
     at: Option<At>,

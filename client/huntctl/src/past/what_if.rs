@@ -144,7 +144,7 @@ fn change_treasure(changes: &mut proto::Changes, treasure: String) -> &mut proto
 }
 
 /// Returns `solved`, `wrong`, `accepted`, or the reason of a rejection.
-fn verdict(verdict: Option<proto::Verdict>) -> String {
+pub(crate) fn verdict(verdict: Option<proto::Verdict>) -> String {
     let verdict = verdict.unwrap_or_default();
     match verdict.kind() {
         proto::VerdictKind::Rejected => reject_reason(verdict.reason()),

@@ -1,0 +1,204 @@
+//! The events page: the newest matching events of all partitions, or those before a cursor.
+
+use std::cmp::Reverse;
+
+use futures::future::try_join_all;
+use huntlog_client::proto::{CommittedEvent, EventType};
+use huntlog_client::{VectorCursor, narrow_filter, partition_of};
+use huntlog_json::text::printable;
+use huntlog_json::time::ns_of;
+use huntlog_json::{event_type, kind_name};
+use maud::{Markup, html};
+use serde_json::{Value, json};
+
+use super::event_search::search_before;
+use super::{Page, Sources, View};
+use crate::append::describe_effect;
+use crate::console::html::{
+    Tone, badge, cells, command, field, form, hunt_link, link, number, table, text, time,
+};
+use crate::console::limits::{FIELD_CHARS_MAX, PAGE_ROWS, VIEW_LIFETIME};
+use crate::console::problem::Problem;
+use crate::console::query::Query;
+use crate::flags::{FilterArguments, parse_filter};
+
+pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
+    let kinds = (1..).map_while(|number: i32| EventType::try_from(number).ok());
+    let fields = html! {
+        (field(query, "hunt", "Hunt id", "any"))
+        (field(query, "player", "Player id", "any"))
+        label { "Kind" select name="kind" {
+            option value="" { "any" }
+            @for kind in kinds.map(event_type) {
+                option selected[query.get("kind") == Some(&kind)] { (kind) }
+            }
+        } }
+    };
+    let controls = form(query, Page::Events, &[], fields, "Filter");
+    View {
+        is_live: query.get("before").is_none(),
+        ..View::titled(query, controls, list(sources, query).await)
+    }
+}
+
+/// Returns the offset in each partition below which events are shown.
+async fn ends(sources: &Sources<'_>, query: &Query, count: u32) -> Result<Vec<u64>, Problem> {
+    let mut ends = vec![0; count as usize];
+    for replica in sources.client.status().await?.partitions {
+        if let Some(end) = ends.get_mut(replica.partition as usize) {
+            *end = replica.end_offset;
+        }
+    }
+    // A single offset is enough where only one partition is read.
+    let is_single = count == 1 || query.get("hunt").is_some();
+    let before = match query.parsed::<u64>("before") {
+        Ok(Some(offset)) if is_single => vec![offset; ends.len()],
+        _ => match query.parsed::<VectorCursor>("before")? {
+            None => return Ok(ends),
+            Some(cursor) => cursor.offsets().to_vec(),
+        },
+    };
+    if before.len() != ends.len() {
+        let why = format!("`before` needs an offset for each of {count} partitions");
+        return Err(Problem::usage(why));
+    }
+    Ok(std::iter::zip(ends, before)
+        .map(|(a, b)| a.min(b))
+        .collect())
+}
+
+async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
+    let values = |name| Vec::from_iter(query.get(name).map(str::to_owned));
+    let filter = parse_filter(FilterArguments {
+        partition: None,
+        hunt: values("hunt"),
+        player: values("player"),
+        kind: values("kind"),
+        effect: Vec::new(),
+    })?;
+    let count = sources.client.partitions().await?;
+    let mut ends = ends(sources, query, count).await?;
+    for (partition, end) in (0..).zip(&mut ends) {
+        if query
+            .get("hunt")
+            .is_some_and(|it| partition_of(it, count) != partition)
+        {
+            *end = 0;
+        }
+    }
+    let searches = (0..count).zip(&ends).map(|(partition, end)| {
+        let filter = narrow_filter(&filter, partition, count);
+        search_before(sources.client.at(partition), filter, *end)
+    });
+    let found = try_join_all(searches).await?;
+
+    // Merge the partitions by time. The next page begins after each one's newest event left over.
+    let mut events = Vec::from_iter(found.iter().flat_map(|it| &it.events));
+    events.sort_by_key(|it| Reverse((it.committed_at.map(ns_of), it.partition, it.offset)));
+    let mut older = Vec::from_iter(found.iter().map(|it| it.from));
+    for event in events.split_off(events.len().min(PAGE_ROWS as usize)) {
+        let offset = &mut older[event.partition as usize];
+        *offset = (*offset).max(event.offset + 1);
+    }
+    let has_older = std::iter::zip(&older, &found).any(|(offset, it)| *offset > it.earliest);
+
+    let before = |offsets: Vec<u64>| query.with("before", VectorCursor::from(offsets));
+    let is_sampled =
+        has_older && events.len() == PAGE_ROWS as usize && are_within_an_update(&events);
+    let empty = match has_older {
+        true => "No event matches in the part of the log that was searched. Go on with “Older”.",
+        false => "No event matches.",
+    };
+    let headings = [
+        "Offset#",
+        "~Logged (UTC)",
+        "Hunt",
+        "Player",
+        "Kind",
+        "Content",
+    ];
+    let rows = events.iter().map(|it| row(it, count));
+    Ok(html! {
+        section.panel.events {
+            p.links {
+                @if query.get("before").is_some() {
+                    (badge(Tone::Plain, "paused"))
+                    (link(&query.without("before"), "Follow the newest"))
+                } @else {
+                    (badge(Tone::Good, "following"))
+                    (link(&before(ends), "Pause"))
+                    @if is_sampled {
+                        span.muted {
+                            "Sampled: events came too fast to show each one. "
+                            "Pause to page through all."
+                        }
+                    }
+                }
+            }
+            (table("Events", &headings, rows, empty))
+            .pager {
+                @if has_older {
+                    (link(&before(older), "Older"))
+                } @else if found.iter().any(|it| it.earliest > 0) {
+                    span { "Retention has deleted older events." }
+                }
+            }
+            p.muted.small { "An ellipsis marks content that is cut. This command prints events whole:" }
+            (command(&read_command(sources, query)))
+        }
+    })
+}
+
+/// Whether these events, the newest first, were logged so fast that updates may skip some.
+fn are_within_an_update(events: &[&CommittedEvent]) -> bool {
+    let times = events.first().zip(events.last());
+    let span = times.and_then(|(a, b)| Some(ns_of(a.committed_at?) - ns_of(b.committed_at?)));
+    span.is_some_and(|ns| ns < 2 * VIEW_LIFETIME.as_nanos().cast_signed())
+}
+
+fn read_command(sources: &Sources<'_>, query: &Query) -> String {
+    let options = [("hunt", "hunt"), ("player", "player"), ("type", "kind")].into_iter();
+    let options = options.filter_map(|(option, name)| Some((option, query.get(name)?)));
+    sources
+        .commands
+        .line("event read", &[], &Vec::from_iter(options))
+}
+
+fn cut(content: &str) -> Markup {
+    let end = content
+        .char_indices()
+        .nth(FIELD_CHARS_MAX)
+        .map(|(end, _)| end);
+    html! { (printable(&content[..end.unwrap_or(content.len())])) @if end.is_some() { "…" } }
+}
+
+fn row(committed: &CommittedEvent, partition_count: u32) -> Vec<Markup> {
+    let event = committed.event.clone().unwrap_or_default();
+    let kind = kind_name(&event);
+    let document = json!(huntlog_json::Event::from(&event));
+    let fields = document[kind].as_object().into_iter().flatten();
+    let fields = fields.map(|(name, value)| match value {
+        Value::String(content) => (name, cut(content)),
+        other => (name, cut(&other.to_string())),
+    });
+    let effects = Vec::from_iter(committed.effects.iter().map(describe_effect)).join(", ");
+    let player = Query::to(Page::Player)
+        .with("hunt", &event.hunt)
+        .with("player", &event.player);
+    cells![
+        match partition_count {
+            1 => number(committed.offset),
+            _ => format!("{}:{}", committed.partition, committed.offset),
+        },
+        html! { span.time { (time(committed.committed_at)) } },
+        hunt_link(&event.hunt),
+        html! { @if !event.player.is_empty() { (link(&player, text(&event.player))) } },
+        kind,
+        html! {
+            @for (name, content) in fields { span.field { span.id { (name) } " " code { bdi { (content) } } } " " }
+            @if committed.texts_cut { "…" }
+            @if committed.redacted { " " (badge(Tone::Plain, "redacted")) }
+            .muted.small { bdi { (cut(&effects)) } }
+        },
+    ]
+}

@@ -1,0 +1,228 @@
+//! The consumer groups: their list, and one group with its failing keys and parked events.
+
+use futures::future::try_join_all;
+use huntlog_client::proto;
+use huntlog_load::nodes::choose_partitions;
+use maud::{Markup, html};
+use serde_json::Value;
+
+use super::{Page, Sources, View};
+use crate::console::html::{
+    Tone, badge, cells, command, figure, hunt_link, link, number, pager, panel, tab, table, text,
+    time, token_pager,
+};
+use crate::console::limits::PAGE_ROWS;
+use crate::console::problem::Problem;
+use crate::console::query::Query;
+use crate::failure::Failure;
+use crate::group::show::{differences, figures, losses, partition_of};
+
+async fn fetch(sources: &Sources<'_>, name: &str) -> Result<proto::GetGroupResponse, Problem> {
+    let request = proto::GetGroupRequest {
+        group: name.to_owned(),
+        consistency: None,
+    };
+    Ok(sources.client.get_group(request).await?)
+}
+
+fn state(group: &proto::GetGroupResponse, figures: &Value) -> Markup {
+    let marks = figures["state"].as_array().into_iter().flatten();
+    let mut marks = Vec::from_iter(marks.filter_map(Value::as_str));
+    marks.extend((!differences(group).is_empty()).then_some("partitions differ"));
+    marks.extend((figures["workers"] == 0).then_some("no worker"));
+    html! {
+        @for mark in &marks { (badge(Tone::Warning, mark)) " " }
+        @if marks.is_empty() { (badge(Tone::Good, "working")) }
+    }
+}
+
+fn oldest(figures: &Value) -> String {
+    format!(
+        "{:.0} s",
+        figures["lag_seconds"].as_f64().unwrap_or_default()
+    )
+}
+
+pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
+    let skip: usize = query.parsed("skip")?.unwrap_or(0);
+    let request = proto::ListGroupsRequest::default();
+    let names = sources.client.list_groups(request).await?.groups;
+    let row = async |name: &String| {
+        let group = fetch(sources, name).await?;
+        let figures = figures(&group.partitions);
+        Ok::<_, Problem>(cells![
+            link(&Query::to(Page::Group).with("group", name), text(name)),
+            state(&group, &figures),
+            number(&figures["lag_events"]),
+            oldest(&figures),
+            number(&figures["workers"]),
+            number(&figures["held_keys"]),
+            number(&figures["parked_events"]),
+        ])
+    };
+    let rows = try_join_all(names.iter().skip(skip).take(PAGE_ROWS as usize).map(row)).await?;
+    let empty = html! {
+        p { "There is no group here. A group hands events to your handlers. This one would get every solve:" }
+        (command(&sources.commands.line("group create", &["solves"], &[("effect", "clue_solved")])))
+    };
+    let headings = [
+        "Group",
+        "State",
+        "Lag#",
+        "~Oldest#",
+        "~Workers#",
+        "Held#",
+        "Parked#",
+    ];
+    Ok(html! {
+        section.panel {
+            (table("Groups", &headings, rows, empty))
+            (pager(query, "skip", skip as u64, names.len() as u64))
+        }
+    })
+}
+
+pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, Problem> {
+    let name = query.required("group")?;
+    let group = fetch(sources, name).await?;
+    let figures = figures(&group.partitions);
+
+    // Keys and parked events are listed by partition. Start with one that needs attention.
+    let troubles = |it: &proto::GroupPartition| it.held_keys + it.retrying_keys + it.parked_events;
+    let troubled = group.partitions.iter().find(|it| troubles(it) > 0);
+    let default = troubled.or(group.partitions.first()).map(partition_of);
+    let count = sources.client.partitions().await?;
+    let chosen = choose_partitions(count, query.parsed("partition")?.or(default));
+    let partition = chosen.map_err(Failure::from)?.start;
+    let query = &query.with("partition", partition);
+    let (keys, parked) = tokio::try_join!(
+        failing_keys(sources, query, name, partition),
+        parked_events(sources, query, name, partition)
+    )?;
+
+    let shown = group
+        .partitions
+        .iter()
+        .filter(|it| partition_of(it) == partition);
+    let workers = shown.flat_map(|it| &it.workers);
+    let workers = workers.map(|it| cells![text(&it.worker), format!("{} of 256", it.shares)]);
+    let body = html! {
+        div { @for warning in [losses(name, &group), differences(&group)].concat() {
+            p.notice.warning { (text(&warning)) }
+        } }
+        dl.figures {
+            (figure("Lag in events", number(&figures["lag_events"])))
+            (figure("Oldest waiting event", oldest(&figures)))
+            (figure("Held keys", number(&figures["held_keys"])))
+            (figure("Parked events", number(&figures["parked_events"])))
+        }
+        @if count > 1 { nav.switch aria-label="Partitions" { @for it in &group.partitions {
+            @let (number, troubles) = (partition_of(it), troubles(it));
+            @let label = match troubles {
+                0 => format!("Partition {number}"),
+                _ => format!("Partition {number}: {troubles} failing"),
+            };
+            (tab(&query.carry(Page::Group, &["group"]).with("partition", number), &label, number == partition))
+        } } }
+        (panel("Held and retrying keys", keys))
+        (panel("Parked events", parked))
+        (panel("Workers", table("Workers", &["Worker", "Shares of the keys#"], workers, "No worker is attached.")))
+    };
+    Ok(View {
+        title: name.to_owned(),
+        head: html! { .title { h1 { (text(name)) } (state(&group, &figures)) } },
+        body: Ok(body),
+        is_live: true,
+    })
+}
+
+/// Returns the cells for the event at `offset`: a link to it, its hunt and its player.
+fn event_cells(key: Option<&proto::GroupKey>, offset: u64) -> Vec<Markup> {
+    let key = key.cloned().unwrap_or_default();
+    let event = Query::to(Page::Events)
+        .with("hunt", &key.hunt)
+        .with("before", offset + 1);
+    cells![
+        link(&event, number(offset)),
+        hunt_link(&key.hunt),
+        text(&key.player)
+    ]
+}
+
+async fn failing_keys(
+    sources: &Sources<'_>,
+    query: &Query,
+    name: &str,
+    partition: u32,
+) -> Result<Markup, Problem> {
+    let request = proto::ListKeysRequest {
+        group: name.to_owned(),
+        partition,
+        page_size: PAGE_ROWS,
+        page_token: query.text("keys"),
+        ..Default::default()
+    };
+    let page = sources.client.list_keys(request).await?;
+    let rows = page.keys.iter().map(|it| {
+        let state = match it.held {
+            true => badge(Tone::Warning, "held"),
+            false => html! { "retry at " span.time { (time(it.retry_at)) } },
+        };
+        let rest = cells![it.attempts, state, text(&it.reason)];
+        [event_cells(it.key.as_ref(), it.next_offset), rest].concat()
+    });
+    let headings = ["Offset#", "Hunt", "Player", "~Attempts#", "State", "Reason"];
+    Ok(html! {
+        (table("Keys", &headings, rows, "No key is held or waits for a retry."))
+        (token_pager(query, "keys", &page.next_page_token))
+        @if page.keys.iter().any(|it| it.held) {
+            p.muted.small { "Once the cause is fixed, release the held keys:" }
+            (command(&sources.commands.line("group release --all", &[name], &[])))
+        }
+    })
+}
+
+async fn parked_events(
+    sources: &Sources<'_>,
+    query: &Query,
+    name: &str,
+    partition: u32,
+) -> Result<Markup, Problem> {
+    let request = proto::ListParkedRequest {
+        group: name.to_owned(),
+        partition,
+        page_size: PAGE_ROWS,
+        page_token: query.text("parked"),
+        consistency: None,
+    };
+    let page = sources.client.list_parked(request).await?;
+    let rows = page.events.iter().map(|it| {
+        let reason = html! {
+            (text(&it.reason)) " "
+            @if it.replaying { (badge(Tone::Plain, "replaying")) }
+            @if it.lost { (badge(Tone::Bad, "deleted by retention")) }
+        };
+        let rest = cells![
+            it.attempts,
+            html! { span.time { (time(it.parked_at)) } },
+            reason
+        ];
+        [event_cells(it.key.as_ref(), it.offset), rest].concat()
+    });
+    let headings = [
+        "Offset#",
+        "Hunt",
+        "Player",
+        "~Attempts#",
+        "~Parked (UTC)",
+        "Reason",
+    ];
+    Ok(html! {
+        (table("Parked events", &headings, rows, "No event is parked."))
+        (token_pager(query, "parked", &page.next_page_token))
+        @if !page.events.is_empty() {
+            p.muted.small { "Once the cause is fixed, give them one more attempt:" }
+            (command(&sources.commands.line("group parked replay", &[name], &[])))
+        }
+    })
+}

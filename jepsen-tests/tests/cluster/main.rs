@@ -3,6 +3,7 @@
 mod answers;
 mod catch_up;
 mod clocks;
+mod console;
 mod damage;
 mod digests;
 mod disk_faults;

@@ -28,7 +28,7 @@ struct Played {
     client: Client,
 }
 
-fn definition() -> proto::HuntDefinition {
+pub(crate) fn definition() -> proto::HuntDefinition {
     let clue = |id: &str, requires: &[&str]| proto::Clue {
         id: id.to_owned(),
         answers: vec!["yes".to_owned()],

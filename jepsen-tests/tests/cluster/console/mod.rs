@@ -1,0 +1,140 @@
+//! `huntctl console` on a real cluster: over plain HTTP, and in a browser.
+
+mod browser;
+mod pages;
+
+use std::process::Stdio;
+
+use huntlog_client::{Client, ClientOptions, event, proto};
+use huntlog_jepsen::{Cluster, http_exchange};
+use huntlog_tls::issue::valid_for;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
+
+use crate::monitoring::CALM;
+use crate::support::{huntctl, succeed};
+
+/// Text that would run a script if a page took it for markup, and its escaped form.
+const MARKUP: &str = "\"><img src=x onerror=alert(1)>";
+const ESCAPED: &str = "&quot;&gt;&lt;img src=x onerror=alert(1)&gt;";
+
+/// Three nodes with two partitions and TLS. In the hunt `cove`, Ann gives [`MARKUP`] as her answer
+/// to `steps`, and then the player with that name solves it. The group `badges` parks that solve.
+struct Site {
+    cluster: Cluster,
+    client: Client,
+    _worker: Child,
+}
+
+impl Site {
+    async fn start() -> Self {
+        let cluster = Cluster::prepare(3, CALM).and_then(|it| it.with_partitions(2));
+        let mut cluster = cluster.expect("files");
+        let secrets = cluster.secure("[[identity]]\nname = 'fan'\nroles = ['public']\n");
+        secrets.issue("fan", "client/fan", valid_for(90));
+        cluster.start_all().expect("started");
+        cluster.wait_ready().await.expect("ready");
+        let options = ClientOptions {
+            tls: Some(secrets.tls(Some("root"))),
+            ..ClientOptions::default()
+        };
+        let client = Client::connect(cluster.endpoints(), options).expect("addresses");
+
+        let clue = proto::Clue {
+            id: "steps".to_owned(),
+            title: MARKUP.to_owned(),
+            answers: vec!["eight".to_owned()],
+            points: 5,
+            ..Default::default()
+        };
+        let definition = proto::HuntDefinition {
+            title: MARKUP.to_owned(),
+            clues: vec![clue],
+            ..Default::default()
+        };
+        let at = |seconds, event| proto::Event {
+            occurred_at: Some(prost_types::Timestamp { seconds, nanos: 0 }),
+            ..event
+        };
+        let events = vec![
+            event::hunt_created("cove", definition),
+            event::hunt_opened("cove"),
+            event::player_registered("cove", "ann", "Ann"),
+            event::player_registered("cove", "bob", MARKUP),
+            event::hunt_started("cove"),
+            at(60, event::clue_attempted("cove", "ann", "steps", MARKUP)),
+            at(120, event::clue_attempted("cove", "bob", "steps", "eight")),
+        ];
+        append(&client, events).await;
+
+        let create = "group create badges --hunt cove --effect clue_solved --beginning";
+        succeed(command(&cluster, "root", create)).await;
+        let mut work = command(&cluster, "root", "group work badges --name printer --exec");
+        work.arg("sh -c 'echo \"<b>out of ink\" >&2; exit 65'");
+        let _worker = work.stderr(Stdio::null()).spawn().expect("huntctl starts");
+        Self {
+            cluster,
+            client,
+            _worker,
+        }
+    }
+}
+
+async fn append(client: &Client, events: Vec<proto::Event>) {
+    let producer = client.session("console-test").await.expect("opened");
+    let ticket = producer.append_batch(events).await.expect("room");
+    ticket.await.expect("appended");
+}
+
+/// Returns a huntctl command with the certificate of `identity`.
+fn command(cluster: &Cluster, identity: &str, words: &str) -> Command {
+    let mut command = huntctl(&cluster.endpoints());
+    command.args(cluster.secrets().expect("secured").flags(identity));
+    command.args(words.split(' '));
+    command
+}
+
+struct Console {
+    /// The printed URL, and the address and the token in it.
+    url: String,
+    address: String,
+    token: String,
+    _process: Child,
+}
+
+impl Console {
+    async fn start(cluster: &Cluster, identity: &str) -> Self {
+        let mut command = command(cluster, identity, "console --port 0");
+        let mut process = command.stdout(Stdio::piped()).spawn().expect("started");
+        let mut lines = BufReader::new(process.stdout.take().expect("piped")).lines();
+        let url = lines.next_line().await.expect("text").expect("an address");
+        let parts = url.trim_start_matches("http://").split_once("/?token=");
+        let (address, token) = parts.expect(&url);
+        Self {
+            address: address.to_owned(),
+            token: token.to_owned(),
+            url,
+            _process: process,
+        }
+    }
+
+    /// Sends a request with exactly these lines, and returns the whole response.
+    async fn send(&self, lines: &str) -> String {
+        let stream = TcpStream::connect(&self.address).await.expect("it listens");
+        http_exchange(stream, lines).await.expect("a response")
+    }
+
+    /// Returns the header lines of a browser that has the cookie.
+    fn headers(&self) -> String {
+        let Self { address, token, .. } = self;
+        let port = address.rsplit(':').next().expect("a port");
+        format!("Host: {address}\r\nCookie: other=é; huntlog-console-{port}={token}")
+    }
+
+    async fn get(&self, path: &str) -> String {
+        let headers = self.headers();
+        self.send(&format!("GET {path} HTTP/1.1\r\n{headers}"))
+            .await
+    }
+}

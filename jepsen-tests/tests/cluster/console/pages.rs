@@ -1,0 +1,319 @@
+//! The console's pages over plain HTTP. The stages share one cluster, which the last one destroys.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use huntlog_client::{Client, ClientOptions, event, partition_of};
+use tokio::time::{Instant, sleep};
+
+use super::{Console, ESCAPED, Site, append, command};
+use crate::members::Answer;
+use crate::support::succeed;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pages_show_the_cluster_until_it_is_gone() {
+    let mut site = Site::start().await;
+    let console = Console::start(&site.cluster, "root").await;
+    only_the_token_admits(&console).await;
+    pages_have_their_content(&console).await;
+    bad_input_is_explained(&site, &console).await;
+    missing_roles_are_named(&site).await;
+    paging_finds_every_event_once(&site, &console).await;
+    tabs_share_their_reads(&site, &console).await;
+    the_shown_command_amends(&console).await;
+    outages_are_shown(&mut site, &console).await;
+}
+
+#[track_caller]
+fn expect(response: &str, status: u16, parts: &[&str]) {
+    assert!(
+        response.starts_with(&format!("HTTP/1.1 {status} ")),
+        "{response}"
+    );
+    assert!(!response.contains("<img src=x"), "{response}");
+    for part in parts {
+        assert!(response.contains(part), "no `{part}` in {response}");
+    }
+}
+
+/// Fetches a page until it has `part`.
+async fn wait_for(console: &Console, path: &str, part: &str) -> String {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let page = console.get(path).await;
+        if page.contains(part) {
+            return page;
+        }
+        assert!(Instant::now() < deadline, "no `{part}` in {page}");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Returns each text between `start` and the next `end`, unescaped.
+fn between(page: &str, start: &str, end: &str) -> Vec<String> {
+    let parts = page.split(start).skip(1);
+    let parts = parts.filter_map(|rest| Some(rest.split_once(end)?.0.to_owned()));
+    let entities = [
+        ("&quot;", "\""),
+        ("&lt;", "<"),
+        ("&gt;", ">"),
+        ("&amp;", "&"),
+    ];
+    let unescape = |text| {
+        entities
+            .iter()
+            .fold(text, |it: String, (a, b)| it.replace(a, b))
+    };
+    parts.map(unescape).collect()
+}
+
+/// Returns the players' ids in the order of a page's links to them.
+fn players(page: &str) -> Vec<String> {
+    between(page, "&amp;player=", "\"")
+}
+
+async fn only_the_token_admits(console: &Console) {
+    let Console { address, token, .. } = console;
+    let (host, known) = (format!("Host: {address}"), console.headers());
+    let exchange = format!("GET /hunt?hunt=cove&token={token} HTTP/1.1\r\n{host}");
+    let cookie = format!("={token}; Path=/; HttpOnly; SameSite=Lax");
+    let redirect = "location: /hunt?hunt=cove\r\n";
+    expect(&console.send(&exchange).await, 303, &[&cookie, redirect]);
+
+    let framed = "Sec-Fetch-Site: same-site\r\nSec-Fetch-Dest: iframe";
+    for (request, headers, status) in [
+        ("GET /hunts", host.clone(), 401),
+        ("GET /hunts?token=0", host, 401),
+        ("GET /hunts", known.replace(token, "0"), 401),
+        ("GET /hunts", known.replace("127.0.0.1", "example.org"), 421),
+        ("GET /hunts", format!("{known}\r\n{framed}"), 403),
+        ("POST /hunts", known, 405),
+    ] {
+        let response = console
+            .send(&format!("{request} HTTP/1.1\r\n{headers}"))
+            .await;
+        expect(
+            &response,
+            status,
+            &["content-security-policy: default-src 'none';"],
+        );
+        assert!(
+            !response.contains("cove") && !response.contains(token),
+            "{response}"
+        );
+    }
+}
+
+async fn pages_have_their_content(console: &Console) {
+    let parked = wait_for(console, "/group?group=badges", "&lt;b&gt;out of ink").await;
+    expect(&parked, 200, &["printer", "group parked replay badges"]);
+    let cluster = wait_for(console, "/", "1 more failure").await;
+    expect(&cluster, 200, &["Node 3", "GB free", "data-leader"]);
+    let replayed = wait_for(console, "/hunt?hunt=cove&clock=occurred", "id=\"slider\"").await;
+    expect(
+        &replayed,
+        200,
+        &[
+            "data-first-ms=\"60000\" data-last-ms=\"120000\"",
+            "Ranks over time",
+        ],
+    );
+    for (path, parts) in [
+        ("/hunts", &["/hunt?hunt=cove", ESCAPED, "running"][..]),
+        ("/hunt?hunt=cove", &[ESCAPED, "2 players, 7 events"]),
+        ("/player?hunt=cove&player=bob", &[ESCAPED, "1 of 1"]),
+        ("/player?hunt=cove&player=bob&at=rev:6", &["0 of 1"]),
+        ("/events?player=ann", &[ESCAPED, "answer_wrong"]),
+        ("/groups", &["/group?group=badges", "working"]),
+        ("/console.js", &["text/javascript"]),
+    ] {
+        expect(&console.get(path).await, 200, parts);
+    }
+    for (moment, order) in [
+        ("", ["bob", "ann"]),
+        ("&at=rev:6", ["ann", "bob"]),
+        ("&clock=occurred&at=1970-01-01T00:01:59Z", ["ann", "bob"]),
+        ("&clock=occurred&at=%2B1m", ["bob", "ann"]),
+    ] {
+        let page = console.get(&format!("/hunt?hunt=cove{moment}")).await;
+        assert_eq!(players(&page), order, "{page}");
+    }
+}
+
+async fn bad_input_is_explained(site: &Site, console: &Console) {
+    for (path, status, part) in [
+        ("/nothing", 404, "no such page"),
+        ("/hunt", 400, "`hunt` is missing"),
+        ("/hunt?hunt=%3Cimg+src=x", 404, "&lt;img src=x"),
+        ("/hunt?hunt=cove&time=1", 400, "no parameter `time`"),
+        ("/hunt?hunt=cove&hunt=bay", 400, "given twice"),
+        ("/hunt?hunt=cove&at=noon", 400, "rev:N"),
+        ("/hunt?hunt=cove&at=rev:99", 422, "OUT_OF_RANGE"),
+        ("/hunt?hunt=cove&skip=4294967295", 200, "No player"),
+        ("/whatif?hunt=cove&clue=bell&answer=a", 400, "bell"),
+        ("/events?kind=party", 400, "not a kind of event"),
+        ("/events?before=0:1", 400, "each of 2 partitions"),
+        ("/group?group=none", 404, "none"),
+        ("/group?group=badges&partition=2", 400, "no partition 2"),
+        (&format!("/hunt?hunt={}", "x".repeat(20_000)), 414, "longer"),
+    ] {
+        expect(&console.get(path).await, status, &[part]);
+    }
+    let port = console.address.rsplit(':').next().expect("a port");
+    let mut second = command(&site.cluster, "root", &format!("console --port {port}"));
+    Answer::from(second.output().await.expect("started")).failed(2, "another --port");
+}
+
+async fn missing_roles_are_named(site: &Site) {
+    let console = Console::start(&site.cluster, "fan").await;
+    expect(
+        &console.get("/").await,
+        200,
+        &["data-leader", "role `operator`"],
+    );
+    expect(&console.get("/groups").await, 403, &["role `operator`"]);
+    expect(&console.get("/events").await, 403, &["role `reader`"]);
+    let hunt = wait_for(&console, "/hunt?hunt=cove", "role `reader`").await;
+    assert_eq!(players(&hunt), ["bob", "ann"]);
+}
+
+async fn paging_finds_every_event_once(site: &Site, console: &Console) {
+    // Each partition gets a dense run of matches, some of them large, and then a long gap.
+    let is_elsewhere = |id: &String| partition_of(id, 2) != partition_of("cove", 2);
+    let other = (0..)
+        .map(|it| format!("bay-{it}"))
+        .find(is_elsewhere)
+        .expect("endless");
+    let definition = crate::past::definition();
+    append(&site.client, vec![event::hunt_created(&other, definition)]).await;
+    for (hunt, numbers) in [("cove", 0..260), (other.as_str(), 260..300)] {
+        let note = |number: usize| {
+            let payload = "x".repeat(if number % 100 == 7 { 300_000 } else { 1 });
+            event::custom(hunt, "ann", &format!("note-{number}."), payload)
+        };
+        let gap = (0..600).map(|_| event::custom(hunt, "bob", "gap", ""));
+        append(&site.client, numbers.map(note).chain(gap).collect()).await;
+    }
+
+    let (mut path, mut notes) = ("/events?player=ann&kind=custom".to_owned(), Vec::new());
+    // The node that tells the ends of the logs can be a moment behind.
+    let mut page = wait_for(console, &path, "note-299.").await;
+    loop {
+        assert!(page.len() < 100_000, "{path}: {} bytes", page.len());
+        notes.extend(between(&page, "note-", "."));
+        match between(&page, "class=\"pager\"><a href=\"", "\">Older").pop() {
+            Some(older) => path = older,
+            None => break,
+        }
+        page = console.get(&path).await;
+    }
+    assert_eq!(
+        notes,
+        Vec::from_iter((0..300).rev().map(|it| it.to_string()))
+    );
+    expect(&console.get("/events?player=bob").await, 200, &["Sampled"]);
+}
+
+/// Returns the number of scoreboards that the nodes have served.
+async fn scoreboards_served(site: &Site) -> f64 {
+    let mut served = 0.0;
+    for address in site.cluster.endpoints() {
+        let options = ClientOptions {
+            tls: site.cluster.secrets().map(|it| it.tls(Some("root"))),
+            follow_leader: false,
+            ..ClientOptions::default()
+        };
+        let node = Client::connect([address], options).expect("an address");
+        for line in node.diagnostics().await.expect("an answer").metrics.lines() {
+            if line.starts_with("huntlog_rpc_total") && line.contains("GetScoreboard\"") {
+                let count = line
+                    .rsplit(' ')
+                    .next()
+                    .and_then(|it| it.parse::<f64>().ok());
+                served += count.expect(line);
+            }
+        }
+    }
+    served
+}
+
+/// Twenty tabs, on four views, ask for updates as fast as they are answered.
+async fn tabs_share_their_reads(site: &Site, console: &Console) {
+    let (before, began) = (scoreboards_served(site).await, Instant::now());
+    let tab = async |number: u32| {
+        let (skip, headers) = (number % 4, console.headers());
+        let update =
+            format!("GET /hunt?hunt=cove&skip={skip} HTTP/1.1\r\n{headers}\r\nX-Live-Update: 1");
+        for _ in 0..3 {
+            expect(&console.send(&update).await, 200, &["Scoreboard"]);
+        }
+    };
+    join_all((0..20).map(tab)).await;
+    let (seconds, served) = (
+        began.elapsed().as_secs_f64(),
+        scoreboards_served(site).await - before,
+    );
+    // Two tabs would each read once a second. A slow machine only raises this bound.
+    assert!(
+        (4.0..=1.5 + 2.0 * seconds).contains(&served),
+        "{served} in {seconds} s"
+    );
+}
+
+async fn the_shown_command_amends(console: &Console) {
+    let answer = "%22%3E%3Cimg+src%3Dx+onerror%3Dalert(1)%3E";
+    let page = console
+        .get(&format!("/whatif?hunt=cove&clue=steps&answer={answer}"))
+        .await;
+    expect(&page, 200, &["▲ 1", "wrong → solved", ESCAPED]);
+    assert_eq!(players(&page), ["ann", "bob"]);
+
+    let line = between(&page, "class=\"command\"><code>", "</code>").remove(0);
+    let huntctl = huntlog_jepsen::binary("huntctl").expect("huntctl is built");
+    let mut shell = tokio::process::Command::new("bash");
+    let script = format!("huntctl() {{ \"$0\" \"$@\"; }}; {line} --yes");
+    shell
+        .env_remove("HUNTLOG_CONTEXT")
+        .args(["-c", &script])
+        .arg(huntctl);
+    succeed(shell).await;
+    let ann = wait_for(console, "/player?hunt=cove&player=ann", "1 of 1").await;
+    expect(&ann, 200, &["<dt>Rank</dt><dd>1</dd>"]);
+}
+
+async fn outages_are_shown(site: &mut Site, console: &Console) {
+    let leader = site.cluster.leader().await.expect("a leader");
+    site.cluster.node(leader).kill().await.expect("killed");
+    let page = wait_for(console, "/", "does not respond</span>").await;
+    expect(
+        &page,
+        200,
+        &[&format!("down\" data-node=\"{leader}\""), "2 of 3"],
+    );
+
+    site.cluster
+        .node(leader % 3 + 1)
+        .kill()
+        .await
+        .expect("killed");
+    expect(&wait_for(console, "/", "No quorum").await, 200, &["1 of 3"]);
+    // No tab has read this view before, so it comes from the last node.
+    let path = "/hunt?hunt=cove&clues=0";
+    let page = console.get(path).await;
+    expect(&page, 200, &["No quorum"]);
+    assert_eq!(players(&page).len(), 2);
+
+    site.cluster
+        .node((leader + 1) % 3 + 1)
+        .kill()
+        .await
+        .expect("killed");
+    expect(
+        &wait_for(console, "/", "No node responds").await,
+        200,
+        &["0 of 3"],
+    );
+    let page = console.get(path).await;
+    expect(&page, 200, &["No node responds"]);
+    assert_eq!(players(&page).len(), 2, "the last data stays");
+}

@@ -251,7 +251,7 @@ impl Hunt {
                 .ranking
                 .iter_from(skip)
                 .take(limit)
-                .zip(skip as u64 + 1..)
+                .zip((skip as u64).saturating_add(1)..=u64::MAX)
                 .map(|(standing, rank)| row(&self.players[&standing.player], rank))
                 .collect(),
             Err(_) => Vec::new(),

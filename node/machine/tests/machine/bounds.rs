@@ -2,7 +2,7 @@
 
 use huntlog_machine::{BatchResult, EventOutcome, Limits, RejectReason};
 
-use crate::support::{Replica, batch, create, small_definition};
+use crate::support::{Replica, batch, create, register, small_definition};
 
 #[test]
 fn hunts_are_bounded() {
@@ -36,4 +36,14 @@ fn hunts_are_bounded() {
         ]
     );
     assert_eq!(replica.machine.view().hunt_count(), 2);
+}
+
+#[test]
+fn a_scoreboard_has_no_rows_after_the_highest_skip() {
+    let mut replica = Replica::new();
+    let epoch = replica.epoch("s", "nonce");
+    let events = vec![create("h", small_definition()), register("h", "ada")];
+    replica.append(1, &batch("s", epoch, 1, events));
+    let hunt = replica.machine.view().hunt("h").unwrap();
+    assert!(hunt.scoreboard(u64::MAX, 1).rows.is_empty());
 }

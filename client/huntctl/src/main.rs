@@ -132,7 +132,7 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Doctor(doctor) => doctor::run(sampler()?, format, doctor).await,
         Command::Top(top) => top::run(sampler()?, format, top).await,
         Command::Console(console) => {
-            let commands = console::Commands::new(flags, context);
+            let commands = console::Commands::new(flags, context)?;
             console::run(&destination()?, commands, format, console).await
         }
         Command::Debug(command) => interruptible(debug::run(sampler()?, format, command)).await,

@@ -4,8 +4,9 @@ use std::path::Path;
 
 use huntlog_json::text::is_deceptive;
 
-use crate::context::Context;
+use crate::context::{Context, find_context};
 use crate::diagnose::shell_word;
+use crate::failure::Failure;
 
 /// A source of command lines that reach the same cluster as the console, with the same identity.
 pub(crate) struct Commands {
@@ -15,12 +16,17 @@ pub(crate) struct Commands {
 
 impl Commands {
     /// Keeps the options with which the console was started.
-    pub(crate) fn new(flags: &Context, context: Option<&str>) -> Self {
+    pub(crate) fn new(flags: &Context, context: Option<&str>) -> Result<Self, Failure> {
+        // The current context is named too, since another may be current when a command is pasted.
+        let context = match context.filter(|name| !name.is_empty()) {
+            None if flags.endpoints.is_empty() => find_context(None)?.map(|(name, _)| name),
+            named => named.map(str::to_owned),
+        };
         // The command may be pasted in another directory.
         let file =
             |path: Option<&Path>| Some(std::path::absolute(path?).ok()?.display().to_string());
         let options = [
-            ("context", context.map(str::to_owned)),
+            ("context", context),
             ("endpoints", Some(flags.endpoints.join(","))),
             ("tls-ca", file(flags.tls_ca.as_deref())),
             ("tls-cert", file(flags.tls_cert.as_deref())),
@@ -34,7 +40,7 @@ impl Commands {
                 connection += &option(name, &value);
             }
         }
-        Self { connection }
+        Ok(Self { connection })
     }
 
     /// Returns a command line. Only `subcommand` and the options' names are not quoted.
@@ -68,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_shell_reads_back_every_word() {
-        let commands = Commands::new(&Context::default(), Some("my context"));
+        let commands = Commands::new(&Context::default(), Some("my context")).unwrap();
         for word in ["-x", "-a b'c\"$(echo)`echo`\\!*", "-'\n\u{202e}é\u{1b}1\\"] {
             let line = commands.line("amend", &[word], &[("accept", word)]);
             assert!(!line.contains(is_deceptive), "{line}");

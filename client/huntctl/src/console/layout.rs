@@ -73,7 +73,7 @@ fn trouble(shown: &Shown, roster: &Roster) -> Markup {
         @if roster.any_status().is_none() {
             .notice.bad {
                 strong { "No node responds" }
-                p { "This page shows the last data that the console has read, if any." }
+                p { "Whatever data this page still shows is from before the outage." }
             }
         } @else if let Some(problem) = &shown.failed {
             (problem)

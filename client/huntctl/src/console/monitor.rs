@@ -87,7 +87,7 @@ async fn examine(mut sampler: Sampler, checkups: watch::Sender<Checkups>) {
             }),
             Err(failure) => {
                 output::warn(&[format!("the doctor cannot examine the cluster: {failure}")]);
-                sleep(REFUSAL_PAUSE).await;
+                sleep(CHECKUP_INTERVAL).await;
             }
         }
     }

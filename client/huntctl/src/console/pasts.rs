@@ -10,19 +10,28 @@ use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, sleep};
 
 use super::cache::Cache;
-use super::limits::{CHART_FRAMES, CHART_PLAYERS, PAST_PAUSE, REFUSAL_PAUSE};
+use super::limits::{CHART_FRAMES, CHART_PLAYERS, PAST_PAUSE, PAST_WAIT, REFUSAL_PAUSE};
 use super::problem::{Kind, Problem};
 use crate::failure::Failure;
 use crate::past::frames::{by_occurred_times, make_whole};
 use crate::past::moment::Clock;
 
 pub(super) struct Past {
+    /// The hunt's state revision before the reading began.
+    state_revision: u64,
     /// The events' own times, if those are the clock.
     pub timeline: Option<Timeline>,
     /// The players who lead at the end.
     pub leaders: Vec<proto::ScoreboardRow>,
     /// Whole frames from the hunt's start to its last change, with the rows of `leaders`.
     pub frames: Vec<proto::ScoreboardFrame>,
+}
+
+impl Past {
+    /// Returns whether the hunt has changed since this was read.
+    pub(super) fn is_behind(&self, hunt: &proto::Hunt) -> bool {
+        self.state_revision < hunt.state_revision
+    }
 }
 
 pub(super) struct Pasts {
@@ -95,7 +104,9 @@ impl Pasts {
                 // An entry that has left the cache is not worth a fold.
                 let Some(entry) = entry.upgrade() else { return };
                 let began = Instant::now();
-                let past = read(&client, &id, clock).await.map(Arc::new);
+                let past = read(&client, &id, state_revision, clock)
+                    .await
+                    .map(Arc::new);
                 entry.latest.send_replace(Some(Reading {
                     past,
                     state_revision,
@@ -112,9 +123,33 @@ impl Pasts {
         let reading = reading.ok().and_then(|it| it.clone());
         reading.expect("`entry` keeps the sender alive").past
     }
+
+    /// Does the same as [`Self::get`], but waits for a reading that has all of the hunt's changes.
+    pub(super) async fn get_current(
+        &self,
+        client: &Client,
+        hunt: &proto::Hunt,
+        clock: Clock,
+    ) -> Result<Arc<Past>, Problem> {
+        let deadline = Instant::now() + client.timeout();
+        // Each round can start a reading, since the one in progress may be behind as well.
+        while Instant::now() < deadline {
+            let past = self.get(client, hunt, clock).await?;
+            if !past.is_behind(hunt) {
+                return Ok(past);
+            }
+            sleep(PAST_WAIT).await;
+        }
+        Err(Failure::Unavailable("the hunt's latest events are still being read".to_owned()).into())
+    }
 }
 
-async fn read(client: &Client, hunt: &str, clock: Clock) -> Result<Past, Problem> {
+async fn read(
+    client: &Client,
+    hunt: &str,
+    state_revision: u64,
+    clock: Clock,
+) -> Result<Past, Problem> {
     let timeline = match clock {
         Clock::Log => None,
         Clock::Occurred => Some(client.timeline(hunt).await?),
@@ -137,6 +172,7 @@ async fn read(client: &Client, hunt: &str, clock: Clock) -> Result<Past, Problem
         Some(timeline) => by_occurred_times(frames, timeline, [None; 2], spacing)?,
     };
     Ok(Past {
+        state_revision,
         timeline,
         leaders,
         frames,

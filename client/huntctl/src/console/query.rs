@@ -27,10 +27,14 @@ impl Query {
     /// Refuses parameters that the page would ignore.
     pub(super) fn check(&self) -> Result<(), Problem> {
         let known = self.page.parameters();
-        for (index, (name, _)) in self.pairs.iter().enumerate() {
+        for (index, (name, value)) in self.pairs.iter().enumerate() {
             if !known.contains(&name.as_str()) {
                 let why = format!("this page has no parameter `{name}`; it has {known:?}");
                 return Err(Problem::usage(why));
+            }
+            // A shell would cut a command's argument there.
+            if value.contains('\0') {
+                return Err(Problem::usage(format!("`{name}` has a NUL character")));
             }
             if self.pairs[..index].iter().any(|it| it.0 == *name) {
                 return Err(Problem::usage(format!("`{name}` is given twice")));

@@ -9,7 +9,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::cache::Cache;
 use super::commands::Commands;
-use super::limits::{ANSWER_TIMEOUT, REFRESH_GAP, VIEW_LIFETIME};
+use super::limits::{ANSWER_TIMEOUT, REFRESH_GAP, REFUSAL_PAUSE, VIEW_LIFETIME};
 use super::monitor::Monitor;
 use super::pages::{self, Page, Sources, View};
 use super::pasts::Pasts;
@@ -75,7 +75,8 @@ impl Shown {
                 self.view.is_live || self.is_stale || self.failed.is_some()
             }
             Err(Kind::Unavailable | Kind::NotFound) => true,
-            Err(Kind::Usage | Kind::Forbidden | Kind::TooLarge) => false,
+            Err(Kind::Forbidden) => self.tried_at.elapsed() > REFUSAL_PAUSE,
+            Err(Kind::Usage | Kind::TooLarge) => false,
         };
         may_change && !self.is_fresh()
     }

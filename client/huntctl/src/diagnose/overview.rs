@@ -136,10 +136,14 @@ impl RosterPoller {
     }
 
     fn add(&mut self, id: u64, address: &str) {
-        self.nodes.entry(id).or_insert_with(|| {
+        if self
+            .nodes
+            .get(&id)
+            .is_none_or(|(known, _)| known != address)
+        {
             let client = only(address, &self.options).map_err(|error| error.to_string());
-            (address.to_owned(), client)
-        });
+            self.nodes.insert(id, (address.to_owned(), client));
+        }
     }
 
     async fn ask(&self, id: u64) -> NodeState {

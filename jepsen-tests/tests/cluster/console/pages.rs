@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use huntlog_client::{Client, ClientOptions, event, partition_of};
+use huntlog_client::{Client, ClientOptions, event, partition_of, proto};
 use tokio::time::{Instant, sleep};
 
 use super::{Console, ESCAPED, Site, append, command};
@@ -21,6 +21,7 @@ async fn pages_show_the_cluster_until_it_is_gone() {
     paging_finds_every_event_once(&site, &console).await;
     tabs_share_their_reads(&site, &console).await;
     the_shown_command_amends(&console).await;
+    recorded_times_follow_new_events(&site, &console).await;
     outages_are_shown(&mut site, &console).await;
 }
 
@@ -140,9 +141,49 @@ async fn pages_have_their_content(console: &Console) {
     }
 }
 
+async fn recorded_times_follow_new_events(site: &Site, console: &Console) {
+    let at = |seconds, event| proto::Event {
+        occurred_at: Some(prost_types::Timestamp { seconds, nanos: 0 }),
+        ..event
+    };
+    let attempt = |player, answer| event::clue_attempted("reef", player, "c", answer);
+    let clue = proto::Clue {
+        id: "c".to_owned(),
+        answers: vec!["a".to_owned()],
+        points: 1,
+        ..Default::default()
+    };
+    let definition = proto::HuntDefinition {
+        clues: vec![clue],
+        ..Default::default()
+    };
+    let mut first = vec![
+        event::hunt_created("reef", definition),
+        event::hunt_started("reef"),
+    ];
+    first.extend(["ann", "bob"].map(|id| event::player_registered("reef", id, "")));
+    first.push(at(60, attempt("ann", "wrong")));
+    append(&site.client, first).await;
+    let path = "/hunt?hunt=reef&clock=occurred&at=1970-01-01T00:0";
+    assert_eq!(
+        players(&console.get(&format!("{path}1:00Z")).await),
+        ["ann", "bob"]
+    );
+    append(
+        &site.client,
+        vec![at(120, attempt("bob", "a")), at(240, attempt("ann", "a"))],
+    )
+    .await;
+    assert_eq!(
+        players(&console.get(&format!("{path}3:00Z")).await),
+        ["bob", "ann"]
+    );
+}
+
 async fn bad_input_is_explained(site: &Site, console: &Console) {
     for (path, status, part) in [
         ("/nothing", 404, "no such page"),
+        ("/whatif?hunt=cove&clue=steps&answer=a%00b", 400, "NUL"),
         ("/hunt", 400, "`hunt` is missing"),
         ("/hunt?hunt=%3Cimg+src=x", 404, "&lt;img src=x"),
         ("/hunt?hunt=cove&time=1", 400, "no parameter `time`"),

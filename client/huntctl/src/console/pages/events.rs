@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use futures::future::try_join_all;
+use huntlog_client::VectorCursor;
 use huntlog_client::proto::{CommittedEvent, EventType};
-use huntlog_client::{VectorCursor, narrow_filter, partition_of};
 use huntlog_json::text::printable;
 use huntlog_json::time::ns_of;
 use huntlog_json::{event_type, kind_name};
@@ -20,6 +20,7 @@ use crate::console::html::{
 use crate::console::limits::{FIELD_CHARS_MAX, PAGE_ROWS, VIEW_LIFETIME};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
+use crate::failure::Failure;
 use crate::flags::{FilterArguments, parse_filter};
 
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
@@ -43,11 +44,11 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
 
 /// Returns the offset in each partition below which events are shown.
 async fn ends(sources: &Sources<'_>, query: &Query, count: u32) -> Result<Vec<u64>, Problem> {
-    let mut ends = vec![0; count as usize];
-    for replica in sources.client.status().await?.partitions {
-        if let Some(end) = ends.get_mut(replica.partition as usize) {
-            *end = replica.end_offset;
-        }
+    let replicas = sources.client.status().await?.partitions;
+    let ends = Vec::from_iter(replicas.iter().map(|it| it.end_offset));
+    if ends.len() != count as usize {
+        let why = "the node that responded does not run every partition; see the cluster page";
+        return Err(Failure::Unavailable(why.to_owned()).into());
     }
     // A single offset is enough where only one partition is read.
     let is_single = count == 1 || query.get("hunt").is_some();
@@ -78,17 +79,14 @@ async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
     })?;
     let count = sources.client.partitions().await?;
     let mut ends = ends(sources, query, count).await?;
-    for (partition, end) in (0..).zip(&mut ends) {
-        if query
-            .get("hunt")
-            .is_some_and(|it| partition_of(it, count) != partition)
-        {
+    if let Some(hunt) = query.get("hunt") {
+        let home = sources.client.locate(hunt).await?;
+        for (_, end) in (0..).zip(&mut ends).filter(|(it, _)| *it != home) {
             *end = 0;
         }
     }
     let searches = (0..count).zip(&ends).map(|(partition, end)| {
-        let filter = narrow_filter(&filter, partition, count);
-        search_before(sources.client.at(partition), filter, *end)
+        search_before(sources.client.at(partition), Some(filter.clone()), *end)
     });
     let found = try_join_all(searches).await?;
 

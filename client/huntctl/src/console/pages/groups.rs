@@ -62,8 +62,12 @@ pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup,
     };
     let rows = try_join_all(names.iter().skip(skip).take(PAGE_ROWS as usize).map(row)).await?;
     let empty = html! {
-        p { "There is no group here. A group hands events to your handlers. This one would get every solve:" }
-        (command(&sources.commands.line("group create", &["solves"], &[("effect", "clue_solved")])))
+        @if names.is_empty() {
+            p { "There is no group here. A group hands events to your handlers. This one would get every solve:" }
+            (command(&sources.commands.line("group create", &["solves"], &[("effect", "clue_solved")])))
+        } @else {
+            p { "This page is past the last group." }
+        }
     };
     let headings = [
         "Group",

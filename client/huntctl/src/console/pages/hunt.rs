@@ -116,7 +116,8 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
         title: hunt.id.clone(),
         head,
         body,
-        is_live: query.get("at").is_none() || past.is_none(),
+        is_live: query.get("at").is_none()
+            || past.is_none_or(|past| past.is_ok_and(|it| it.is_behind(&hunt))),
     })
 }
 

@@ -44,8 +44,17 @@ impl Chosen {
     ) -> Result<Self, Problem> {
         let (at, client) = (query.parsed("at")?, &sources.fold_client);
         let past = match (at, clock_of(query)?) {
-            (Some(_), clock @ Clock::Occurred) => {
-                Some(sources.pasts.get(client, hunt, clock).await?)
+            (Some(at), clock @ Clock::Occurred) => {
+                let past = sources.pasts.get(client, hunt, clock).await?;
+                // Later events cannot change a moment before the last time that was read.
+                let is_settled = past.timeline.as_ref().is_some_and(|it| {
+                    let last = ns_of(it.time(u64::MAX));
+                    At::occurred_time(at, it).is_some_and(|time| ns_of(time) < last)
+                });
+                Some(match is_settled {
+                    true => past,
+                    false => sources.pasts.get_current(client, hunt, clock).await?,
+                })
             }
             _ => None,
         };
@@ -92,7 +101,7 @@ pub(super) fn controls(
     let is_occurred = query.get("clock") == Some("occurred");
     let moment = match (shown, is_past) {
         (Some(time), _) => format_time(&time).replace('T', " ").replace('Z', " UTC"),
-        (None, true) => "No such moment".to_owned(),
+        (None, true) => "The moment cannot be shown".to_owned(),
         (None, false) => "Now".to_owned(),
     };
     let slider = |span: Span| {

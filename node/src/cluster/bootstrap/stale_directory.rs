@@ -168,7 +168,12 @@ fn check_remembered(
         .map_or(0, |leader| leader.term);
     let voted = log.vote().map_or(0, |vote| vote.term);
     if let Some(log_id) = &remembered.log_id {
-        let found = log.last().map_or(0, |id| id.index);
+        // A received snapshot is acknowledged before the log's purge up to it is durable.
+        let snapshot = storage
+            .snapshots()
+            .newest(partition)
+            .map(|it| it.log_id.index);
+        let found = log.last().map(|id| id.index).max(snapshot).unwrap_or(0);
         if found < log_id.index {
             return Err(StaleDirectory::Log {
                 peer,
@@ -187,4 +192,48 @@ fn check_remembered(
         });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use huntlog_raft::LogId;
+    use huntlog_storage::{LogEntry, Options};
+
+    use super::*;
+
+    #[test]
+    fn a_received_snapshot_counts_although_the_log_ends_before_it() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (storage, _) = Storage::open(dir.path(), Options::default()).expect("opened");
+        let id = |index| LogId {
+            term: 1,
+            node_id: NodeId(2),
+            index,
+        };
+        let entry = LogEntry {
+            id: id(0),
+            payload: Default::default(),
+        };
+        let partition = PartitionId(0);
+        storage
+            .partition(partition)
+            .append(vec![entry], Box::new(drop));
+        let check = |index| {
+            let log_id = Some(peer::LogId {
+                leader_id: None,
+                index,
+            });
+            let remembered = peer::Remembered {
+                log_id,
+                ..Default::default()
+            };
+            check_remembered(&storage, NodeId(2), &remembered)
+        };
+        assert!(check(5).is_err());
+        let snapshot = storage
+            .snapshots()
+            .create(partition, id(5), Default::default());
+        snapshot.expect("created").finish().expect("written");
+        assert!(check(5).is_ok() && check(6).is_err());
+    }
 }

@@ -340,7 +340,13 @@ impl Recovery {
                 group: group.clone(),
                 ..Default::default()
             };
-            let found = client.get_group(request).await?.partitions;
+            let found = loop {
+                let response = client.get_group(request.clone()).await?;
+                if response.unread_partitions.is_empty() {
+                    break response.partitions;
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            };
             let is_paused =
                 |it: &proto::GroupPartition| it.paused.is_some() && it.workers.is_empty();
             if found.is_empty() || !found.iter().all(is_paused) {

@@ -76,7 +76,7 @@ pub fn plan(
     }
     let from_ms = times.iter().filter_map(|it| it.base_ms).max();
     let from_ms = from_ms.or(times.iter().filter_map(|it| it.first_entry_ms).min());
-    // Without a quorum's word, nothing shows that an idle partition has missed no entry.
+    // In a stale copy or a data directory, nothing shows that an idle partition has missed no entry.
     let newest_ms = times.iter().map(|it| it.last_entry_ms).max().unwrap_or(0);
     let ends = times.iter().map(|it| {
         it.complete_until_ms

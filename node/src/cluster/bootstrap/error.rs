@@ -60,7 +60,7 @@ pub enum FormationError {
     },
     /// An existing cluster has a different data directory on record for this node's id.
     #[error(
-        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied, belongs to another node, or is from the other side of a restore. Reusing the id could lose acknowledged events: start the node on its own directory, never on an older copy, or join under an id never used before. After a restore, keep all nodes of the old cluster stopped. {WITHOUT_QUORUM}"
+        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied or belongs to another node, or it is from the other side of a restore. Reusing the id could lose acknowledged events: start the node on its own directory, never on an older copy, or join under an id never used before. After a restore, keep all nodes of the old cluster stopped. {WITHOUT_QUORUM}"
     )]
     Replaced {
         /// The cluster.

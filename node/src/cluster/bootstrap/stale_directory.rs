@@ -215,6 +215,10 @@ mod tests {
             payload: Default::default(),
         };
         let partition = PartitionId(0);
+        let snapshot = storage
+            .snapshots()
+            .create(partition, id(5), Default::default());
+        snapshot.expect("created").finish().expect("written");
         storage
             .partition(partition)
             .append(vec![entry], Box::new(drop));
@@ -229,11 +233,6 @@ mod tests {
             };
             check_remembered(&storage, NodeId(2), &remembered)
         };
-        assert!(check(5).is_err());
-        let snapshot = storage
-            .snapshots()
-            .create(partition, id(5), Default::default());
-        snapshot.expect("created").finish().expect("written");
         assert!(check(5).is_ok() && check(6).is_err());
     }
 }

@@ -16,6 +16,8 @@ use crate::output;
 
 /// The default wait until nodes are ready. It allows for the recovery of a long log.
 const PATIENCE: Duration = Duration::from_mins(1);
+/// The longest wait for a new cluster to balance its leaders. It also works without that.
+const BALANCE_PATIENCE: Duration = Duration::from_secs(20);
 
 /// A start in progress. Unless it is kept, dropping it undoes it, so a failure or a Ctrl-C leaves
 /// nothing behind.
@@ -66,7 +68,8 @@ impl<'a> Startup<'a> {
         Ok(startup)
     }
 
-    /// Waits until `nodes` are ready, and agree on a leader for every partition.
+    /// Waits until `nodes` are ready, and agree on a leader for every partition. A new cluster
+    /// moves its leaders at once, so the next command would otherwise meet an election.
     pub(super) async fn wait_ready(&mut self, nodes: &[&LocalNode]) -> Result<(), Failure> {
         loop {
             let mut views = BTreeSet::new();
@@ -81,7 +84,18 @@ impl<'a> Startup<'a> {
                 };
                 views.insert(view);
             }
-            if views.len() == 1 {
+            let is_balancing = |leaders: &Vec<u64>| {
+                let led_by =
+                    |node: &&LocalNode| leaders.iter().filter(|id| **id == node.id).count();
+                let (fewest, most) = (
+                    nodes.iter().map(led_by).min(),
+                    nodes.iter().map(led_by).max(),
+                );
+                self.has_created
+                    && self.began.elapsed() < BALANCE_PATIENCE.min(self.timeout / 2)
+                    && most > fewest.map(|fewest| fewest + 1)
+            };
+            if views.len() == 1 && !views.iter().any(is_balancing) {
                 return Ok(());
             }
             self.pause(nodes[0]).await?;

@@ -30,6 +30,7 @@ mod under_load;
 
 use crate::error::LoadError;
 use crate::feedback::Feedback;
+pub use crate::launch::{FIRST_ACCESS, tls_configuration};
 use crate::nodes::choose_partitions;
 use args::{BenchCommand, ClusterCommand, MixArguments};
 pub use assertion::Assertions;

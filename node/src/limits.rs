@@ -324,6 +324,12 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 /// The same limit while another partition of the node is active. More entries in flight
 /// would be smaller ones, and each has a fixed cost.
 pub const ENTRIES_IN_FLIGHT_BESIDE_OTHERS: usize = 2;
+/// An entry below this size is also subject to [`ENTRIES_IN_FLIGHT_BESIDE_OTHERS`],
+/// if the partition's commits are fast.
+pub const SMALL_ENTRY_BYTES: usize = 16 * KIB;
+/// The time below which a partition's fastest commit counts as fast. With slow disks or long links,
+/// waiting for an entry in flight would add too much latency.
+pub const FAST_COMMIT: Duration = Duration::from_millis(2);
 /// Factor by which a partition's recent bytes have to exceed another's for that one to be cold.
 pub const HOT_TO_COLD_RATIO: u128 = 8;
 /// The smallest value of [`ENTRY_BYTES_TARGET`] beside a cold partition, whose entries queue behind

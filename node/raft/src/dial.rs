@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::{Channel, Endpoint};
 use tower::Service;
 
+use crate::corked::Corked;
 use crate::limits;
 
 /// The bidirectional byte stream of a connection.
@@ -72,9 +73,16 @@ pub(crate) fn connect_lazy(
     endpoint: &Endpoint,
     dialer: Arc<dyn Dial>,
     peer: Option<NodeId>,
+    is_corked: bool,
 ) -> Channel {
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
         let dialed = dialer.dial(uri, peer);
-        async { dialed.await.map(TokioIo::new) }
+        async move {
+            let stream = dialed.await?;
+            io::Result::Ok(TokioIo::new(match is_corked {
+                true => Box::new(Corked::new(stream)),
+                false => stream,
+            }))
+        }
     }))
 }

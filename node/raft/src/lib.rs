@@ -14,8 +14,10 @@ macro_rules! planted {
 }
 
 pub mod blocking;
+mod commit_notices;
 mod contacts;
 mod core_queries;
+mod corked;
 mod dial;
 mod entry;
 mod group;
@@ -45,6 +47,7 @@ mod state_machine;
 mod ticks;
 mod types;
 
+pub use corked::Corked;
 pub use dial::{ByteStream, Dial, Tcp};
 pub use entry::{EntryFormatError, entry_data};
 pub use group::{

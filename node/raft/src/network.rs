@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::commit_notices::WithoutSupersededNotices;
 use super::contacts::{Contacts, Stamp};
 use super::peer_wire::{
     PeerWireError, append_to_proto, log_id_from_proto, log_id_to_proto, optional_log_id,
@@ -267,7 +268,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let partition = self.partition;
             let unanswered = Arc::<Mutex<VecDeque<Stamp>>>::default();
             let mut header = Some(self.header());
-            let (input, abort) = stream::abortable(input);
+            let (input, abort) = stream::abortable(WithoutSupersededNotices::new(input));
             let requests = EndRequests(abort.clone());
             let outgoing = input.map({
                 let (unanswered, contacts) = (unanswered.clone(), self.contacts.clone());

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use huntlog_ids::NodeId;
-use huntlog_machine::LevelRange;
+use huntlog_machine::{LevelRange, RELEASE_0_4};
 use huntlog_proto::peer;
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use parking_lot::{Mutex, RwLock};
@@ -61,6 +62,8 @@ pub struct Peers {
     dialer: Arc<dyn Dial>,
     channels: Mutex<BTreeMap<Destination, Channel>>,
     beats: Mutex<BTreeMap<NodeId, BeatStream>>,
+    /// Whether every peer's release is known to have the shared stream of heartbeats.
+    all_take_beats: AtomicBool,
     /// The peers for which this node's latest request failed.
     lost: Mutex<BTreeMap<NodeId, Lost>>,
     pub(crate) inbound: InboundBudget,
@@ -83,6 +86,7 @@ impl Peers {
     /// Creates the connections over `dialer`. Each connects on first use.
     pub fn new(identity: LocalIdentity, dialer: Arc<dyn Dial>) -> Self {
         Self {
+            all_take_beats: AtomicBool::new(identity.partitions > 1),
             identity: RwLock::new(identity),
             dialer,
             beats: Mutex::default(),
@@ -149,15 +153,28 @@ impl Peers {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes);
-        let channel = connect_lazy(&endpoint, self.dialer.clone(), peer);
+        let is_corked = matches!(purpose, Purpose::Replication | Purpose::Control) && self.corks();
+        let channel = connect_lazy(&endpoint, self.dialer.clone(), peer, is_corked);
         channels.insert((address.to_owned(), peer, purpose), channel.clone());
         Ok(channel)
     }
 
-    /// Whether the node paces the heartbeats of its groups, and sends them on one shared stream.
-    /// With one partition it does not, because a peer may run a release without that stream.
-    pub(crate) fn coalesces_beats(&self) -> bool {
+    /// Whether Raft's connections are [`crate::Corked`]. A single partition has nothing to combine.
+    pub fn corks(&self) -> bool {
         self.identity.read().partitions > 1
+    }
+
+    /// Notes a feature level that is in force, and that every peer therefore reads.
+    pub fn note_level(&self, level: u32) {
+        if level >= RELEASE_0_4 {
+            self.all_take_beats.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether heartbeats go over one lasting stream. Releases before 0.4.0 lack it, so until they
+    /// are ruled out, each heartbeat opens a stream of its own.
+    pub(crate) fn coalesces_beats(&self) -> bool {
+        self.all_take_beats.load(Ordering::Relaxed)
     }
 
     /// Returns the stream of heartbeats to `peer`. Opens a new one if the last has ended.

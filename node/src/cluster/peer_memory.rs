@@ -100,6 +100,7 @@ fn leader_id(term: u64, node_id: NodeId) -> Option<peer::LeaderId> {
 /// Notes the progress of the members of `partition`, periodically and on every change.
 pub async fn remember_peers(partition: Arc<Partition>, memory: Arc<PeerMemory>) {
     let mut group = partition.raft().watch();
+    let mut rounds = partition.replica().rounds(NOTE_INTERVAL);
     loop {
         let noted = partition.raft().progress().vote;
         memory.note(&partition);
@@ -108,7 +109,7 @@ pub async fn remember_peers(partition: Arc<Partition>, memory: Arc<PeerMemory>) 
         let progresses = state.leads() || noted != state.vote;
         tokio::select! {
             changed = group.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(NOTE_INTERVAL), if progresses => {}
+            _ = rounds.tick(), if progresses => {}
         }
     }
 }

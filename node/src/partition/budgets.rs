@@ -2,8 +2,10 @@
 //! with the number of partitions.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::activity::Activity;
 use super::read::{Folds, Tails};
@@ -24,6 +26,18 @@ pub struct Budgets {
     pub(super) activity: Arc<Activity>,
     pub(super) snapshots: Arc<SnapshotTurns>,
     pub(super) folds: Arc<Folds>,
+    /// The origin of the partitions' periodic timers.
+    created: Instant,
+}
+
+impl Budgets {
+    /// Returns a timer that ticks at once, and then together with the other partitions' timers, so
+    /// that an idle node wakes up once for all of them.
+    pub(super) fn rounds(&self, period: Duration) -> Interval {
+        let mut rounds = tokio::time::interval_at(self.created, period);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        rounds
+    }
 }
 
 impl Default for Budgets {
@@ -36,6 +50,7 @@ impl Default for Budgets {
             activity: Arc::default(),
             snapshots: Arc::default(),
             folds: Arc::default(),
+            created: Instant::now(),
         }
     }
 }

@@ -22,8 +22,7 @@ pub(super) async fn follow_group(
     let mut last_leader = None;
     let mut peers = BTreeSet::new();
     let mut snapshot = (None, Instant::now());
-    let mut sample = tokio::time::interval(METRICS_INTERVAL);
-    sample.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut sample = replica.rounds(METRICS_INTERVAL);
     loop {
         let state = watch.state();
         if state.leader != leader {

@@ -105,6 +105,11 @@ impl Replica {
         *machine = replacement;
     }
 
+    /// See [`Budgets::rounds`].
+    pub(crate) fn rounds(&self, period: Duration) -> tokio::time::Interval {
+        self.budgets.rounds(period)
+    }
+
     /// Returns the newest applied entries.
     pub fn tail(&self) -> &Tail {
         &self.tail

@@ -1,4 +1,4 @@
-//! The receiving end of a peer's heartbeats for several partitions.
+//! The receiving end of a peer's heartbeats, for all the partitions that it leads.
 
 use std::sync::Arc;
 
@@ -31,8 +31,8 @@ impl PeerServer {
     ) -> BoxStream<'static, Result<peer::BeatsResponse, Status>> {
         let (server, caller) = (self.clone(), Caller::of(&request));
         let connection = ConnectionInfo::end_in(request.extensions());
-        let messages = request
-            .into_inner()
+        let messages = self
+            .counted(request.into_inner())
             .take_until(self.stop.clone().cancelled_owned());
         let answers = messages.map(move |message| {
             let peer::BeatsRequest { header, beats } = message?;
@@ -59,7 +59,7 @@ impl PeerServer {
             let answers = answers.into_iter().collect::<Result<_, _>>()?;
             Ok(peer::BeatsResponse { answers })
         });
-        responses.boxed()
+        self.counted(responses).boxed()
     }
 }
 

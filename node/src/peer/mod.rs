@@ -11,6 +11,7 @@ use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use huntlog_proto::peer;
 use huntlog_proto::peer::peer_service_server::PeerService;
+use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -30,19 +31,34 @@ use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_pr
 pub(crate) struct PeerServer {
     state: Arc<ClusterState>,
     health: Health,
+    messages: Counter,
     stop: CancellationToken,
     started: Instant,
 }
 
 impl PeerServer {
     /// Creates the service for `state`. Its streams end once `stop` is cancelled.
-    pub(crate) fn new(state: Arc<ClusterState>, health: Health, stop: CancellationToken) -> Self {
+    pub(crate) fn new(
+        state: Arc<ClusterState>,
+        health: Health,
+        messages: Counter,
+        stop: CancellationToken,
+    ) -> Self {
         Self {
             state,
             health,
+            messages,
             stop,
             started: Instant::now(),
         }
+    }
+
+    /// Counts the messages of a stream as they pass.
+    fn counted<S: Stream>(&self, messages: S) -> impl Stream<Item = S::Item> + use<S> {
+        let counter = self.messages.clone();
+        messages.inspect(move |_| {
+            counter.inc();
+        })
     }
 
     /// Returns the partition's Raft for a message of a leader or a candidate.
@@ -172,7 +188,7 @@ impl PeerService for PeerServer {
         let stopped = self.stop.clone().cancelled_owned();
         let caller = Caller::of(&request);
         let sender = caller.clone();
-        let requests = request.into_inner().map(move |request| {
+        let requests = self.counted(request.into_inner()).map(move |request| {
             request.and_then(|it| check_sender(&sender, &it.header, &it.vote).map(|()| it))
         });
         let mut requests = Box::pin(requests.take_until(stopped));
@@ -189,7 +205,7 @@ impl PeerService for PeerServer {
                 .await?;
             Ok(raft.append_stream(connection, first, requests))
         });
-        Ok(Response::new(Box::pin(answers.try_flatten())))
+        Ok(Response::new(Box::pin(self.counted(answers.try_flatten()))))
     }
 
     type BeatsStream = futures::stream::BoxStream<'static, Result<peer::BeatsResponse, Status>>;

@@ -156,10 +156,6 @@ impl BringUp {
     /// Spawns the tasks that only a node with several partitions needs.
     fn attend_several(&self, tasks: &mut Tasks, is_new: bool) {
         let cluster = self.changer.state();
-        tasks.spawn(pace_heartbeats(
-            cluster.partitions().clone(),
-            self.timings(),
-        ));
         tasks.spawn(watch_members(
             cluster.clone(),
             self.context.health().clone(),
@@ -181,6 +177,7 @@ impl BringUp {
         let storage = || self.storage.clone();
         let health = || self.context.health().clone();
         let metrics = || self.context.metrics().clone();
+        tasks.spawn(pace_heartbeats(partitions(), peers(), self.timings()));
         tasks.spawn(finish_forming(identity(), peers(), partitions()));
         tasks.spawn(probe_members(cluster.clone(), clock.clone(), metrics()));
         tasks.spawn(follow_members(

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use futures::TryStreamExt as _;
 use huntlog_proto::FILE_DESCRIPTOR_SET;
 use huntlog_proto::encoded::event_service_server::EventServiceServer;
 use huntlog_proto::encoded::group_service_server::GroupServiceServer;
@@ -114,6 +115,7 @@ impl GrpcServers {
             PeerServiceServer::new(PeerServer::new(
                 changer.state().clone(),
                 context.health().clone(),
+                context.metrics().node.peer_messages.clone(),
                 stop.clone(),
             ))
             .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
@@ -138,6 +140,8 @@ impl GrpcServers {
             Port::Peer,
             security.clone(),
         );
+        let corks = context.peers().corks();
+        let incoming = incoming.map_ok(move |it| if corks { it.corked() } else { it });
         tasks.spawn(serve(
             peer_server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()),
             running,

@@ -48,6 +48,8 @@ metric_set! {
             "Subscribers and readers disconnected because they stopped reading";
         clock_skew_seconds: Real = "clock_skew" in Unit::Seconds,
             "This node's clock minus the median of the voters' clocks";
+        peer_messages: Counter = "peer_messages",
+            "Messages with entries or heartbeats that this node has received, and its responses to them";
         feature_level_max: Level = "feature_level_max",
             "The highest feature level that this node's release reads";
         ready: Level = "ready",

@@ -1,6 +1,6 @@
 //! The standard metrics of a process, read from /proc at each scrape. Names and units follow
-//! Prometheus's client libraries. The metrics for bytes read, bytes written and peak memory are
-//! our own.
+//! Prometheus's client libraries. The metrics for bytes read, bytes written, peak memory and
+//! context switches are our own.
 
 use std::fmt;
 
@@ -78,6 +78,13 @@ impl Collector for ProcessCollector {
                 &ConstGauge::new(peak_kib * 1024),
             )?;
         }
+        if let Some(switches) = context_switches() {
+            put(
+                "process_context_switches",
+                "Context switches of all threads, voluntary or not.",
+                &ConstCounter::new(switches),
+            )?;
+        }
         // Descriptors.
         if let Ok(open) = process.fd_count() {
             put(
@@ -108,4 +115,15 @@ impl Collector for ProcessCollector {
         }
         Ok(())
     }
+}
+
+/// Returns the context switches of all threads. /proc has them only for threads that still run.
+#[expect(unsafe_code, reason = "rustix has no getrusage")]
+fn context_switches() -> Option<u64> {
+    // SAFETY: `rusage` consists of integers, so zeros are valid, and the call only fills it in.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        (libc::getrusage(libc::RUSAGE_SELF, &raw mut usage) == 0).then_some(usage)
+    }?;
+    u64::try_from(usage.ru_nvcsw + usage.ru_nivcsw).ok()
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use huntlog_raft::Corked;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -172,6 +173,12 @@ impl Connection {
     pub(crate) fn or_fail_after(mut self, first: Duration, max: Duration) -> Self {
         let over = Box::pin(sleep(first));
         self.silence = Some(IdleTimeout { max, over });
+        self
+    }
+
+    /// Combines the small writes of this connection from now on.
+    pub(crate) fn corked(mut self) -> Self {
+        self.stream = Box::new(Corked::new(self.take_stream()));
         self
     }
 

@@ -138,6 +138,11 @@ pub(super) const NODES: &[Kind] = kinds! {
     "entries_per_sync" Count "log writes made durable by one fdatasync";
     "events_per_sync" Count "events made durable by one fdatasync";
     "events_per_entry" Count "events in an entry";
+    "cpu_per_entry" Millis "CPU of all nodes for one entry";
+    "switches_per_entry" Count "context switches of all nodes for one entry";
+    "messages_per_entry" Count "requests and responses between the nodes for one entry";
+    "segments_per_entry" Count "TCP segments that this machine sent for one entry";
+    "steal_percent" Count "share of this machine's CPU time that its host gave to others";
     "queue_mean" Millis "an entry's oldest append waited for its proposal";
     "queue_p99" Millis "";
     "sync_mean" Millis "one fdatasync of the log";

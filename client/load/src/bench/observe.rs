@@ -2,6 +2,7 @@
 
 use futures::future::{join_all, try_join_all};
 use procfs::process::Process;
+use procfs::{CurrentSI as _, KernelStats};
 use serde::Serialize;
 
 use super::figures::Figures;
@@ -21,6 +22,7 @@ pub(super) struct Observer {
 pub(super) struct Observation {
     nodes: Vec<Exposition>,
     generator: Usage,
+    machine: Option<MachineCounters>,
 }
 
 /// The resources that a process has used.
@@ -40,6 +42,28 @@ impl Usage {
             cpu_seconds: (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64,
             resident_bytes: (stat.rss * procfs::page_size()) as f64,
         }
+    }
+}
+
+/// Counters of the machine that this process runs on.
+#[derive(Debug, Clone, Copy)]
+struct MachineCounters {
+    ticks: u64,
+    stolen_ticks: u64,
+    tcp_segments: u64,
+}
+
+impl MachineCounters {
+    fn read() -> Option<Self> {
+        let cpu = KernelStats::current().ok()?.total;
+        let further = [cpu.iowait, cpu.irq, cpu.softirq, cpu.steal]
+            .into_iter()
+            .flatten();
+        Some(Self {
+            ticks: cpu.user + cpu.nice + cpu.system + cpu.idle + further.sum::<u64>(),
+            stolen_ticks: cpu.steal?,
+            tcp_segments: Process::myself().ok()?.snmp().ok()?.tcp_out_segs,
+        })
     }
 }
 
@@ -101,6 +125,7 @@ impl Observer {
                 Vec::new()
             }),
             generator: Usage::own(),
+            machine: MachineCounters::read(),
         }
     }
 }
@@ -151,6 +176,7 @@ impl Usages<'_> {
         for (before, after) in self.pairs() {
             added.add(&after.since(before));
         }
+        self.add_costs_of_entry(&added, figures);
         let nodes = self.pairs().count() as f64;
         if nodes == 0.0 {
             return;
@@ -202,6 +228,38 @@ impl Usages<'_> {
                 figures.insert(p99, seconds * 1e3);
             }
         }
+    }
+
+    /// Adds counts that vary less than times do, and the steal, which explains much of the rest.
+    fn add_costs_of_entry(&self, added: &Exposition, figures: &mut Figures) {
+        let machine = self.before.machine.zip(self.after.machine);
+        let grown = |counter: fn(MachineCounters) -> u64| {
+            machine.map_or(0.0, |(before, after)| {
+                counter(after).saturating_sub(counter(before)) as f64
+            })
+        };
+        let ticks = grown(|it| it.ticks);
+        if ticks > 0.0 {
+            figures.insert("steal_percent", 100.0 * grown(|it| it.stolen_ticks) / ticks);
+        }
+        let entries = added.value("huntlog_entry_events_count");
+        let totals = [
+            ("cpu_per_entry", added.value(CPU) * 1e3),
+            (
+                "switches_per_entry",
+                added.value("process_context_switches_total"),
+            ),
+            (
+                "messages_per_entry",
+                added.value("huntlog_peer_messages_total"),
+            ),
+            ("segments_per_entry", grown(|it| it.tcp_segments)),
+        ];
+        // Older nodes lack some of the metrics.
+        let known = totals
+            .into_iter()
+            .filter(|(_, total)| entries > 0.0 && *total > 0.0);
+        figures.extend(known.map(|(name, total)| (name, total / entries)));
     }
 
     /// Returns the resources that each node used.

@@ -113,7 +113,6 @@ impl RaftGroup {
             snapshots: source.clone(),
         };
         let term = log.vote().map_or(0, |vote| vote.term);
-        let is_paced = parts.peers.coalesces_beats();
         let raft = Raft::new(
             parts.node_id,
             options,
@@ -125,10 +124,9 @@ impl RaftGroup {
         .map_err(|fatal| RaftStartError::Raft(fatal.to_string()))?;
         source.note_started();
         let ticks = Ticks::new(raft.clone());
-        if is_paced {
-            raft.runtime_config().heartbeat(false);
-            ticks.set_wanted(false);
-        }
+        // `pace_timers` takes over from openraft's own timers.
+        raft.runtime_config().heartbeat(false);
+        ticks.set_wanted(false);
         let core = CoreQueries::new(raft.clone());
         let mut tasks = JoinSet::new();
         tasks.spawn(ticks.clone().suspend_while_stalled(core.clone()));
@@ -279,7 +277,7 @@ impl RaftGroup {
         begun.map(|()| true).map_err(stopped)
     }
 
-    /// Drives this group's timers on a node with several groups. Call it every heartbeat interval.
+    /// Drives this group's timers. Call it every heartbeat interval.
     ///
     /// On a leader, this call sends the heartbeats. That leaves only the election timer to
     /// openraft's ticks (five per heartbeat interval), so they are enabled only on a non-leader

@@ -43,8 +43,9 @@ pub async fn compare_digests(
     partition: Arc<Partition>,
 ) -> Disagreement {
     let mut told = None;
-    let mut rounds = tokio::time::interval(limits::DIGEST_COMPARISON_INTERVAL);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut rounds = partition
+        .replica()
+        .rounds(limits::DIGEST_COMPARISON_INTERVAL);
     loop {
         rounds.tick().await;
         // The leader's hello carries the digests of all partitions, so skip the call if the digests

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_raft::RaftTimings;
+use huntlog_raft::{Peers, RaftTimings};
 
 use crate::partition::Partitions;
 
 /// Makes all groups that this node leads send their heartbeats at the same moment, so that they
-/// share a message. Runs only on a node with several partitions, where it drives the groups'
-/// timers.
+/// share a message, and drives the groups' other timers.
 ///
 /// Idle groups skip every other round, which halves their cost, if three heartbeats still fit
 /// into a lease.
-pub async fn pace_heartbeats(partitions: Arc<Partitions>, timings: RaftTimings) {
+pub async fn pace_heartbeats(partitions: Arc<Partitions>, peers: Arc<Peers>, timings: RaftTimings) {
     let lease = Duration::from_millis(timings.election_max_ms);
     let mut rounds = tokio::time::interval(Duration::from_millis(timings.heartbeat_ms));
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -21,6 +20,7 @@ pub async fn pace_heartbeats(partitions: Arc<Partitions>, timings: RaftTimings) 
     for is_odd in [false, true].into_iter().cycle() {
         rounds.tick().await;
         for partition in partitions.all().values() {
+            peers.note_level(partition.level());
             if !(may_skip && is_odd && partition.is_idle()) {
                 partition.raft().pace_timers(lease);
             }

@@ -105,8 +105,7 @@ impl RetentionTask {
             return;
         }
         let partition = self.replica.log().id().0;
-        let mut rounds = tokio::time::interval(limits::RETENTION_CHECK_INTERVAL);
-        rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut rounds = self.replica.rounds(limits::RETENTION_CHECK_INTERVAL);
         let mut delay = TransferDelay::new();
         loop {
             rounds.tick().await;

@@ -42,8 +42,7 @@ pub(in crate::partition) async fn take_snapshots(
     mut attempts: Attempts,
 ) {
     let mut last_taken = Instant::now();
-    let mut pause = tokio::time::interval(SNAPSHOT_CHECK_INTERVAL);
-    pause.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut pause = replica.rounds(SNAPSHOT_CHECK_INTERVAL);
     loop {
         pause.tick().await;
         let bytes = replica.bytes_since_snapshot();

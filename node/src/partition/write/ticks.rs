@@ -23,7 +23,8 @@ pub(in crate::partition) async fn propose_ticks(group: RaftGroup, replica: Arc<R
         let due_ms = replica.machine().view().next_due_ms();
         // While the clocks are too far ahead of the log, nothing is due.
         let now_ms = replica.now_ms().unwrap_or(0);
-        let wait = match due_ms.filter(|_| state.state().leads()) {
+        let leads = state.state().leads();
+        let wait = match due_ms.filter(|_| leads) {
             None => None,
             Some(due_ms) if now_ms < due_ms => {
                 Some(Duration::from_millis(due_ms - now_ms).min(DUE_CHECK_INTERVAL))
@@ -52,7 +53,7 @@ pub(in crate::partition) async fn propose_ticks(group: RaftGroup, replica: Arc<R
         tokio::select! {
             () = wait => {}
             changed = state.changed() => if changed.is_err() { return },
-            changed = marks.changed() => if changed.is_err() { return },
+            changed = marks.changed(), if leads => if changed.is_err() { return },
         }
     }
 }

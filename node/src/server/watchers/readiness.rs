@@ -65,8 +65,7 @@ pub(in crate::server) async fn await_partitions(health: Health) {
 /// Reports the node as not ready while its leader is silent. If this node leads, watches for a
 /// silent quorum instead.
 pub(in crate::server) async fn watch_leader(partition: Arc<Partition>, health: Health) {
-    let mut rounds = tokio::time::interval(limits::LEADER_CHECK_INTERVAL);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut rounds = partition.replica().rounds(limits::LEADER_CHECK_INTERVAL);
     loop {
         rounds.tick().await;
         match partition.lead().silence_changed().await {

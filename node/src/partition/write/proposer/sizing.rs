@@ -8,7 +8,7 @@ use crate::limits;
 use crate::partition::activity::Neighbours;
 use crate::partition::replica::Replica;
 
-/// The permits that an entry takes while another partition is active.
+/// The permits that an entry takes while another partition is active, or while entries are small.
 #[expect(clippy::cast_possible_truncation, reason = "a small number")]
 pub(super) const PLACES_BESIDE_OTHERS: u32 =
     ALL_PLACES / limits::ENTRIES_IN_FLIGHT_BESIDE_OTHERS as u32;
@@ -30,6 +30,14 @@ pub(super) fn entry_fill(waiting: &VecDeque<Submission>, target_bytes: usize) ->
     count
 }
 
+fn is_small(waiting: &VecDeque<Submission>) -> bool {
+    let mut bytes = 0;
+    waiting.iter().all(|submission| {
+        bytes += submission.command.bytes().len();
+        bytes < limits::SMALL_ENTRY_BYTES
+    })
+}
+
 /// Returns an entry's target size beside a cold partition, in bytes.
 pub(super) fn target_beside_cold(fastest_commit: Duration) -> usize {
     let commit_ms = usize::try_from(fastest_commit.as_millis()).unwrap_or(usize::MAX);
@@ -47,6 +55,9 @@ impl Proposer {
     /// waits in its own queue, and not in those that all partitions share (I15).
     pub(super) fn entry_limits(&self, replica: &Replica) -> (u32, usize) {
         match replica.budgets.activity.neighbours_of(replica.log().id()) {
+            Neighbours::Idle if self.gains_by_waiting() => {
+                (PLACES_BESIDE_OTHERS, limits::ENTRY_BYTES_TARGET)
+            }
             Neighbours::Idle => (1, limits::ENTRY_BYTES_TARGET),
             Neighbours::Active => (PLACES_BESIDE_OTHERS, limits::ENTRY_BYTES_TARGET),
             Neighbours::Cold => {
@@ -54,6 +65,14 @@ impl Proposer {
                 (PLACES_BESIDE_OTHERS, target_beside_cold(commit))
             }
         }
+    }
+
+    /// Whether the next entry would be so small that its fixed cost dominates, and commits are so
+    /// fast that waiting for one hardly delays it.
+    fn gains_by_waiting(&self) -> bool {
+        let commit = *self.shared.fastest_commit.lock();
+        let queue = self.shared.queue.lock();
+        commit.is_some_and(|commit| commit < limits::FAST_COMMIT) && is_small(&queue.waiting)
     }
 
     /// Takes as many queued commands as fit into one entry. The result is empty if the queued

@@ -16,7 +16,9 @@ use std::time::{Duration, Instant};
 
 /// Time for which the indexer waits for more changes before it does a step. Fewer, larger
 /// steps cost less, and queued changes are readable anyway.
-const GATHER: Duration = Duration::from_millis(20);
+const GATHER: Duration = Duration::from_millis(100);
+/// Queued bytes that end this wait. Entries stay in memory until they are indexed.
+const GATHER_BYTES: usize = 2 << 20;
 /// Largest number of pending records that one read returns.
 const PENDING_RECORDS_READ: usize = 1024;
 
@@ -86,15 +88,23 @@ impl IndexQueue {
         state
     }
 
+    /// Accounts for `bytes` of work that is about to be queued. An indexer that is gathering is
+    /// woken only once it has enough, since a wake-up costs more than indexing an entry.
+    fn announce(&self, state: &mut QueueState, bytes: usize) {
+        state.bytes += bytes;
+        if state.is_idle() || state.bytes >= GATHER_BYTES {
+            self.work.notify_one();
+        }
+    }
+
     /// Queues the changes from a batch, once there is room.
     pub(crate) fn push_batch(&self, batch: UnindexedBatch) {
         let mut state = self.lock_with_room(|state| {
             state.entries > UNINDEXED_ENTRIES_MAX || state.bytes > UNINDEXED_BYTES_MAX
         });
+        self.announce(&mut state, batch.bytes);
         state.entries += batch.updates.operations.len();
-        state.bytes += batch.bytes;
         state.batches.push_back(batch);
-        self.work.notify_one();
     }
 
     /// Whether [`Self::push_records`] would wait for room.
@@ -108,7 +118,7 @@ impl IndexQueue {
         for (index, record) in records {
             state.numbers += 1;
             let number = state.numbers;
-            state.bytes += record.len();
+            self.announce(&mut state, record.len());
             state.records.push_back(PendingRecord {
                 number,
                 partition,
@@ -119,15 +129,13 @@ impl IndexQueue {
                 .pending
                 .insert((partition, *index), (number, record.clone()));
         }
-        self.work.notify_one();
     }
 
     /// Queues the partition's committed id, which has changed.
     pub(crate) fn committed(&self, partition: PartitionId) {
         let mut state = self.state.lock();
-        if state.committed.insert(partition) {
-            self.work.notify_one();
-        }
+        self.announce(&mut state, 0);
+        state.committed.insert(partition);
     }
 
     /// Returns the first records of the range that are not in the index yet, up to a limit.
@@ -177,7 +185,7 @@ impl IndexQueue {
             self.work.wait(&mut state);
         }
         let until = Instant::now() + GATHER;
-        while !state.urgent && state.attended {
+        while !state.urgent && state.attended && state.bytes < GATHER_BYTES {
             if self.work.wait_until(&mut state, until).timed_out() {
                 break;
             }

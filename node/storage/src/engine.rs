@@ -17,11 +17,18 @@ use crate::state::PartitionState;
 use bytes::BytesMut;
 use huntlog_ids::PartitionId;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 /// Largest capacity of a write buffer that is kept for the next batch.
 const BUFFER_KEPT_BYTES: usize = 8 << 20;
+
+/// Largest batch after which the space for the following ones is initialised. With larger batches,
+/// writing everything twice would cost more than it saves.
+const SMALL_BATCH_BYTES: u64 = 32 << 10;
+/// Bytes that are initialised at a time.
+const INITIALISED_BYTES: u64 = 256 << 10;
 
 /// A segment to which nothing more is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +47,22 @@ struct OpenSegment {
     /// Offset of the next batch.
     offset: u64,
     counts: Footer,
+    /// The space that is reserved, but has never been written.
+    unwritten: Range<u64>,
+}
+
+impl OpenSegment {
+    /// Writes zeros behind a batch that ends at `end`, if it is small and has reached unwritten
+    /// space. The first sync of a reserved block also has to update the file system's metadata, so
+    /// this pays that price once for many batches.
+    fn initialise_after(&mut self, end: u64) -> std::io::Result<()> {
+        if end <= self.unwritten.start || end - self.offset > SMALL_BATCH_BYTES {
+            return Ok(());
+        }
+        let start = end.next_multiple_of(4096);
+        self.unwritten.start = (start + INITIALISED_BYTES).min(self.unwritten.end);
+        self.file.initialise(start..self.unwritten.start)
+    }
 }
 
 /// The log that the engine continues.
@@ -125,11 +148,10 @@ impl Engine {
 
         let started = Instant::now();
         let (header, bytes, operations) = self.encode(frames);
+        let written = self.segment.file.write_at(&bytes, header.position.offset);
+        let written = written.and_then(|()| self.segment.initialise_after(header.end().offset));
         let name = || self.files.path(&self.segment.name).display().to_string();
-        self.segment
-            .file
-            .write_at(&bytes, header.position.offset)
-            .map_err(|error| FatalError::io("write", name(), error))?;
+        written.map_err(|error| FatalError::io("write", name(), error))?;
         let written = Instant::now();
         self.segment
             .file
@@ -374,7 +396,9 @@ fn create_segment(
     let file = with_descriptor(|| files.create(&name)).map_err(|error| failed("create", error))?;
     // Preallocation makes every sync cheaper: on ext4, an fdatasync took 30% less time. The log
     // also works without it, but then a write can fail on a full disk.
+    let mut unwritten = 0..segment_bytes;
     if let Err(error) = file.reserve(segment_bytes) {
+        unwritten.end = 0;
         tracing::warn!(file = %files.path(&name).display(), %error, "no space was set aside for the segment");
     }
     with_descriptor(|| files.sync_dir(DIR)).map_err(|error| failed("create", error))?;
@@ -386,6 +410,7 @@ fn create_segment(
         seed,
         offset: 0,
         counts: Footer::default(),
+        unwritten,
     })
 }
 

@@ -22,6 +22,7 @@ use crate::error::{OpenError, lacks_descriptors};
 use crate::limits::DESCRIPTOR_PAUSE;
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -100,6 +101,11 @@ pub(crate) trait File: Send + Sync {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
     /// Writes all bytes at a position, extending the file if needed.
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()>;
+    /// Writes zeros over a range that already reads as zeros. That only makes later syncs of the
+    /// range cheaper, so files that are not on a disk do nothing.
+    fn initialise(&self, _: Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
     /// Makes the file's bytes and size durable (fdatasync).
     fn sync(&self) -> io::Result<()>;
     /// The file's size in bytes.

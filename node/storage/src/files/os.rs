@@ -4,6 +4,7 @@ use super::remover::Remover;
 use super::{DiskSpace, File, Files};
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -121,6 +122,16 @@ impl File for fs::File {
 
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         FileExt::write_all_at(self, bytes, position)
+    }
+
+    fn initialise(&self, range: Range<u64>) -> io::Result<()> {
+        // One large write would create a large folio, which every later write would dirty.
+        const PAGE: [u8; 4096] = [0; 4096];
+        let end = range.end;
+        range.step_by(PAGE.len()).try_for_each(|at| {
+            let left = usize::try_from(end - at).unwrap_or(usize::MAX);
+            FileExt::write_all_at(self, &PAGE[..left.min(PAGE.len())], at)
+        })
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -321,15 +321,17 @@ pub const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of entries that the proposer has handed to Raft and that are not applied
 /// yet.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
-/// The same limit while another partition of the node is active. More entries in flight
-/// would be smaller ones, and each has a fixed cost.
-pub const ENTRIES_IN_FLIGHT_BESIDE_OTHERS: usize = 2;
-/// An entry below this size is also subject to [`ENTRIES_IN_FLIGHT_BESIDE_OTHERS`],
-/// if the partition's commits are fast.
+/// The same limit while another partition of the node is active, or while entries are small and
+/// commit fast. More entries in flight would be smaller ones, and each has a fixed cost.
+pub const ENTRIES_IN_FLIGHT_REDUCED: usize = 2;
+/// The size below which an entry counts as small.
 pub const SMALL_ENTRY_BYTES: usize = 16 * KIB;
-/// The time below which a partition's fastest commit counts as fast. With slow disks or long links,
-/// waiting for an entry in flight would add too much latency.
+/// The time below which a commit counts as fast. With slow disks or long links, waiting for an
+/// entry in flight would add too much latency.
 pub const FAST_COMMIT: Duration = Duration::from_millis(2);
+/// The time for which one fast commit makes a partition count as fast. Overload slows most commits
+/// down, and that is when fewer entries help most.
+pub const FAST_COMMIT_MEMORY: Duration = Duration::from_secs(10);
 /// Factor by which a partition's recent bytes have to exceed another's for that one to be cold.
 pub const HOT_TO_COLD_RATIO: u128 = 8;
 /// The smallest value of [`ENTRY_BYTES_TARGET`] beside a cold partition, whose entries queue behind

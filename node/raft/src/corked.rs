@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::limits::CORKED_BYTES_MAX;
+use crate::limits::{CORKED_BYTES_MAX, CORKED_YIELDS_MAX};
 
 /// A stream that buffers small writes, and lets the tasks that are ready add theirs before it
 /// flushes. It waits for no timer, so an idle node sends at once.
@@ -17,6 +17,8 @@ pub struct Corked<S> {
     buffer: BytesMut,
     /// Whether anything was written since the last attempt to flush.
     has_grown: bool,
+    /// The times that a flush has yielded since the buffer was last empty.
+    yields: u32,
 }
 
 impl<S> Corked<S> {
@@ -26,6 +28,7 @@ impl<S> Corked<S> {
             inner,
             buffer: BytesMut::new(),
             has_grown: false,
+            yields: 0,
         }
     }
 }
@@ -38,6 +41,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
                 written => self.buffer.advance(written),
             }
         }
+        (self.has_grown, self.yields) = (false, 0);
         Poll::Ready(Ok(()))
     }
 }
@@ -70,7 +74,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
         let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
         if this.buffer.len() + bytes > CORKED_BYTES_MAX {
             ready!(this.poll_drain(context))?;
-            this.has_grown = false;
             return Pin::new(&mut this.inner).poll_write_vectored(context, slices);
         }
         for slice in slices {
@@ -86,7 +89,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if std::mem::take(&mut this.has_grown) {
+        // HTTP/2 flushes after each frame of some size, so one yield would combine only two.
+        if std::mem::take(&mut this.has_grown) && this.yields < CORKED_YIELDS_MAX {
+            this.yields += 1;
             // Unlike a plain wake-up, this resumes only after the other ready tasks have run.
             ready!(pin!(tokio::task::yield_now()).poll(context));
         }
@@ -118,6 +123,13 @@ mod tests {
         assert_eq!(corked.inner, b"");
         assert!(matches!(corked.flush().now_or_never(), Some(Ok(()))));
         assert_eq!(corked.inner, b"onetwo");
+
+        // A steady writer cannot postpone the flush for ever.
+        for yields in 0..=CORKED_YIELDS_MAX {
+            corked.write_all(b".").await.expect("buffered");
+            let flushed = corked.flush().now_or_never().is_some();
+            assert_eq!(flushed, yields == CORKED_YIELDS_MAX);
+        }
     }
 
     #[tokio::test]

@@ -64,10 +64,12 @@ pub const PEER_BACKOFF_DOUBLINGS_MAX: u32 = 4;
 pub const PEER_FULL_DOUBLINGS_MAX: u32 = 9;
 /// The pause before entries are sent again to a peer that has stopped their partition.
 pub const STOPPED_REPLICA_BACKOFF: Duration = Duration::from_millis(500);
-/// The longest time for which a request with only the commit index waits for an entry to carry it.
+/// The time for which a request with only the commit index waits for an entry to carry it.
 pub const COMMIT_NOTICE_DELAY_MAX: Duration = Duration::from_millis(3);
-/// Bytes of small writes that a peer connection combines into one.
+/// The most bytes of small writes that a peer connection combines.
 pub const CORKED_BYTES_MAX: usize = 16 * KIB;
+/// The most times that such a connection lets other tasks run before it flushes.
+pub const CORKED_YIELDS_MAX: u32 = 4;
 /// The most heartbeats, or answers to them, in one message.
 pub const BEATS_PER_MESSAGE_MAX: usize = huntlog_ids::PARTITIONS_MAX as usize;
 /// The most unanswered heartbeats from one peer. Each waits for at most [`PEER_ANSWER_TIMEOUT`].

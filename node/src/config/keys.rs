@@ -212,7 +212,8 @@ keys! {
     /// Raft's timers, and the digests to ignore.
     raft: RaftConfig {
         /// Milliseconds between the leader's heartbeats. If a response takes longer, the next
-        /// heartbeat waits for it. Use the same Raft timers on all nodes.
+        /// heartbeat waits for it. An idle partition skips every other one, if
+        /// `raft.election_max_ms` is at least six times this. Use the same Raft timers on all nodes.
         heartbeat_ms: u64 = Ok(30), number(RAFT_TIMER_MIN_MS, RAFT_TIMER_MAX_MS);
         /// The lower bound of the election timeout. A follower that hears nothing from its leader
         /// waits for the leader's lease to end, then for a random time between this value and

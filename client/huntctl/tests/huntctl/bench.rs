@@ -188,7 +188,7 @@ async fn a_short_run_gives_every_figure_and_leaves_nothing_behind() {
         "--timeline",
         "--verify",
         "--assert",
-        "errors=0,unsent=0,rejected=0,undelivered=0,terms=0,read>0,max<60s,events_per_sync>0,memory_peak>1MB",
+        "errors=0,unsent=0,rejected=0,undelivered=0,terms=0,read>0,max<60s,events_per_sync>0,switches_per_entry>0,messages_per_entry>0,segments_per_entry>0,steal_percent<100,memory_peak>1MB",
         "-o",
         "json",
     ];

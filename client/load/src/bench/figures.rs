@@ -141,7 +141,7 @@ pub(super) const NODES: &[Kind] = kinds! {
     "cpu_per_entry" Millis "CPU of all nodes for one entry";
     "switches_per_entry" Count "context switches of all nodes for one entry";
     "messages_per_entry" Count "requests and responses between the nodes for one entry";
-    "segments_per_entry" Count "TCP segments that this machine sent for one entry";
+    "segments_per_entry" Count "TCP segments of this machine for one entry; without those of remote nodes";
     "steal_percent" Count "share of this machine's CPU time that its host gave to others";
     "queue_mean" Millis "an entry's oldest append waited for its proposal";
     "queue_p99" Millis "";

@@ -125,6 +125,11 @@ impl File for fs::File {
     }
 
     fn initialise(&self, range: Range<u64>) -> io::Result<()> {
+        // On a copy-on-write file system, the zeros would use up the reserved space instead.
+        const EXT4_AND_XFS: [rustix::fs::FsWord; 2] = [0xEF53, 0x5846_5342];
+        if !rustix::fs::fstatfs(self).is_ok_and(|it| EXT4_AND_XFS.contains(&it.f_type)) {
+            return Ok(());
+        }
         // One large write would create a large folio, which every later write would dirty.
         const PAGE: [u8; 4096] = [0; 4096];
         let end = range.end;

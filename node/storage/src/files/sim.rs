@@ -618,6 +618,19 @@ impl File for SimFile {
         if done? { Err(down()) } else { Ok(()) }
     }
 
+    /// Zeros over zeros change nothing, however a crash tears them. So this only checks the range.
+    fn initialise(&self, range: std::ops::Range<u64>) -> io::Result<()> {
+        let content = self.content.lock();
+        let [start, end] =
+            [range.start, range.end].map(|at| usize::try_from(at).unwrap_or(usize::MAX));
+        let is_blank = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
+        assert!(
+            start >= end || content.cached.get(start..end).is_some_and(is_blank),
+            "zeros would be written over data, or beyond the file: {range:?}"
+        );
+        Ok(())
+    }
+
     fn sync(&self) -> io::Result<()> {
         let mut disk = self.disk.lock();
         let done = disk.operate(self.life);

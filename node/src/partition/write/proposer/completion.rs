@@ -1,7 +1,6 @@
 //! The end of a proposed entry: each submitter gets its result or its error.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use huntlog_machine::{BatchResult, CommandResult};
 use huntlog_raft::{EntryResults, Proposal, ProposalError};
@@ -31,9 +30,7 @@ impl Proposal for ProposedEntry {
             .proposer
             .commit_seconds
             .observe(now - self.since);
-        let mut fastest = self.shared.fastest_commit.lock();
-        *fastest = Some(fastest.unwrap_or(Duration::MAX).min(now - self.since));
-        drop(fastest);
+        self.shared.commits.lock().note(now - self.since);
         if let Some(proposed) = self.shared.proposed.lock().get_mut(&self.number) {
             for submission in &mut proposed.batch {
                 submission.enter_stage(Stage::Apply, now);

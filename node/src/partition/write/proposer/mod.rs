@@ -24,6 +24,7 @@ use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
 use crate::telemetry::{AppendTrace, PartitionMetrics, ProposalResult, Stage};
 use completion::{ProposedEntry, refuse};
+use sizing::CommitTimes;
 
 /// The number of entries that can be in flight at a time.
 #[expect(clippy::cast_possible_truncation, reason = "a small number")]
@@ -95,8 +96,7 @@ struct Shared {
     has_proposed: Notify,
     /// Permits: one for each entry that is proposed but not applied yet.
     in_flight: Arc<Semaphore>,
-    /// The shortest time from a proposal to its commit so far.
-    fastest_commit: Mutex<Option<Duration>>,
+    commits: Mutex<CommitTimes>,
     /// True once the proposer is closed and every command answered.
     drained: watch::Sender<bool>,
     budget: PartitionAppends,
@@ -146,7 +146,7 @@ impl Proposer {
                 proposed: Mutex::default(),
                 has_proposed: Notify::new(),
                 in_flight: Arc::new(Semaphore::new(limits::ENTRIES_IN_FLIGHT_MAX)),
-                fastest_commit: Mutex::default(),
+                commits: Mutex::default(),
                 drained: watch::Sender::new(false),
                 budget: PartitionAppends::new(budget, partitions),
                 metrics,

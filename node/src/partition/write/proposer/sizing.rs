@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::{ALL_PLACES, Proposer, Submission};
 use crate::limits;
 use crate::partition::activity::Neighbours;
@@ -10,8 +12,7 @@ use crate::partition::replica::Replica;
 
 /// The permits that an entry takes while another partition is active, or while entries are small.
 #[expect(clippy::cast_possible_truncation, reason = "a small number")]
-pub(super) const PLACES_BESIDE_OTHERS: u32 =
-    ALL_PLACES / limits::ENTRIES_IN_FLIGHT_BESIDE_OTHERS as u32;
+pub(super) const PLACES_WHEN_REDUCED: u32 = ALL_PLACES / limits::ENTRIES_IN_FLIGHT_REDUCED as u32;
 
 /// Returns the number of waiting commands, from the front, that make up the next entry. An
 /// over-large command gets an entry of its own.
@@ -30,12 +31,36 @@ pub(super) fn entry_fill(waiting: &VecDeque<Submission>, target_bytes: usize) ->
     count
 }
 
-fn is_small(waiting: &VecDeque<Submission>) -> bool {
+/// What a partition knows of the time from a proposal to its commit.
+#[derive(Clone, Copy, Default)]
+pub(super) struct CommitTimes {
+    fastest: Option<Duration>,
+    last_fast: Option<Instant>,
+}
+
+impl CommitTimes {
+    pub(super) fn note(&mut self, took: Duration) {
+        self.fastest = Some(self.fastest.unwrap_or(Duration::MAX).min(took));
+        if took < limits::FAST_COMMIT {
+            self.last_fast = Some(Instant::now());
+        }
+    }
+
+    fn are_fast(&self) -> bool {
+        self.last_fast
+            .is_some_and(|at| at.elapsed() < limits::FAST_COMMIT_MEMORY)
+    }
+}
+
+/// Whether the next entry would be so small that its fixed cost dominates, and commits are so fast
+/// that waiting for one hardly delays it.
+fn gains_by_waiting(waiting: &VecDeque<Submission>, commits: &CommitTimes) -> bool {
     let mut bytes = 0;
-    waiting.iter().all(|submission| {
-        bytes += submission.command.bytes().len();
-        bytes < limits::SMALL_ENTRY_BYTES
-    })
+    commits.are_fast()
+        && waiting.iter().all(|submission| {
+            bytes += submission.command.bytes().len();
+            bytes < limits::SMALL_ENTRY_BYTES
+        })
 }
 
 /// Returns an entry's target size beside a cold partition, in bytes.
@@ -54,25 +79,18 @@ impl Proposer {
     /// bytes. Beside a cold partition, entries are few and small, so that a hot partition's backlog
     /// waits in its own queue, and not in those that all partitions share (I15).
     pub(super) fn entry_limits(&self, replica: &Replica) -> (u32, usize) {
+        let commits = *self.shared.commits.lock();
         match replica.budgets.activity.neighbours_of(replica.log().id()) {
-            Neighbours::Idle if self.gains_by_waiting() => {
-                (PLACES_BESIDE_OTHERS, limits::ENTRY_BYTES_TARGET)
+            Neighbours::Idle if gains_by_waiting(&self.shared.queue.lock().waiting, &commits) => {
+                (PLACES_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET)
             }
             Neighbours::Idle => (1, limits::ENTRY_BYTES_TARGET),
-            Neighbours::Active => (PLACES_BESIDE_OTHERS, limits::ENTRY_BYTES_TARGET),
+            Neighbours::Active => (PLACES_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET),
             Neighbours::Cold => {
-                let commit = self.shared.fastest_commit.lock().unwrap_or_default();
-                (PLACES_BESIDE_OTHERS, target_beside_cold(commit))
+                let commit = commits.fastest.unwrap_or_default();
+                (PLACES_WHEN_REDUCED, target_beside_cold(commit))
             }
         }
-    }
-
-    /// Whether the next entry would be so small that its fixed cost dominates, and commits are so
-    /// fast that waiting for one hardly delays it.
-    fn gains_by_waiting(&self) -> bool {
-        let commit = *self.shared.fastest_commit.lock();
-        let queue = self.shared.queue.lock();
-        commit.is_some_and(|commit| commit < limits::FAST_COMMIT) && is_small(&queue.waiting)
     }
 
     /// Takes as many queued commands as fit into one entry. The result is empty if the queued
@@ -93,6 +111,19 @@ impl Proposer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn commits_stop_counting_as_fast_once_the_links_get_longer() {
+        let (mut commits, slow) = (CommitTimes::default(), 15 * limits::FAST_COMMIT);
+        commits.note(slow);
+        assert!(!commits.are_fast());
+        commits.note(limits::FAST_COMMIT / 2);
+        commits.note(slow);
+        assert!(commits.are_fast());
+        tokio::time::advance(limits::FAST_COMMIT_MEMORY).await;
+        commits.note(slow);
+        assert!(!commits.are_fast());
+    }
 
     #[test]
     fn entries_beside_a_cold_partition_grow_with_the_time_of_a_commit() {

@@ -21,8 +21,8 @@ pub async fn fetch(
             hunt: hunt.to_owned(),
             page_size: u32::try_from(left).unwrap_or(PAGE).min(PAGE),
             skip: rows.len() as u64,
-            consistency: None,
             at,
+            ..Default::default()
         };
         let mut page = client.scoreboard(request).await?;
         let got = page.rows.len();

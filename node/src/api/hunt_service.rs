@@ -66,11 +66,13 @@ impl HuntApi {
             &request.hunt,
             request.at,
             request.consistency,
+            request.public_view,
             call,
         )
         .await?;
         let mut answer = hunt_to_proto(&hunt);
-        Visibility::of(&call.caller.identity).redact_hunt(&hunt, &mut answer);
+        let visibility = Visibility::of(&call.caller.identity).or_public(request.public_view);
+        visibility.redact_hunt(&hunt, &mut answer);
         Ok(v1::GetHuntResponse {
             hunt: Some(answer),
             as_of: Some(as_of),
@@ -137,6 +139,7 @@ impl HuntApi {
             &request.hunt,
             request.at,
             request.consistency,
+            false,
             call,
         )
         .await?;
@@ -159,7 +162,7 @@ impl HuntApi {
         let partition = self.admit(&request.hunt, 0, call)?;
         let page = page(request.page_size, &request.page_token)?;
         let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
-        let seen = past::see(&self.context, partition, id, at, consistency, call).await?;
+        let seen = past::see(&self.context, partition, id, at, consistency, false, call).await?;
         let after = page.after.unwrap_or_default();
         let players =
             (seen.hunt.players_after(&after)).map(|player| player_to_proto(player, seen.time_ms));
@@ -185,6 +188,7 @@ impl HuntApi {
             &request.hunt,
             request.at,
             request.consistency,
+            request.public_view,
             call,
         )
         .await?;

@@ -58,9 +58,14 @@ pub(super) async fn see(
     id: &str,
     at: Option<v1::Moment>,
     consistency: Option<v1::Consistency>,
+    public_view: bool,
     call: &Call,
 ) -> Queried<Seen> {
     if let Some(at) = at_from_proto(at, "at")? {
+        if public_view {
+            let message = "the public view has no past, so it cannot be combined with `at`";
+            return Err(InvalidRequest::of_field("public_view", message).into());
+        }
         let (question, past) =
             Question::open(context, partition, id, &[at], consistency, call).await?;
         let as_of = question.as_of;
@@ -86,7 +91,9 @@ pub(super) async fn see(
     let (view, mut as_of) = read_view(context, partition, consistency, call).await?;
     let mut hunt = find_hunt(&view, id).ok_or_else(|| ApiError::HuntUnknown(id.to_owned()))?;
     as_of.frozen = hunt.frozen().is_some();
-    if let Some(frozen) = Visibility::of(&call.caller.identity).frozen(hunt) {
+    let visibility = Visibility::of(&call.caller.identity).or_public(public_view);
+    as_of.public_view = visibility.is_public();
+    if let Some(frozen) = visibility.frozen(hunt) {
         (hunt, as_of.offset) = (&frozen.hunt, frozen.end_offset);
         as_of.time = Some(timestamp_of_ms(frozen.time_ms));
     }

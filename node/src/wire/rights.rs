@@ -200,6 +200,12 @@ impl<'a> Visibility<'a> {
         }
     }
 
+    /// Narrows the visibility to the public view, if the caller has asked for that.
+    pub(crate) fn or_public(self, is_asked: bool) -> Self {
+        let public = self.public || is_asked;
+        Self { public, ..self }
+    }
+
     /// Whether the identity sees only the public view.
     pub(crate) fn is_public(self) -> bool {
         self.public
@@ -356,7 +362,8 @@ impl<'a> Visibility<'a> {
     /// Removes the hashes of the right answers, unless the identity may see answers. Answers are
     /// mostly words, so a dictionary attack would reverse the hashes.
     pub(crate) fn redact_definition(self, definition: &mut Option<v1::HuntDefinition>) {
-        if let Some(definition) = definition.as_mut().filter(|_| !self.identity.answers) {
+        let sees_answers = self.identity.answers && !self.public;
+        if let Some(definition) = definition.as_mut().filter(|_| !sees_answers) {
             definition.answers_cut = true;
             for clue in &mut definition.clues {
                 (clue.answer_hashes, clue.answer_salt) = Default::default();

@@ -267,6 +267,7 @@ fn the_largest_answers_are_within_their_bounds() {
         revision: u64::MAX,
         provisional: true,
         frozen: true,
+        public_view: true,
         fold: Some(v1::Fold {
             origin: i32::MAX,
             first_log_index: u64::MAX,

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use huntlog_client::proto;
+use huntlog_json::{parse_effect_type, parse_event_type};
 
 use crate::failure::Failure;
 
@@ -13,7 +14,7 @@ pub(crate) fn stale() -> clap::Arg {
         .help("Read a node's own copy, which can be out of date, without asking the leader")
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct FilterArguments {
     /// Only events of this partition.
     #[arg(long)]
@@ -35,20 +36,17 @@ pub(crate) struct FilterArguments {
 pub(crate) fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, Failure> {
     let numbers = |names: Vec<String>, what: &str, number_of: fn(&str) -> Option<i32>| {
         let number = |name: String| {
-            let wire = format!("{what}_TYPE_{name}")
-                .to_ascii_uppercase()
-                .replace('-', "_");
-            let number = number_of(&wire).filter(|number| *number != 0);
-            number.ok_or_else(|| Failure::Usage(format!("{name:?} is not a kind of {what}")))
+            number_of(&name)
+                .ok_or_else(|| Failure::Usage(format!("{name:?} is not a kind of {what}")))
         };
         names.into_iter().map(number).collect::<Result<Vec<_>, _>>()
     };
     Ok(proto::Filter {
         types: numbers(arguments.kind, "event", |name| {
-            Some(proto::EventType::from_str_name(name)?.into())
+            parse_event_type(name).map(Into::into)
         })?,
         effects: numbers(arguments.effect, "effect", |name| {
-            Some(proto::EffectType::from_str_name(name)?.into())
+            parse_effect_type(name).map(Into::into)
         })?,
         hunts: arguments.hunt,
         players: arguments.player,

@@ -25,4 +25,4 @@ pub mod verify;
 
 pub use error::LoadError;
 pub use feedback::Feedback;
-pub use recording::Layout;
+pub use recording::{EXPORT_HEADER, Layout};

@@ -9,6 +9,7 @@ mod digests;
 mod disk_faults;
 mod documents;
 mod expansive;
+mod export;
 mod failover;
 mod forks;
 mod groups;

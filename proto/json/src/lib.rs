@@ -5,6 +5,7 @@
 //! JSON: 64-bit integers are numbers, bytes are text or hexadecimal, and durations are like `90m`.
 //! Parsing checks the form only; the rules for a valid event or definition are the node's.
 
+pub mod csv;
 mod definition;
 mod error;
 mod event;
@@ -21,7 +22,9 @@ pub mod time;
 pub use definition::Definition;
 pub use error::{FieldError, ParseError};
 pub use event::{Event, kind_name};
-pub use names::{event_type, hunt_state, reject_reason, short_name};
+pub use names::{
+    event_type, hunt_state, parse_effect_type, parse_event_type, reject_reason, short_name,
+};
 pub use outcome::{committed, effect, outcome};
 pub use scoreboard::{as_of, clue_stats, player_name, points, scoreboard, scoreboard_row};
-pub use source::{DefinitionSource, parse_events};
+pub use source::{DefinitionSource, parse_events, syntax_error};

@@ -12,6 +12,22 @@ pub fn event_type(kind: proto::EventType) -> String {
     short_name(kind.as_str_name(), "EVENT_TYPE_")
 }
 
+/// Parses the name of a kind of event, such as `clue_attempted`.
+pub fn parse_event_type(name: &str) -> Option<proto::EventType> {
+    proto::EventType::from_str_name(&long_name(name, "EVENT_TYPE_"))
+        .filter(|it| *it != proto::EventType::Unspecified)
+}
+
+/// Parses the name of a kind of effect, such as `clue_solved`.
+pub fn parse_effect_type(name: &str) -> Option<proto::EffectType> {
+    proto::EffectType::from_str_name(&long_name(name, "EFFECT_TYPE_"))
+        .filter(|it| *it != proto::EffectType::Unspecified)
+}
+
+fn long_name(name: &str, prefix: &str) -> String {
+    prefix.to_owned() + &name.to_ascii_uppercase().replace('-', "_")
+}
+
 /// Returns a state's name without its prefix, in lower case.
 pub fn hunt_state(state: i32) -> String {
     let state = proto::HuntState::try_from(state).unwrap_or_default();

@@ -171,7 +171,7 @@ fn json_error(text: &str, start: usize, error: &serde_json::Error) -> ParseError
 }
 
 /// Describes an error at `offset`, and names a character there that a word processor has put in.
-fn syntax_error(text: &str, offset: usize, message: &str) -> ParseError {
+pub fn syntax_error(text: &str, offset: usize, message: &str) -> ParseError {
     let offset = text.floor_char_boundary(offset);
     let line = text[..offset].rfind('\n').map_or(0, |end| end + 1);
     let mut line = text[line..].chars().take_while(|c| *c != '\n');

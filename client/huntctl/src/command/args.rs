@@ -9,7 +9,7 @@ use huntlog_json::time::{parse_duration, parse_time};
 
 use crate::flags::{FilterArguments, stale};
 use crate::past::args::{AmendArguments, ChangeArguments, HistoryArguments};
-use crate::past::moment::AtArgument;
+use crate::past::moment::{AtArgument, Clock};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum EventCommand {
@@ -45,6 +45,19 @@ pub(crate) enum EventCommand {
         #[command(flatten)]
         filter: FilterArguments,
     },
+    /// Write all events, or those of a filter, to standard output, one partition after the other.
+    #[command(arg = stale())]
+    Export {
+        /// The format of the file.
+        #[arg(long, value_enum, default_value = "jsonl")]
+        format: ExportFormat,
+        /// The first offset to export, or one for each partition, such as 0:123,1:77; by default
+        /// the earliest that the cluster still has.
+        #[arg(long, value_parser = parse_position)]
+        from: Option<Position>,
+        #[command(flatten)]
+        filter: FilterArguments,
+    },
     /// Follow the log until interrupted.
     #[command(arg = stale())]
     Tail {
@@ -61,6 +74,14 @@ pub(crate) enum EventCommand {
         #[command(flatten)]
         filter: FilterArguments,
     },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum ExportFormat {
+    /// One JSON document per line, as `event read -o json` prints them.
+    Jsonl,
+    /// A table for spreadsheets.
+    Csv,
 }
 
 /// The place at which reading begins.
@@ -104,8 +125,19 @@ pub(crate) enum HuntCommand {
         /// The maximum number of rows to show; 0 means all.
         #[arg(long, default_value_t = 0)]
         limit: u64,
+        /// Print CSV, for spreadsheets.
+        #[arg(long)]
+        csv: bool,
         #[command(flatten)]
         at: AtArgument,
+    },
+    /// Write the guesses to standard output, as a CSV file that `replay` reads.
+    #[command(arg = stale())]
+    Export {
+        hunt: String,
+        /// The clock that the file's times come from.
+        #[arg(long, value_enum, default_value_t = Clock::Log)]
+        clock: Clock,
     },
     /// Show the scoreboard over time, or plot the ranks.
     #[command(arg = stale())]

@@ -10,7 +10,7 @@ use huntlog_load::nodes::choose_partitions;
 use serde_json::json;
 
 use super::args::{EventCommand, Position};
-use super::partitions;
+use super::{export, partitions};
 use crate::append::{check_none_rejected, describe_effect, open, print_outcomes};
 use crate::destination::Destination;
 use crate::failure::Failure;
@@ -45,11 +45,15 @@ pub(crate) async fn run(
             filter,
         } => {
             let selection = Selection::resolve(client, filter, from, with_cluster_id).await?;
-            let request = proto::ReadRequest {
-                max_events: limit,
-                ..Default::default()
-            };
-            read(client, format, request, &selection).await
+            read(client, format, limit, &selection).await
+        }
+        EventCommand::Export {
+            format,
+            from,
+            filter,
+        } => {
+            let selection = Selection::resolve(client, filter, from, false).await?;
+            export::events(client, format, &selection).await
         }
         EventCommand::Tail {
             from,
@@ -79,11 +83,11 @@ async fn own_end(client: &Client) -> Result<Position, Failure> {
 }
 
 /// The events to read or to follow.
-struct Selection {
-    filter: proto::Filter,
+pub(super) struct Selection {
+    pub(super) filter: proto::Filter,
     from: Option<Position>,
     /// The partitions that can have such events, ascending.
-    partitions: Vec<u32>,
+    pub(super) partitions: Vec<u32>,
     /// The cluster's number of partitions.
     count: u32,
     /// The partition of each of the filter's hunts.
@@ -94,7 +98,7 @@ struct Selection {
 
 impl Selection {
     /// Checks the arguments against the cluster's partitions.
-    async fn resolve(
+    pub(super) async fn resolve(
         client: &Client,
         arguments: FilterArguments,
         from: Option<Position>,
@@ -243,19 +247,16 @@ async fn tail(
 async fn read(
     client: &Client,
     format: Format,
-    mut request: proto::ReadRequest,
+    mut limit: u64,
     selection: &Selection,
 ) -> Result<(), Failure> {
     let mut offsets = selection.first_offsets();
     for &partition in &selection.partitions {
-        let offset = &mut offsets[partition as usize];
-        request.from_offset = *offset;
-        request.filter = Some(selection.filter_of(partition));
-        let client = client.at(partition);
+        let each = |event: proto::CommittedEvent, _| print(format, &event, selection.count);
         let (events, next, is_at_end) =
-            read_partition(&client, format, request.clone(), selection).await?;
-        *offset = next;
-        if (1..=events).contains(&request.max_events) {
+            read_partition(&client.at(partition), selection, limit, each).await?;
+        offsets[partition as usize] = next;
+        if (1..=events).contains(&limit) {
             let from = selection.position(offsets);
             if !is_at_end || selection.partitions.last() != Some(&partition) {
                 output::print_message(&format!(
@@ -264,19 +265,26 @@ async fn read(
             }
             break;
         }
-        request.max_events = request.max_events.saturating_sub(events);
+        limit = limit.saturating_sub(events);
     }
     Ok(())
 }
 
-/// Prints the events of the client's partition, and returns their number, the next offset, and
-/// whether that is the end. By default it starts at the earliest offset that is kept, with a notice if that is not 0.
-async fn read_partition(
+/// Calls `each` with the events of the client's partition, and with the offset of the log's end.
+/// Returns their number, the next offset, and whether that is the end. By default it starts at the
+/// earliest offset that is kept, with a notice if that is not 0.
+pub(super) async fn read_partition(
     client: &Client,
-    format: Format,
-    mut request: proto::ReadRequest,
     selection: &Selection,
+    max_events: u64,
+    mut each: impl FnMut(proto::CommittedEvent, u64) -> Result<(), Failure>,
 ) -> Result<(u64, u64, bool), Failure> {
+    let mut request = proto::ReadRequest {
+        from_offset: selection.first_offset(client.partition()).unwrap_or(0),
+        filter: Some(selection.filter_of(client.partition())),
+        max_events,
+        ..Default::default()
+    };
     // A cursor has offset 0 for each partition that the earlier read did not reach.
     let from_earliest =
         request.from_offset == 0 && !matches!(selection.from, Some(Position::Offset(_)));
@@ -292,7 +300,7 @@ async fn read_partition(
     }
     let mut events = 0;
     while let Some(event) = next? {
-        print(format, &event, selection.count)?;
+        each(event, reader.end_offset().unwrap_or_default())?;
         events += 1;
         next = reader.next().await;
     }

@@ -9,6 +9,7 @@ use huntlog_json::{Definition, as_of, clue_stats};
 use serde_json::{Value, json};
 
 use super::args::HuntCommand;
+use super::guesses;
 use super::scoreboard::{self, note_moment};
 use crate::append::append_one;
 use crate::definition_file::{DefinitionFile, submit_definition};
@@ -63,9 +64,15 @@ pub(crate) async fn run(
         }
         HuntCommand::List => return list(client, format).await,
         HuntCommand::Locate { hunt } => return locate(client, format, &hunt).await,
-        HuntCommand::Scoreboard { hunt, limit, at } => {
-            return scoreboard::show(client, format, &hunt, limit, at).await;
+        HuntCommand::Scoreboard {
+            hunt,
+            limit,
+            csv,
+            at,
+        } => {
+            return scoreboard::show(client, format, &hunt, limit, csv, at).await;
         }
+        HuntCommand::Export { hunt, clock } => return guesses::export(client, &hunt, clock).await,
         HuntCommand::Open { hunt } => event::hunt_opened(&hunt),
         HuntCommand::Start { hunt } => event::hunt_started(&hunt),
         HuntCommand::Pause { hunt } => event::hunt_paused(&hunt),

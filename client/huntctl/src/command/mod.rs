@@ -4,6 +4,8 @@ pub(crate) mod args;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod event;
+mod export;
+mod guesses;
 pub(crate) mod hunt;
 pub(crate) mod leader;
 pub(crate) mod member;

@@ -1,11 +1,13 @@
 //! The scoreboard, and players' names in tables.
 
 use huntlog_client::{Client, proto};
+use huntlog_json::csv::Text;
 use huntlog_json::points;
 use huntlog_json::text::fitted;
 use huntlog_json::time::{format_time, format_time_if};
 use huntlog_load::scoreboard::fetch;
 
+use super::export::ExportFile;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::past::moment::{AtArgument, Clock, resolve};
@@ -48,8 +50,12 @@ pub(super) async fn show(
     format: Format,
     hunt: &str,
     limit: u64,
+    is_csv: bool,
     at: AtArgument,
 ) -> Result<(), Failure> {
+    if is_csv && format == Format::Json {
+        return Err(Failure::Usage("give --csv or -o json, not both".to_owned()));
+    }
     let board = fetch(client, hunt, limit, resolve(client, hunt, at).await?).await?;
     if (board.rows.len() as u64) < board.total {
         let (shown, total) = (board.rows.len(), board.total);
@@ -59,6 +65,9 @@ pub(super) async fn show(
         return output::json(&huntlog_json::scoreboard(hunt, &board));
     }
     note_moment(board.as_of);
+    if is_csv {
+        return print_csv(&board.rows);
+    }
     let rows = board.rows.into_iter().map(|row| {
         let time = match at.clock {
             Clock::Log => row.last_solve_at,
@@ -89,6 +98,26 @@ pub(super) async fn show(
         time,
     ];
     table_of_players(&columns, rows.collect())
+}
+
+fn print_csv(rows: &[proto::ScoreboardRow]) -> Result<(), Failure> {
+    if rows.iter().any(|row| row.display_name_cut) {
+        output::print_message("some names are too long, and are cut; `player get` has them whole");
+    }
+    let mut file = ExportFile::new();
+    file.line("rank,player,name,points,solved,last_solve_at,last_solve_occurred_at")?;
+    for row in rows {
+        file.row(&[
+            &row.rank,
+            &Text(&row.player),
+            &Text(&row.display_name),
+            &points(row.points, row.signed_points),
+            &row.solved,
+            &format_time_if(row.last_solve_at.as_ref()).unwrap_or_default(),
+            &format_time_if(row.last_solve_occurred_at.as_ref()).unwrap_or_default(),
+        ])?;
+    }
+    file.finish()
 }
 
 /// Says on standard error if a table shows a past moment, or a frozen hunt.

@@ -12,7 +12,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
 
 use clap::Args;
@@ -28,6 +28,7 @@ use crate::error::LoadError;
 use crate::feedback::Feedback;
 use names::Names;
 pub(super) use names::{Named, is_id};
+pub use table::EXPORT_HEADER;
 use table::{Columns, Table};
 
 /// The things about a file that it cannot tell itself.
@@ -70,6 +71,7 @@ pub(super) struct Puzzle {
     pub answers: BTreeSet<String>,
     /// Whether only an exact comparison gives the file's verdicts.
     pub is_exact: bool,
+    pub points: u32,
 }
 
 /// A whole file, with all checks passed.
@@ -91,7 +93,10 @@ pub(super) struct Recording {
 struct Row {
     guess: Guess,
     team: String,
+    /// Empty in a row of an export that only registers its team.
     puzzle: String,
+    team_name: String,
+    points: Option<u32>,
 }
 
 impl Recording {
@@ -117,18 +122,28 @@ impl Recording {
     pub(super) fn parse(bytes: &[u8], layout: &Layout) -> Result<Self, String> {
         let text = input::text(bytes).map_err(|error| error.to_string())?;
         let mut notes = Vec::new();
-        let mut rows = read_rows(text, layout, &mut notes)?;
+        let columns = layout.columns.clone().unwrap_or_default();
+        let table = Table::find(text, &columns, !layout.no_header)?;
+        let is_export = table.is_export();
+        let mut rows = read_rows(table, layout, &mut notes)?;
         sort(&mut rows, &mut notes);
 
-        let (mut teams, mut puzzles) = (Names::new("team"), Names::new("puzzle"));
+        let mut teams = Names::new("team", is_export);
+        let mut puzzles = Names::new("puzzle", is_export);
+        let (mut team_names, mut points) = (HashMap::new(), HashMap::new());
         let mut guesses = Vec::with_capacity(rows.len());
-        for Row {
-            guess,
-            team,
-            puzzle,
-        } in rows
-        {
-            let (team, puzzle) = (teams.number(&team), puzzles.number(&puzzle));
+        for row in rows {
+            let (guess, team) = (row.guess, teams.number(&row.team));
+            if is_export {
+                team_names.entry(team).or_insert(row.team_name);
+            }
+            if row.puzzle.is_empty() {
+                continue;
+            }
+            let puzzle = puzzles.number(&row.puzzle);
+            if let Some(worth) = row.points {
+                points.entry(puzzle).or_insert(worth);
+            }
             if puzzle == limits::HUNT_CLUES {
                 let line = guess.line;
                 return Err(format!(
@@ -145,9 +160,17 @@ impl Recording {
         if layout.columns.is_some() || layout.no_header || layout.timezone.is_some() {
             digest.update(format!("{guesses:?}"));
         }
+        let mut teams = teams.finish(&mut notes);
+        let mut puzzles = with_answers(puzzles.finish(&mut notes), &guesses, &mut notes);
+        for (team, name) in team_names {
+            teams[team].name = name;
+        }
+        for (puzzle, worth) in points {
+            puzzles[puzzle].points = worth;
+        }
         Ok(Self {
-            teams: teams.finish(&mut notes),
-            puzzles: with_answers(puzzles.finish(&mut notes), &guesses, &mut notes),
+            teams,
+            puzzles,
             guesses,
             digest: digest.finalize().into(),
             notes,
@@ -156,33 +179,35 @@ impl Recording {
 }
 
 /// Reads and checks every row that has a verdict.
-fn read_rows(text: &str, layout: &Layout, notes: &mut Vec<String>) -> Result<Vec<Row>, String> {
-    let mut table = Table::find(
-        text,
-        &layout.columns.clone().unwrap_or_default(),
-        !layout.no_header,
-    )?;
+fn read_rows(
+    mut table: Table<'_>,
+    layout: &Layout,
+    notes: &mut Vec<String>,
+) -> Result<Vec<Row>, String> {
     let fields: Vec<_> = table.by_ref().collect::<Result<_, _>>()?;
-    let verdicts = HashSet::<_>::from_iter(fields.iter().map(|(_, it)| it[4].to_lowercase()));
+    let verdicts = HashSet::<_>::from_iter(fields.iter().map(|(_, it, _)| it[4].to_lowercase()));
 
     let (mut rows, mut unjudged, mut free, mut twice) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for (line, [time, team, puzzle, text, verdict]) in fields {
-        if verdict.is_empty() {
+    for (line, [time, team, puzzle, text, verdict], [team_name, points]) in fields {
+        let only_registers = table.is_export() && puzzle.is_empty() && verdict.is_empty();
+        if verdict.is_empty() && !only_registers {
             unjudged.push(line);
             continue;
         }
         let fault =
             |column: &'static str| move |why: String| format!("line {line}: {column} {why}");
-        let right =
-            cells::read_verdict(&verdict, |it| verdicts.contains(it)).map_err(fault("verdict"))?;
-        for (column, field, max) in [
-            ("team", &team, limits::TEXT_BYTES),
-            ("puzzle", &puzzle, limits::TEXT_BYTES),
-            ("guess", &text, limits::ANSWER_BYTES),
+        let right = !only_registers
+            && cells::read_verdict(&verdict, |it| verdicts.contains(it))
+                .map_err(fault("verdict"))?;
+        for (column, field, max, is_needed) in [
+            ("team", &team, limits::TEXT_BYTES, true),
+            ("puzzle", &puzzle, limits::TEXT_BYTES, !only_registers),
+            ("guess", &text, limits::ANSWER_BYTES, right),
+            ("team_name", &team_name, limits::TEXT_BYTES, false),
         ] {
             match field.len() {
-                0 if column != "guess" || right => {
+                0 if is_needed => {
                     return Err(fault(column)("is empty".to_owned()));
                 }
                 bytes if bytes > max => {
@@ -195,6 +220,8 @@ fn read_rows(text: &str, layout: &Layout, notes: &mut Vec<String>) -> Result<Vec
         }
         let (time, is_twice) =
             cells::read_time(&time, layout.timezone.as_ref()).map_err(fault("time"))?;
+        let not_a_number = |_| fault("puzzle_points")(format!("{points:?} is not a whole number"));
+        let worth = (!points.is_empty()).then(|| points.parse().map_err(not_a_number));
         twice.extend(is_twice.then_some(line));
         free.extend((right && verdict.eq_ignore_ascii_case("f")).then_some(line));
         let guess = Guess {
@@ -209,6 +236,8 @@ fn read_rows(text: &str, layout: &Layout, notes: &mut Vec<String>) -> Result<Vec
             guess,
             team,
             puzzle,
+            team_name,
+            points: worth.transpose()?,
         });
     }
     for (lines, what) in [
@@ -233,7 +262,7 @@ fn read_rows(text: &str, layout: &Layout, notes: &mut Vec<String>) -> Result<Vec
             more => format!("line {first} and {more} others: {what}"),
         }));
     }
-    match rows.is_empty() {
+    match rows.iter().all(|row| row.puzzle.is_empty()) {
         true => Err("the file has no guess with a verdict".to_owned()),
         false => Ok(rows),
     }
@@ -264,6 +293,7 @@ fn with_answers(puzzles: Vec<Named>, guesses: &[Guess], notes: &mut Vec<String>)
         named,
         answers: BTreeSet::new(),
         is_exact: false,
+        points: 1,
     };
     let mut puzzles = Vec::from_iter(puzzles.into_iter().map(puzzle));
     let form = |guess: &Guess| (guess.puzzle, AnswerRule::CaseFolding.normalise(&guess.text));

@@ -31,6 +31,8 @@ fn visible(name: &str) -> String {
 /// The names of one column, in the order of their first guesses.
 pub(super) struct Names {
     what: &'static str,
+    /// Whether names are ids already, so that different spellings are different names.
+    are_ids: bool,
     names: Vec<String>,
     by_spelling: HashMap<String, usize>,
     /// The same, by a form without differences of case, spacing and Unicode.
@@ -39,9 +41,10 @@ pub(super) struct Names {
 }
 
 impl Names {
-    pub(super) fn new(what: &'static str) -> Self {
+    pub(super) fn new(what: &'static str, are_ids: bool) -> Self {
         Self {
             what,
+            are_ids,
             names: Vec::new(),
             by_spelling: HashMap::new(),
             by_form: HashMap::new(),
@@ -58,10 +61,11 @@ impl Names {
         let form = Vec::from_iter(form.split_whitespace())
             .join(" ")
             .replace(['‘', '’'], "'");
-        let number = *self
-            .by_form
-            .entry(form.to_lowercase())
-            .or_insert(self.names.len());
+        let form = match self.are_ids {
+            true => spelling.to_owned(),
+            false => form.to_lowercase(),
+        };
+        let number = *self.by_form.entry(form).or_insert(self.names.len());
         match self.names.get(number) {
             Some(name) => {
                 (self.notes).push(format!("{} {spelling:?} is taken for {name:?}", self.what))

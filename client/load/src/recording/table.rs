@@ -5,11 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use huntlog_json::csv;
 use huntlog_json::input::{LineColumn, line_ends};
 use huntlog_json::text::fitted;
 
 /// The columns of a guess.
 pub(super) const COLUMNS: [&str; 5] = ["time", "team", "puzzle", "guess", "verdict"];
+/// The header of a file from `huntctl hunt export`, whose fields are taken as they stand.
+pub const EXPORT_HEADER: &str = "time,team,puzzle,guess,verdict,team_name,puzzle_points";
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// The most rows among which the header is looked for.
 const HEAD_ROWS_MAX: usize = 20;
@@ -78,6 +81,8 @@ struct Rows<'a> {
     line: usize,
     /// Whether a field of the last row had spaces around it.
     is_spaced: bool,
+    /// Whether quoted fields are known to be well-formed, and their spaces to be meant.
+    is_export: bool,
 }
 
 impl Rows<'_> {
@@ -101,7 +106,7 @@ impl Rows<'_> {
             }
         };
         let mut inner = field.split(['\r', '\n']).skip(1);
-        if inner.any(|line| is_guess(line.split(separator).map(str::trim))) {
+        if !self.is_export && inner.any(|line| is_guess(line.split(separator).map(str::trim))) {
             let place = LineColumn::of(self.text, self.text.len() - start.len());
             return Err(format!(
                 "{place}: this quoted field runs into the next guess; double each quotation mark inside a field"
@@ -109,8 +114,11 @@ impl Rows<'_> {
         }
         let written = &self.text[self.offset..self.text.len() - rest.len()];
         let unquoted = written.trim_matches('"');
-        self.is_spaced |= unquoted.trim() != unquoted;
-        fields.push(field);
+        self.is_spaced |= !self.is_export && unquoted.trim() != unquoted;
+        fields.push(match self.is_export {
+            true => csv::unguard(&field).to_owned(),
+            false => field.trim().to_owned(),
+        });
         self.offset = self.text.len() - rest.len().saturating_sub(1);
         Ok(rest.starts_with(separator))
     }
@@ -127,10 +135,7 @@ fn unquote(quoted: &str) -> Option<(String, &str)> {
     while quoted[end + 1..].starts_with('"') {
         end += 2 + quoted[end + 2..].find('"')?;
     }
-    Some((
-        quoted[..end].trim().replace("\"\"", "\""),
-        &quoted[end + 1..],
-    ))
+    Some((quoted[..end].replace("\"\"", "\""), &quoted[end + 1..]))
 }
 
 impl Iterator for Rows<'_> {
@@ -179,6 +184,7 @@ impl<'a> Table<'a> {
                 offset: 0,
                 line: 1,
                 is_spaced: false,
+                is_export: false,
             };
             let mut titles = Vec::new();
             while titles.len() < HEAD_ROWS_MAX {
@@ -210,6 +216,7 @@ impl<'a> Table<'a> {
                 };
                 match found {
                     Ok(places) => {
+                        rows.is_export = fields.join(",") == EXPORT_HEADER;
                         let (rows, width) = (if has_header { rows } else { before }, fields.len());
                         return Ok(Self {
                             rows,
@@ -234,21 +241,29 @@ impl<'a> Table<'a> {
         }
         Err(nearest.1)
     }
+
+    /// Whether the file has the [`EXPORT_HEADER`].
+    pub(super) fn is_export(&self) -> bool {
+        self.rows.is_export
+    }
 }
 
 impl Iterator for Table<'_> {
-    /// The line, and the fields of [`COLUMNS`].
-    type Item = Result<(usize, [String; 5]), String>;
+    /// The line, the fields of [`COLUMNS`], and the further ones of an export.
+    type Item = Result<(usize, [String; 5], [String; 2]), String>;
 
     fn next(&mut self) -> Option<Self::Item> {
         Some(self.rows.next()?.and_then(|(line, mut fields)| {
             self.spaced.extend(self.rows.is_spaced.then_some(line));
             let (count, width) = (fields.len(), self.width);
             let has_all = self.places.iter().all(|place| *place < count);
+            let further = [5, 6].map(|place| fields.get(place).filter(|_| self.is_export()));
+            let further = further.map(|field| field.cloned().unwrap_or_default());
             match has_all && fields.iter().skip(width).all(String::is_empty) {
                 true => Ok((
                     line,
                     self.places.map(|place| std::mem::take(&mut fields[place])),
+                    further,
                 )),
                 false => Err(format!(
                     "line {line}: {count} fields, and the first row has {width}"

@@ -173,7 +173,7 @@ impl<'a> Plan<'a> {
                     true => proto::AnswerMatch::Exact.into(),
                     false => proto::AnswerMatch::Unspecified.into(),
                 },
-                points: 1,
+                points: puzzle.points,
                 answers,
                 ..Default::default()
             }

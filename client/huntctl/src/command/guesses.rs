@@ -1,0 +1,174 @@
+//! The export of a hunt's guesses, from which `replay` makes the same scoreboard.
+
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+
+use huntlog_client::Client;
+use huntlog_client::proto::{self, effect::Effect, event::Kind};
+use huntlog_json::csv::Text;
+use huntlog_json::time::{format_time, ns_of};
+use huntlog_load::{EXPORT_HEADER, scoreboard};
+use prost_types::Timestamp;
+
+use super::event::{Selection, read_partition};
+use super::export::ExportFile;
+use crate::failure::Failure;
+use crate::flags::FilterArguments;
+use crate::output::{self, counted};
+use crate::past::moment::Clock;
+
+struct Guesses {
+    file: ExportFile,
+    clock: Clock,
+    /// The players on the scoreboard.
+    ranked: HashSet<String>,
+    /// The name of each of those who has registered so far, until it is written.
+    names: HashMap<String, String>,
+    /// Their ids, in the order of registration.
+    unwritten: VecDeque<String>,
+    last_time: Option<Timestamp>,
+    written: u64,
+    left_out: u64,
+    /// The kinds of events that have changed scores, and have no place in the file.
+    other_kinds: BTreeSet<&'static str>,
+}
+
+pub(super) async fn export(client: &Client, hunt: &str, clock: Clock) -> Result<(), Failure> {
+    let board = scoreboard::fetch(client, hunt, 0, None).await?;
+    let as_of = board.as_of.unwrap_or_default();
+    let filter = FilterArguments {
+        hunt: vec![hunt.to_owned()],
+        ..Default::default()
+    };
+    let selection = Selection::resolve(client, filter, None, false).await?;
+    let mut guesses = Guesses {
+        file: ExportFile::new(),
+        clock,
+        ranked: board.rows.into_iter().map(|row| row.player).collect(),
+        names: HashMap::new(),
+        unwritten: VecDeque::new(),
+        last_time: None,
+        written: 0,
+        left_out: 0,
+        other_kinds: BTreeSet::new(),
+    };
+    guesses.file.line(EXPORT_HEADER)?;
+
+    let (bar, mut has_creation) = (guesses.file.bar(), false);
+    bar.set_length(as_of.revision);
+    let each = |event: proto::CommittedEvent, _| {
+        bar.set_position(event.revision);
+        has_creation |= event.revision == 1;
+        match has_creation && event.revision <= as_of.revision {
+            true => guesses.add(event),
+            false => Ok(()),
+        }
+    };
+    let read = read_partition(&client.at(as_of.partition), &selection, 0, each).await;
+    drop(bar);
+    read.map_err(|failure| failure.during("the export is incomplete"))?;
+    if !has_creation {
+        return Err(Failure::Refused(format!(
+            "retention has deleted the start of {hunt}; `event export --hunt` writes what is left"
+        )));
+    }
+    guesses.finish(as_of.time.unwrap_or_default())
+}
+
+impl Guesses {
+    fn add(&mut self, committed: proto::CommittedEvent) -> Result<(), Failure> {
+        let event = committed.event.unwrap_or_default();
+        let kind_name = huntlog_json::kind_name(&event);
+        let (player, offset) = (event.player, committed.offset);
+        let is_ranked = player.is_empty() || self.ranked.contains(&player);
+        match event.kind {
+            Some(Kind::ClueAttempted(_)) if !is_ranked => self.left_out += 1,
+            _ if !is_ranked => {}
+            Some(Kind::PlayerRegistered(registered)) => {
+                self.names.insert(player.clone(), registered.display_name);
+                self.unwritten.push_back(player);
+            }
+            Some(Kind::ClueAttempted(_)) if committed.redacted => {
+                let why = "exporting guesses needs an identity with `answers = true`";
+                return Err(Failure::Refused(why.to_owned()));
+            }
+            Some(Kind::ClueAttempted(attempt)) => {
+                let time = match self.clock {
+                    Clock::Log => committed.committed_at,
+                    Clock::Occurred => event.occurred_at,
+                };
+                // `replay` sorts by time, and the order of solves decides ties.
+                let time = time.filter(|it| Some(ns_of(*it)) >= self.last_time.map(ns_of));
+                let time = time.ok_or_else(|| Failure::Refused(format!(
+                    "the occurred_at of offset {offset} is missing or out of order; use --clock log"
+                )))?;
+                let points = committed.effects.iter().find_map(|it| match &it.effect {
+                    Some(Effect::ClueSolved(solved)) => Some(solved.points),
+                    _ => None,
+                });
+                self.write_guess(time, &player, &attempt, points)?;
+            }
+            Some(
+                Kind::HintTaken(_)
+                | Kind::TreasureClaimed(_)
+                | Kind::TreasureCorrected(_)
+                | Kind::AnswersChanged(_)
+                | Kind::ClueChanged(_)
+                | Kind::ClueCredited(_)
+                | Kind::ClueRevoked(_)
+                | Kind::PointsAdjusted(_),
+            ) => drop(self.other_kinds.insert(kind_name)),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn write_guess(
+        &mut self,
+        time: Timestamp,
+        player: &str,
+        attempt: &proto::ClueAttempted,
+        points: Option<u32>,
+    ) -> Result<(), Failure> {
+        if self.names.contains_key(player) {
+            self.write_registrations(time, Some(player))?;
+        }
+        (self.last_time, self.written) = (Some(time), self.written + 1);
+        self.file.row(&[
+            &format_time(&time),
+            &Text(player),
+            &Text(&attempt.clue),
+            &Text(&attempt.answer),
+            &if points.is_some() { "Y" } else { "N" },
+            &Text(&self.names.remove(player).unwrap_or_default()),
+            &points.map(|it| it.to_string()).unwrap_or_default(),
+        ])
+    }
+
+    /// Writes a row for each player who registered before `until`, and has none yet. `replay`
+    /// registers players in the order of their first rows, and that order breaks the last ties.
+    fn write_registrations(&mut self, time: Timestamp, until: Option<&str>) -> Result<(), Failure> {
+        while let Some(player) = self.unwritten.pop_front().filter(|it| Some(&**it) != until) {
+            let (time, name) = (format_time(&time), self.names.remove(&player));
+            let name = name.unwrap_or_default();
+            (self.file).row(&[&time, &Text(&player), &"", &"", &"", &Text(&name), &""])?;
+        }
+        Ok(())
+    }
+
+    fn finish(mut self, now: Timestamp) -> Result<(), Failure> {
+        self.write_registrations(self.last_time.unwrap_or(now), None)?;
+        self.file.finish()?;
+        let mut summary = format!("exported {}", counted(self.written, "attempt"));
+        if let count @ 1.. = self.left_out {
+            summary += &format!("; left out {count} of players who are not on the scoreboard");
+        }
+        output::print_message(&summary);
+        if !self.other_kinds.is_empty() {
+            output::warn(&[format!(
+                "the file has only guesses, so a replay's scoreboard lacks the effects of: {}",
+                Vec::from_iter(self.other_kinds).join(", ")
+            )]);
+        }
+        Ok(())
+    }
+}

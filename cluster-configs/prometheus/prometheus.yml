@@ -7,6 +7,7 @@ global:
 rule_files:
   - huntlog.rules.yml
   - huntlog.alerts.yml
+  - huntlog-notifier.alerts.yml
 
 scrape_configs:
   - job_name: huntlog
@@ -20,3 +21,6 @@ scrape_configs:
     #   ca_file: certs/ca.pem
     #   cert_file: certs/prometheus.pem
     #   key_file: certs/prometheus.key
+  # - job_name: huntlog-notifier
+  #   static_configs:
+  #     - targets: ["127.0.0.1:7654"]

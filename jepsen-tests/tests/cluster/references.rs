@@ -2,7 +2,7 @@
 //! if the committed files are stale. To rewrite them:
 //!
 //! ```sh
-//! cargo build --bins -p huntctl -p huntlog-node
+//! cargo build --bins --workspace
 //! UPDATE_DOCUMENTS=1 cargo test -p huntlog-jepsen --test cluster references::
 //! ```
 
@@ -130,11 +130,13 @@ fn next_list<'a>(help: &mut &'a str) -> Option<(&'a str, Vec<(&'a str, String)>)
 fn the_command_line_reference_is_current() {
     let page = format!(
         "<!-- {GENERATED} -->\n# Command line\n\n\
-         The `--help` of [`huntctl`](#huntctl) and [`huntlog-node`](#huntlog-node). The options \
-         listed for\n`huntctl` itself apply to all its commands. `huntlog-node run` also has a \
-         flag for each\n[configuration key](configuration.md).\n{}{}",
+         The `--help` of [`huntctl`](#huntctl), [`huntlog-node`](#huntlog-node) and\n\
+         [`huntlog-notifier`](#huntlog-notifier). The options \
+         listed for `huntctl` itself apply to all its\ncommands. `huntlog-node run` also has a \
+         flag for each [configuration key](configuration.md).\n{}{}{}",
         describe("huntctl", None),
-        describe("huntlog-node", None)
+        describe("huntlog-node", None),
+        describe("huntlog-notifier", None)
     );
     assert_current("docs/reference/cli.md", &page);
 }

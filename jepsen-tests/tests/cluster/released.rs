@@ -153,7 +153,7 @@ fn add_flags(program: &str, command: &str, inherited: &[&str], found: &mut BTree
 #[test]
 fn flags_and_configuration_keys_are_kept() {
     let mut flags = BTreeSet::new();
-    for program in ["huntctl", "huntlog-node"] {
+    for program in ["huntctl", "huntlog-node", "huntlog-notifier"] {
         add_flags(program, "", &[], &mut flags);
     }
     assert_kept("flags", flags);

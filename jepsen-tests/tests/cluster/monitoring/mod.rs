@@ -7,7 +7,7 @@ mod computers;
 mod exposition;
 mod healthy;
 mod members;
-mod prometheus;
+pub(crate) mod prometheus;
 mod service;
 mod ward;
 

@@ -24,12 +24,12 @@ pub(super) fn program(name: &str) -> Option<PathBuf> {
     found
 }
 
-pub(super) fn shipped(name: &str) -> PathBuf {
+pub(crate) fn shipped(name: &str) -> PathBuf {
     repository().join("cluster-configs").join(name)
 }
 
 /// Runs promtool, if it is there, and expects success.
-pub(super) async fn promtool(arguments: [&str; 2], file: &Path) {
+pub(crate) async fn promtool(arguments: [&str; 2], file: &Path) {
     if let Some(program) = program("promtool") {
         let mut command = Command::new(program);
         command.args(arguments).arg(file);

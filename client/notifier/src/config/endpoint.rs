@@ -1,0 +1,236 @@
+//! The settings of one endpoint.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use huntlog_client::proto::{Filter, KeyOrdering};
+use huntlog_json::{parse_effect_type, parse_event_type, time};
+use huntlog_tls::Authorities;
+use huntlog_tls::rustls::RootCertStore;
+use hyper::Uri;
+use ring::hmac;
+
+use super::parse_hunt;
+use super::table::Table;
+use crate::delivery::address;
+use crate::limits;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    CloudEvents,
+    Slack,
+    Discord,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RetryPolicy {
+    /// The failed retries after which an event is parked, if the endpoint works meanwhile.
+    pub retries: u32,
+    pub backoff: Duration,
+    pub backoff_max: Duration,
+}
+
+pub(crate) struct Endpoint {
+    pub name: String,
+    pub url: Uri,
+    pub format: Format,
+    /// The current secret, and during a rotation the previous one.
+    pub secrets: Vec<hmac::Key>,
+    pub filter: Filter,
+    pub ordering: KeyOrdering,
+    pub answers: bool,
+    pub allow_private: bool,
+    /// The CAs that may certify the endpoint.
+    pub roots: Arc<RootCertStore>,
+    pub timeout: Duration,
+    pub concurrency: u32,
+    pub retry: RetryPolicy,
+}
+
+impl Endpoint {
+    /// `names` collects the names of the file's endpoints.
+    pub(super) fn read(mut table: Table<'_>, names: &mut Vec<String>, dir: &Path) -> Option<Self> {
+        table.require("name");
+        let name = table.text("name", |name| parse_name(name, names));
+        let format = table.text("format", |format| match format {
+            "cloudevents" => Ok(Format::CloudEvents),
+            "slack" => Ok(Format::Slack),
+            "discord" => Ok(Format::Discord),
+            _ => Err(r#"one of "cloudevents", "slack" and "discord" is needed"#.to_owned()),
+        });
+        let ordering = table.text("ordering", |ordering| match ordering {
+            "hunt" => Ok(KeyOrdering::Hunt),
+            "player" => Ok(KeyOrdering::Player),
+            _ => Err(r#""hunt" or "player" is needed"#.to_owned()),
+        });
+
+        let is_webhook = format == Some(Format::CloudEvents) || !table.has("format");
+        if (is_webhook || table.has("previous_secret")) && !table.has("secret") {
+            table.error("secret", &format!("this key is missing; {NEW_SECRET}"));
+        }
+        let secrets = ["secret", "previous_secret"].map(|key| table.text(key, parse_secret));
+
+        let (allow_http, allow_private) = (table.flag("allow_http"), table.flag("allow_private"));
+        table.require("url");
+        let url = table.text("url", |url| parse_url(url, allow_http, allow_private));
+        let roots = read_roots(&mut table, url.as_ref(), dir);
+
+        let timeout = table.text("timeout", |it| parse_duration(it, limits::TIMEOUT_MAX));
+        // Chats take about one message a second.
+        let concurrency =
+            (table.number("concurrency", 1..=1_024)).unwrap_or(if is_webhook { 32 } else { 1 });
+        let (filter, retry) = (read_filter(&mut table), read_retry_policy(&mut table));
+        Some(Self {
+            answers: table.flag("answers"),
+            name: name?,
+            url: url?,
+            format: format.unwrap_or(Format::CloudEvents),
+            secrets: secrets.into_iter().flatten().collect(),
+            filter,
+            ordering: ordering.unwrap_or(KeyOrdering::Hunt),
+            allow_private,
+            roots: Arc::new(roots),
+            timeout: timeout.unwrap_or(Duration::from_secs(10)),
+            concurrency,
+            retry,
+        })
+    }
+}
+
+fn read_filter(table: &mut Table<'_>) -> Filter {
+    let kind = |name: &str| match (parse_event_type(name), parse_effect_type(name)) {
+        (Some(kind), _) => Ok(kind.into()),
+        (_, Some(_)) => Err(format!("{name:?} is an effect; list it in `effects`")),
+        _ => Err(format!(
+            "{name:?} is not a kind of event, such as \"hunt_started\""
+        )),
+    };
+    let effect = |name: &str| match (parse_effect_type(name), parse_event_type(name)) {
+        (Some(effect), _) => Ok(effect.into()),
+        (_, Some(_)) => Err(format!("{name:?} is a kind of event; list it in `kinds`")),
+        _ => Err(format!(
+            "{name:?} is not an effect, such as \"clue_solved\""
+        )),
+    };
+    let filter = Filter {
+        hunts: sorted(table.list("hunts", parse_hunt)),
+        types: sorted(table.list("kinds", kind)),
+        effects: sorted(table.list("effects", effect)),
+        players: Vec::new(),
+    };
+    let max = limits::FILTER_VALUES_MAX;
+    if filter.hunts.len() + filter.types.len() + filter.effects.len() > max {
+        table.error(
+            "hunts",
+            &format!("at most {max} hunts, kinds and effects are allowed"),
+        );
+    }
+    filter
+}
+
+/// The order of a list in the file must not change the name of the endpoint's group.
+fn sorted<T: Ord>(mut values: Vec<T>) -> Vec<T> {
+    values.sort();
+    values.dedup();
+    values
+}
+
+fn read_retry_policy(table: &mut Table<'_>) -> RetryPolicy {
+    let delay = |text: &str| parse_duration(text, huntlog_client::limits::DELAY);
+    let backoff = table
+        .text("backoff", delay)
+        .unwrap_or(Duration::from_secs(1));
+    let backoff_max = table.text("backoff_max", delay);
+    if backoff_max.is_some_and(|max| max < backoff) {
+        table.error(
+            "backoff_max",
+            &format!("it is less than backoff, {backoff:?}"),
+        );
+    }
+    RetryPolicy {
+        retries: table.number("retries", 1..=1_000).unwrap_or(8),
+        backoff,
+        backoff_max: backoff_max.unwrap_or(backoff.max(Duration::from_mins(1))),
+    }
+}
+
+fn read_roots(table: &mut Table<'_>, url: Option<&Uri>, dir: &Path) -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    let read = |path: &str| Authorities::read(&dir.join(path)).map_err(|it| it.to_string());
+    if let Some(own) = table.text("ca_file", read) {
+        roots.add_parsable_certificates(own.bundle.certificates().iter().map(|it| it.der()));
+    } else if !table.has("ca_file") && url.is_some_and(|it| it.scheme_str() == Some("https")) {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        if roots.is_empty() {
+            table.error(
+                "url",
+                "this system has no CAs; install ca-certificates, or give ca_file",
+            );
+        }
+    }
+    roots
+}
+
+fn parse_name(name: &str, taken: &mut Vec<String>) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
+    let max = limits::NAME_BYTES_MAX;
+    if !(1..=max).contains(&name.len()) || !name.chars().all(is_allowed) {
+        return Err(format!(
+            "1 to {max} ASCII letters, digits, dots, dashes and underscores are needed"
+        ));
+    }
+    if taken.iter().any(|it| it == name) {
+        return Err(format!("another endpoint is named {name:?} already"));
+    }
+    taken.push(name.to_owned());
+    Ok(name.to_owned())
+}
+
+fn parse_url(text: &str, allow_http: bool, allow_private: bool) -> Result<Uri, String> {
+    let invalid = "a URL such as https://example.org/hooks is needed, in ASCII and without spaces";
+    let url: Uri = text
+        .parse()
+        .ok()
+        .filter(|_| text.is_ascii())
+        .ok_or(invalid)?;
+    let authority = url.authority().ok_or(invalid)?.as_str();
+    let host = url.host().filter(|it| !it.is_empty()).ok_or(invalid)?;
+    // An address is not resolved, so this is the only place that checks it.
+    let literal = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    Err(match url.scheme_str() {
+        _ if authority.contains('@') => "a user or a password in the URL is not supported".into(),
+        _ if host.starts_with('[') && literal.is_none() => invalid.into(),
+        _ if authority != host && url.port_u16().is_none() => "the port is invalid".into(),
+        Some("http") if !allow_http => "use https, or set allow_http = true".into(),
+        Some("http" | "https") => {
+            address::check(literal, allow_private)?;
+            return Ok(url);
+        }
+        _ => invalid.into(),
+    })
+}
+
+const NEW_SECRET: &str = "make one with: echo whsec_$(head -c 32 /dev/urandom | base64)";
+
+fn parse_secret(text: &str) -> Result<hmac::Key, String> {
+    let encoded = text.strip_prefix("whsec_");
+    let secret = encoded.and_then(|it| STANDARD_NO_PAD.decode(it.trim_end_matches('=')).ok());
+    let secret = secret.filter(|it| (24..=64).contains(&it.len()));
+    let needed = || format!("a secret is whsec_ and 24 to 64 bytes in base64; {NEW_SECRET}");
+    Ok(hmac::Key::new(
+        hmac::HMAC_SHA256,
+        &secret.ok_or_else(needed)?,
+    ))
+}
+
+fn parse_duration(text: &str, max: Duration) -> Result<Duration, String> {
+    let duration = time::parse_duration(text).map_err(|error| error.to_string())?;
+    match (Duration::from_millis(1)..=max).contains(&duration) {
+        true => Ok(duration),
+        false => Err(format!("it has to be from 1ms to {max:?}")),
+    }
+}

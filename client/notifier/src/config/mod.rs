@@ -1,0 +1,119 @@
+//! The configuration file. No error quotes a URL, a secret or a token.
+
+mod cluster;
+mod endpoint;
+mod table;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::fs::File;
+use std::io::Read as _;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use huntlog_json::input;
+
+pub(crate) use cluster::{Cluster, Identity};
+pub(crate) use endpoint::{Endpoint, Format, RetryPolicy};
+use table::Table;
+
+use crate::failure::Failure;
+use crate::limits;
+
+pub(crate) struct Config {
+    pub cluster: Cluster,
+    pub admin_listen: SocketAddr,
+    pub endpoints: Vec<Endpoint>,
+    pub scoreboard: Option<Scoreboard>,
+}
+
+pub(crate) struct Scoreboard {
+    pub listen: SocketAddr,
+    pub hunts: Vec<String>,
+    pub rows: u32,
+    pub connections: u32,
+    /// The cluster, with the scoreboard's own identity.
+    pub cluster: Cluster,
+}
+
+impl Config {
+    /// Reads the file, and the files that it names. The error has one line for each fault.
+    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+        let text = read_text(path).map_err(Failure::Usage)?;
+        Self::parse(&text, path.parent().unwrap_or(path)).map_err(|errors| {
+            let lines = errors.iter().map(|it| format!("{}: {it}", path.display()));
+            Failure::Usage(Vec::from_iter(lines).join("\n"))
+        })
+    }
+
+    /// Relative paths in `text` start in `dir`.
+    fn parse(text: &str, dir: &Path) -> Result<Self, Vec<String>> {
+        table::parse(text, |mut top| {
+            let cluster = Cluster::read(&mut top.table("cluster"), dir);
+            let admin_listen = top.table("admin").text("listen", parse_address);
+            let scoreboard = top.table("scoreboard");
+            let scoreboard =
+                (top.has("scoreboard")).then(|| Scoreboard::read(scoreboard, &cluster, dir));
+            let mut names = Vec::new();
+            let tables = top.tables("endpoint").into_iter();
+            let endpoints = tables.filter_map(|table| Endpoint::read(table, &mut names, dir));
+            if !top.has("endpoint") && scoreboard.is_none() {
+                top.error(
+                    "endpoint",
+                    "the file needs an [[endpoint]] or a [scoreboard]",
+                );
+            }
+            Self {
+                admin_listen: admin_listen.unwrap_or(([127, 0, 0, 1], 7654).into()),
+                endpoints: endpoints.collect(),
+                cluster,
+                scoreboard,
+            }
+        })
+    }
+}
+
+impl Scoreboard {
+    fn read(mut table: Table<'_>, cluster: &Cluster, dir: &Path) -> Self {
+        table.require("hunts");
+        let hunts = table.list("hunts", parse_hunt);
+        if hunts.len() > limits::SCOREBOARD_HUNTS_MAX {
+            let max = limits::SCOREBOARD_HUNTS_MAX;
+            table.error("hunts", &format!("at most {max} are allowed"));
+        }
+        let listen = table.text("listen", parse_address);
+        Self {
+            listen: listen.unwrap_or(([127, 0, 0, 1], 7655).into()),
+            hunts,
+            rows: table.number("rows", 1..=1_000).unwrap_or(100),
+            connections: table.number("connections", 1..=1_000_000).unwrap_or(10_000),
+            cluster: cluster.for_public(&mut table, dir),
+        }
+    }
+}
+
+fn read_text(path: &Path) -> Result<String, String> {
+    let (mut bytes, name) = (Vec::new(), path.display());
+    let read =
+        File::open(path).and_then(|it| it.take(limits::FILE_BYTES_MAX).read_to_end(&mut bytes));
+    if read.map_err(|error| format!("{name}: {error}"))? as u64 == limits::FILE_BYTES_MAX {
+        return Err(format!("{name}: the file is too large; check the path"));
+    }
+    let text = input::text(&bytes).map_err(|error| format!("{name}: {error}"))?;
+    Ok(text.to_owned())
+}
+
+fn parse_address(text: &str) -> Result<SocketAddr, String> {
+    let needed = |_| "an IP address with a port is needed, such as 127.0.0.1:8080".to_owned();
+    text.parse().map_err(needed)
+}
+
+fn parse_hunt(id: &str) -> Result<String, String> {
+    let max = huntlog_client::limits::NAME_BYTES;
+    match (1..=max).contains(&id.len()) && id.trim() == id && !id.contains(char::is_control) {
+        true => Ok(id.to_owned()),
+        false => Err(format!(
+            "an id has 1 to {max} bytes, no control characters, and no spaces at its ends"
+        )),
+    }
+}

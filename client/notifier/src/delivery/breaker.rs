@@ -1,0 +1,300 @@
+//! The retry decisions for one endpoint, without IO.
+//!
+//! A status does not tell a bad event from a broken endpoint: a receiver with the wrong secret
+//! refuses every request with 400, and one with a bug refuses one event with 500. So a failure
+//! counts against its event only if the endpoint has accepted another request since the event last
+//! failed. No outage fits that pattern. All other failures count towards opening the circuit.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use super::sender::{Cause, Failed};
+use crate::config::RetryPolicy;
+use crate::limits;
+
+pub(super) struct Breaker {
+    policy: RetryPolicy,
+    /// The events whose last attempt here has failed, by id.
+    failing: HashMap<String, Failing>,
+    /// The start of the latest request that was accepted.
+    last_success: Option<Instant>,
+    failures_in_a_row: u32,
+    parked_in_a_row: u32,
+    open: Option<Open>,
+}
+
+struct Failing {
+    at: Instant,
+    times: u32,
+    cause: Cause,
+}
+
+/// An open circuit. After `until`, one request at a time is let through as a trial.
+#[derive(Debug, Clone)]
+pub(super) struct Open {
+    since: Instant,
+    failed_trials: u32,
+    pub until: Instant,
+    pub reason: String,
+}
+
+/// An attempt at an event, as things stood when it started.
+pub(super) struct Attempt<'a> {
+    id: &'a str,
+    /// The event's counted failures, this one included if it counts.
+    number: u32,
+    started: Instant,
+    endpoint_worked: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The event waits, and the failure is not counted.
+    Wait(Duration),
+    Retry(Duration),
+    Park,
+}
+
+impl Breaker {
+    pub(super) fn new(policy: RetryPolicy) -> Self {
+        Self {
+            policy,
+            failing: HashMap::new(),
+            last_success: None,
+            failures_in_a_row: 0,
+            parked_in_a_row: 0,
+            open: None,
+        }
+    }
+
+    pub(super) fn open(&self) -> Option<&Open> {
+        self.open.as_ref()
+    }
+
+    fn may_park(&self) -> bool {
+        self.parked_in_a_row < limits::PARKED_IN_A_ROW_MAX
+    }
+
+    /// Whether only a ping can show if the endpoint has worked since the event failed. Without
+    /// pings, a bad event would block its key forever if no other key has events.
+    pub(super) fn needs_ping(&self, id: &str) -> bool {
+        let is_unclear =
+            |it: &Failing| it.cause == Cause::Unknown && self.last_success < Some(it.at);
+        self.may_park() && self.failing.get(id).is_some_and(is_unclear)
+    }
+
+    pub(super) fn start<'a>(&self, id: &'a str, number: u32, now: Instant) -> Attempt<'a> {
+        let failed_at = self.failing.get(id).map(|it| it.at);
+        Attempt {
+            id,
+            number,
+            started: now,
+            endpoint_worked: failed_at.is_some() && self.last_success >= failed_at,
+        }
+    }
+
+    /// Notes that the endpoint has accepted a request, which may be a ping.
+    pub(super) fn note_success(&mut self, started: Instant) {
+        self.last_success = self.last_success.max(Some(started));
+        self.failures_in_a_row = 0;
+        // A request that was in flight when the circuit opened says nothing new.
+        self.open.take_if(|open| open.since <= started);
+    }
+
+    pub(super) fn note_delivery(&mut self, attempt: &Attempt<'_>) {
+        self.note_success(attempt.started);
+        self.failing.remove(attempt.id);
+        self.parked_in_a_row = 0;
+    }
+
+    pub(super) fn note_failure(
+        &mut self,
+        attempt: &Attempt<'_>,
+        failed: &Failed,
+        now: Instant,
+    ) -> Verdict {
+        let earlier = self.failing.remove(attempt.id).map_or(0, |it| it.times);
+        let is_counted = self.may_park()
+            && match failed.cause {
+                Cause::Unknown => attempt.endpoint_worked,
+                Cause::Invalid => earlier > 0,
+                Cause::Unavailable | Cause::Gone => false,
+            };
+        self.failures_in_a_row = self.failures_in_a_row.saturating_add((!is_counted).into());
+        let is_outage = !is_counted && self.failures_in_a_row >= limits::FAILURES_TO_OPEN;
+        if is_outage || failed.retry_after.is_some() || self.open.is_some() {
+            self.open_circuit(attempt.started, failed, now);
+        }
+        if is_counted && attempt.number >= self.policy.retries {
+            self.parked_in_a_row += 1;
+            return Verdict::Park;
+        }
+
+        // Entries stay behind when another instance or an operator settles their events.
+        if self.failing.len() >= limits::FAILING_EVENTS_MAX {
+            self.failing.clear();
+        }
+        let failing = Failing {
+            at: now,
+            times: earlier.saturating_add(1),
+            cause: failed.cause,
+        };
+        self.failing.insert(attempt.id.to_owned(), failing);
+        // The event comes back a little after the others, so that one of them makes the next trial.
+        let reopening = self
+            .open
+            .as_ref()
+            .map(|it| it.until - now + self.policy.backoff / 4);
+        let delay = self.backoff(earlier).max(reopening.unwrap_or_default());
+        match is_counted {
+            true => Verdict::Retry(delay),
+            false => Verdict::Wait(delay),
+        }
+    }
+
+    fn open_circuit(&mut self, started: Instant, failed: &Failed, now: Instant) {
+        let asked = now + failed.retry_after.unwrap_or_default();
+        let failed_trials = match &mut self.open {
+            Some(open) if started < open.since => return open.until = open.until.max(asked),
+            Some(open) => open.failed_trials.saturating_add(1),
+            None => 0,
+        };
+        self.open = Some(Open {
+            since: now,
+            failed_trials,
+            until: asked.max(now + self.backoff(failed_trials)),
+            reason: failed.reason.clone(),
+        });
+    }
+
+    fn backoff(&self, doublings: u32) -> Duration {
+        let delay = self
+            .policy
+            .backoff
+            .saturating_mul(2_u32.saturating_pow(doublings));
+        let delay = delay
+            .min(self.policy.backoff_max)
+            .mul_f64(rand::random_range(0.8..=1.0));
+        // A group takes a delay of 0 ms for no failure at all.
+        delay.max(Duration::from_millis(1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// A breaker with a clock that each request advances.
+    struct Bench(Breaker, Instant);
+
+    impl Bench {
+        fn new(retries: u32) -> Self {
+            let policy = RetryPolicy {
+                retries,
+                backoff: SECOND,
+                backoff_max: 60 * SECOND,
+            };
+            Self(Breaker::new(policy), Instant::now())
+        }
+
+        fn start<'a>(&mut self, id: &'a str, number: u32) -> Attempt<'a> {
+            self.1 += SECOND;
+            self.0.start(id, number, self.1 - SECOND / 2)
+        }
+
+        fn end(
+            &mut self,
+            attempt: &Attempt<'_>,
+            cause: Cause,
+            retry_after: Option<Duration>,
+        ) -> Verdict {
+            let failed = Failed {
+                cause,
+                reason: String::new(),
+                retry_after,
+            };
+            self.0.note_failure(attempt, &failed, self.1)
+        }
+
+        fn fail(&mut self, id: &str, number: u32) -> Verdict {
+            let attempt = self.start(id, number);
+            self.end(&attempt, Cause::Unknown, None)
+        }
+
+        fn deliver(&mut self, id: &str) {
+            let attempt = self.start(id, 1);
+            self.0.note_delivery(&attempt);
+        }
+    }
+
+    #[test]
+    fn an_outage_counts_nothing_and_its_trials_back_off() {
+        let mut bench = Bench::new(1);
+        bench.deliver("before");
+        for (failures, id) in (1..).zip(["a", "b"].repeat(20)) {
+            assert!(matches!(bench.fail(id, 1), Verdict::Wait(_)));
+            let pause = bench.0.open().map(|open| open.until - bench.1);
+            assert_eq!(pause.is_some(), failures >= 5);
+            if let Some(pause) = pause {
+                let longest = SECOND * (1 << (failures - 5).min(6)).min(60);
+                assert!(
+                    (longest * 4 / 5..=longest).contains(&pause),
+                    "{failures}: {pause:?}"
+                );
+            }
+        }
+        // A request that began in the outage fails after its end.
+        let late = bench.start("a", 1);
+        bench.deliver("b");
+        assert!(matches!(
+            bench.end(&late, Cause::Unknown, None),
+            Verdict::Wait(_)
+        ));
+        assert!(bench.0.open().is_none());
+    }
+
+    #[test]
+    fn an_event_that_fails_between_successes_is_parked() {
+        let mut bench = Bench::new(2);
+        assert!(matches!(bench.fail("bad", 1), Verdict::Wait(_)));
+        assert!(bench.0.needs_ping("bad"));
+        bench.deliver("good");
+        assert!(!bench.0.needs_ping("bad"));
+        assert!(matches!(bench.fail("bad", 1), Verdict::Retry(delay) if delay > SECOND));
+        bench.deliver("better");
+        let throttled = bench.start("bad", 2);
+        assert!(matches!(
+            bench.end(&throttled, Cause::Unavailable, None),
+            Verdict::Wait(_)
+        ));
+        bench.deliver("best");
+        assert_eq!(bench.fail("bad", 2), Verdict::Park);
+    }
+
+    #[test]
+    fn an_endpoint_that_accepts_only_pings_gets_three_events_parked() {
+        let mut bench = Bench::new(1);
+        let verdicts = ["a", "b", "c", "d"].map(|id| {
+            bench.fail(id, 1);
+            bench.0.note_success(bench.1);
+            bench.fail(id, 1) == Verdict::Park
+        });
+        assert_eq!(verdicts, [true, true, true, false]);
+    }
+
+    #[test]
+    fn retry_after_holds_for_all_events_despite_requests_in_flight() {
+        let mut bench = Bench::new(1);
+        let [first, second, third] = ["a", "b", "c"].map(|id| bench.start(id, 1));
+        let verdict = bench.end(&first, Cause::Unavailable, Some(300 * SECOND));
+        assert!(matches!(verdict, Verdict::Wait(delay) if delay >= 300 * SECOND));
+        bench.0.note_delivery(&second);
+        bench.end(&third, Cause::Unavailable, Some(SECOND));
+        assert_eq!(
+            bench.0.open().map(|it| it.until),
+            Some(bench.1 + 300 * SECOND)
+        );
+    }
+}

@@ -1,0 +1,222 @@
+//! Events as lines in Slack and Discord.
+
+use huntlog_client::proto::{self, ErrorReason, effect::Effect, event::Kind};
+use huntlog_client::{CallError, Client};
+use huntlog_json::text::printable;
+use serde_json::{Value, json};
+
+use crate::groups::is_refused_as;
+use crate::limits;
+
+/// The present state of an event's hunt and player, which has their names and the rank.
+#[derive(Default)]
+pub(super) struct Context {
+    pub definition: proto::HuntDefinition,
+    pub player: proto::Player,
+}
+
+impl Context {
+    pub(super) async fn read(client: &Client, event: &proto::Event) -> Result<Self, CallError> {
+        let request = proto::GetHuntRequest {
+            hunt: event.hunt.clone(),
+            ..Default::default()
+        };
+        let hunt = client.hunt(request).await?.hunt.unwrap_or_default();
+        let mut context = Self {
+            definition: hunt.definition.unwrap_or_default(),
+            player: proto::Player::default(),
+        };
+        if !event.player.is_empty() {
+            let request = proto::GetPlayerRequest {
+                hunt: event.hunt.clone(),
+                player: event.player.clone(),
+                ..Default::default()
+            };
+            let found = client.player(request).await;
+            // A custom event can name a player who is not registered.
+            if !is_refused_as(&found, ErrorReason::NotFound) {
+                context.player = found?.player.unwrap_or_default();
+            }
+        }
+        Ok(context)
+    }
+
+    /// Describes an event as plain text.
+    pub(super) fn line(&self, committed: &proto::CommittedEvent) -> String {
+        let event = committed.event.clone().unwrap_or_default();
+        let kind = huntlog_json::kind_name(&event);
+        let document = json!(huntlog_json::Event::from(&event));
+        let field = |key: &str| document[kind][key].as_str().unwrap_or_default();
+
+        let hidden = if self.player.hidden { " (hidden)" } else { "" };
+        let who = name(&self.player.display_name, &event.player) + hidden;
+        let clue = self
+            .definition
+            .clues
+            .iter()
+            .find(|it| it.id == field("clue"));
+        let clue = name(clue.map_or("", |it| &it.title), field("clue"));
+        let treasure = self
+            .definition
+            .treasures
+            .iter()
+            .find(|it| it.id == field("treasure"));
+        let treasure = name(treasure.map_or("", |it| &it.title), field("treasure"));
+        let rank = self.player.row.as_ref();
+        let now = rank
+            .map(|it| format!(", now {}", ordinal(it.rank)))
+            .unwrap_or_default();
+        let effects = || committed.effects.iter().filter_map(|it| it.effect.as_ref());
+
+        let what = match &event.kind {
+            _ if effects().any(|it| matches!(it, Effect::HuntWon(_))) => {
+                format!("{who} solved {clue} and finished the hunt{now}")
+            }
+            _ if effects().any(|it| matches!(it, Effect::ClueSolved(_))) => {
+                format!("{who} solved {clue}{now}")
+            }
+            Some(Kind::ClueAttempted(_)) => format!("{who} gave a wrong answer to {clue}"),
+            Some(Kind::TreasureClaimed(_)) => format!("{who} won {treasure}{now}"),
+            Some(Kind::HintTaken(_)) => format!("{who} took a hint for {clue}"),
+            Some(Kind::PlayerRegistered(_)) => format!("{who} registered"),
+            Some(Kind::PlayerWithdrawn(_)) => format!("{who} withdrew"),
+            Some(Kind::PlayerDisqualified(_)) => format!("{who} was disqualified"),
+            Some(Kind::PointsAdjusted(it)) => format!("{who} got {:+} points{now}", it.delta),
+            _ => {
+                let mut about = vec![who, clue, treasure];
+                about.retain(|it| !it.is_empty());
+                let about = format!(" ({})", about.join(", "));
+                kind.replace('_', " ") + if about == " ()" { "" } else { &about }
+            }
+        };
+        let mut texts = ["answer", "text", "reason"].map(field).into_iter();
+        let text = match &event.kind {
+            Some(Kind::Custom(custom)) => Some(&*custom.r#type),
+            _ => texts.find(|it| !it.is_empty()),
+        };
+        let text = text.map(|it| format!(": {it}")).unwrap_or_default();
+        let hunt = name(&self.definition.title, &event.hunt);
+        shorten(&format!("[{hunt}] {what}{text}"), limits::LINE_CHARS_MAX)
+    }
+}
+
+fn name(title: &str, id: &str) -> String {
+    let name = if title.trim().is_empty() { id } else { title };
+    shorten(name, limits::NAME_CHARS_MAX)
+}
+
+/// Returns `text` as one printable line. An ellipsis shows where it is cut.
+fn shorten(text: &str, chars_max: usize) -> String {
+    let line = printable(&Vec::from_iter(text.split_whitespace()).join(" "));
+    match line.chars().count() > chars_max {
+        true => line.chars().take(chars_max - 1).chain(['…']).collect(),
+        false => line,
+    }
+}
+
+fn ordinal(rank: u64) -> String {
+    let suffix = match (rank % 100, rank % 10) {
+        (11..=13, _) => "th",
+        (_, 1) => "st",
+        (_, 2) => "nd",
+        (_, 3) => "rd",
+        _ => "th",
+    };
+    format!("{rank}{suffix}")
+}
+
+/// Slack shows the block, in which it looks for neither markup nor links. `text` is for
+/// notifications. Mentions need the angle brackets that are escaped here.
+pub(super) fn for_slack(line: &str) -> Value {
+    let text = line
+        .replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;");
+    json!({
+        "text": text,
+        "mrkdwn": false,
+        "unfurl_links": false,
+        "unfurl_media": false,
+        "blocks": [{"type": "section", "text": {"type": "plain_text", "text": text, "emoji": false}}],
+    })
+}
+
+/// Discord has no plain text, so every character of its markup is escaped.
+pub(super) fn for_discord(line: &str) -> Value {
+    const SUPPRESS_EMBEDS: u32 = 1 << 2;
+    let escaped = |c| {
+        r"\*_~`|<>[]()#@:/"
+            .contains(c)
+            .then_some('\\')
+            .into_iter()
+            .chain([c])
+    };
+    json!({
+        "content": line.chars().flat_map(escaped).collect::<String>(),
+        "allowed_mentions": {"parse": []},
+        "flags": SUPPRESS_EMBEDS,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use huntlog_client::event;
+
+    use super::*;
+
+    fn line(name: &str, event: proto::Event) -> String {
+        let mut context = Context::default();
+        context.player.display_name = name.to_owned();
+        context.line(&proto::CommittedEvent {
+            event: Some(event),
+            ..Default::default()
+        })
+    }
+
+    #[test]
+    fn events_read_as_lines() {
+        let wrong = event::clue_attempted("h", "p", "pier", "eight");
+        assert_eq!(
+            line("Ada", wrong),
+            "[h] Ada gave a wrong answer to pier: eight"
+        );
+        assert_eq!(line("", event::hunt_started("h")), "[h] hunt started");
+        assert_eq!(
+            line("", event::custom("h", "p", "ping", "{}")),
+            "[h] custom (p): ping"
+        );
+        assert_eq!(
+            line("", event::announced("h", "pier", "a\n# b")),
+            "[h] announced (pier): a # b"
+        );
+        assert_eq!(
+            [1, 2, 13, 23, 111].map(ordinal),
+            ["1st", "2nd", "13th", "23rd", "111th"]
+        );
+    }
+
+    #[test]
+    fn a_name_can_neither_mention_nor_format() {
+        let name = "<!channel> @everyone **[a](https://b.invalid)**\u{202e}";
+        let line = line(name, event::player_withdrawn("h", "p"));
+        assert_eq!(
+            for_slack(&line)["blocks"][0]["text"]["text"],
+            r"[h] &lt;!channel&gt; @everyone **[a](https://b.invalid)**\u202e withdrew"
+        );
+        assert_eq!(
+            for_discord(&line)["content"],
+            r"\[h\] \<!channel\> \@everyone \*\*\[a\]\(https\:\/\/b.invalid\)\*\*\\u202e withdrew"
+        );
+    }
+
+    #[test]
+    fn the_longest_texts_fit_a_message() {
+        let attempt = event::clue_attempted("h", "p", "pier", &"\u{200b}".repeat(1_365));
+        let line = line(&"&".repeat(1_024), attempt);
+        assert!(
+            line.contains("&… gave a wrong answer") && line.ends_with('…'),
+            "{line}"
+        );
+        assert_eq!(line.chars().count(), limits::LINE_CHARS_MAX);
+    }
+}

@@ -1,0 +1,278 @@
+//! The worker of one endpoint. It never sleeps between attempts: it gives the event back to its
+//! group with a delay, so delays and counted attempts survive a restart.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+use huntlog_client::proto::{self, ErrorReason};
+use huntlog_client::{
+    CallError, Client, Delivery, Done, HandlerError, NotDone, Notice, Warning, WorkerOptions,
+};
+use huntlog_json::time::{ns_of, wall_ns};
+use parking_lot::Mutex;
+use tokio::sync::{MutexGuard, watch};
+use tracing::{debug, error, info, warn};
+
+use super::breaker::{Breaker, Verdict};
+use super::message::{Message, id_of};
+use super::sender::{Cause, Failed, Sender};
+use super::{chat, compose};
+use crate::config::{Endpoint, Format};
+use crate::metrics::EndpointMetrics;
+use crate::{groups, limits};
+
+pub(crate) struct Worker {
+    endpoint: Endpoint,
+    client: Client,
+    sender: Sender,
+    breaker: Mutex<Breaker>,
+    /// The lock of the one request that an open circuit lets through.
+    trial: tokio::sync::Mutex<()>,
+    metrics: EndpointMetrics,
+    /// One bit for each partition in which the worker is not attached.
+    detached: AtomicU64,
+    is_paused: AtomicBool,
+    stopping: watch::Sender<bool>,
+}
+
+impl Worker {
+    pub(crate) fn new(endpoint: Endpoint, client: Client, metrics: EndpointMetrics) -> Self {
+        Self {
+            client,
+            sender: Sender::new(&endpoint),
+            breaker: Mutex::new(Breaker::new(endpoint.retry)),
+            trial: tokio::sync::Mutex::new(()),
+            metrics,
+            detached: AtomicU64::new(u64::MAX),
+            is_paused: AtomicBool::new(false),
+            stopping: watch::Sender::new(false),
+            endpoint,
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.endpoint.name
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.load(Relaxed)
+    }
+
+    /// Whether the worker should get events from its group, and cannot.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.detached.load(Relaxed) != 0 && !self.is_paused()
+    }
+
+    /// Whether the circuit holds events back. If a trial is long overdue, none is left here: another
+    /// instance or an operator has settled them.
+    pub(crate) fn is_circuit_open(&self) -> bool {
+        let Endpoint { retry, timeout, .. } = self.endpoint;
+        let until = self.breaker.lock().open().map(|it| it.until);
+        until.is_some_and(|it| it.elapsed() < 2 * (retry.backoff_max + timeout))
+            && !self.is_paused()
+    }
+
+    /// Makes [`Self::run`] finish the requests in flight, and leave the group.
+    pub(crate) fn stop(&self) {
+        self.stopping.send_replace(true);
+    }
+
+    fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let mut stopping = self.stopping.subscribe();
+        async move { drop(stopping.wait_for(|it| *it).await) }
+    }
+
+    /// Works until it is stopped or paused. A missing group or right may be added at any time.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (group, mut last_logged) = (groups::name(&self.endpoint), None);
+        while let Err(error) = self.work(&group).await {
+            let was_attached = self.detached.swap(u64::MAX, Relaxed) == 0;
+            let what = match &error {
+                CallError::Refused(it) if it.reason == ErrorReason::GroupUnknown => {
+                    "the group is missing; run `huntlog-notifier init`"
+                }
+                CallError::Refused(_) => "the cluster refuses the worker, which keeps trying",
+                _ => "the cluster is unavailable, and the worker keeps trying",
+            };
+            if last_logged.replace(what) != Some(what) || was_attached {
+                error!(endpoint = self.name(), group, %error, "{what}");
+            }
+            tokio::select! {
+                () = tokio::time::sleep(limits::ATTACH_INTERVAL) => {}
+                () = self.stopped() => return,
+            }
+        }
+    }
+
+    async fn work(self: &Arc<Self>, group: &str) -> Result<(), CallError> {
+        let partitions = tokio::select! {
+            partitions = self.client.partitions() => partitions?,
+            () = self.stopped() => return Ok(()),
+        };
+        self.detached.store(u64::MAX >> (64 - partitions), Relaxed);
+        let options = WorkerOptions {
+            concurrency: self.endpoint.concurrency as usize,
+            // Every request has a time limit of its own.
+            handler_timeout: huntlog_client::limits::DELAY,
+            ..WorkerOptions::default()
+        };
+        let [observed, warned, handling] = [(); 3].map(|()| self.clone());
+        (self.client.worker(group, options))
+            .until(self.stopped())
+            .observe(move |partition, notice| observed.observe(partition, notice))
+            .on_warning(move |partition, warning| warned.log(partition, warning))
+            .run_with_reasons(move |delivery| handling.clone().handle(delivery))
+            .await
+    }
+
+    fn observe(&self, partition: u32, notice: Notice<'_>) {
+        if let Notice::Attached(_) = notice
+            && self.detached.fetch_and(!(1 << partition), Relaxed) == 1 << partition
+        {
+            info!(endpoint = self.name(), "attached to the group");
+        }
+    }
+
+    fn log(&self, partition: u32, warning: Warning<'_>) {
+        if let Warning::Disconnected(_) = warning {
+            self.detached.fetch_or(1 << partition, Relaxed);
+        }
+        if let Warning::Disconnected(_) | Warning::Lost(_) = warning {
+            warn!(endpoint = self.name(), partition, "{warning}");
+        }
+    }
+
+    async fn handle(self: Arc<Self>, delivery: Delivery) -> Result<Done, HandlerError> {
+        for event in delivery.events {
+            let _trial = self.admit().await?;
+            self.deliver(event, delivery.attempt).await?;
+        }
+        Ok(Done::default())
+    }
+
+    /// Refuses a request while the circuit is open, unless it becomes the trial.
+    async fn admit(&self) -> Result<Option<MutexGuard<'_, ()>>, HandlerError> {
+        if self.breaker.lock().open().is_none() {
+            return Ok(None);
+        }
+        let trial = self.trial.try_lock().ok();
+        if trial.is_none() {
+            drop(self.trial.lock().await);
+        }
+        let now = Instant::now();
+        match self.breaker.lock().open() {
+            None => Ok(None),
+            Some(open) if open.until <= now && trial.is_some() => Ok(trial),
+            Some(open) => Err(HandlerError::Unavailable {
+                reason: format!("circuit open: {}", open.reason),
+                delay: Some(open.until - now + Duration::from_millis(1)),
+            }),
+        }
+    }
+
+    async fn deliver(&self, event: proto::CommittedEvent, number: u32) -> Result<(), HandlerError> {
+        let committed_ns = ns_of(event.committed_at.unwrap_or_default());
+        let context = match (self.endpoint.format, &event.event) {
+            (Format::CloudEvents, _) | (_, None) => Ok(chat::Context::default()),
+            (_, Some(event)) => chat::Context::read(&self.client, event).await,
+        };
+        let context = context.map_err(|error| HandlerError::Unavailable {
+            reason: format!("reading the names: {error}"),
+            delay: None,
+        })?;
+        let message = compose(&self.endpoint, id_of(&event), event, &context);
+
+        let pinged = self.ping_if_needed(&message.id).await;
+        let attempt = (self.breaker.lock()).start(&message.id, number, Instant::now());
+        let sent = match pinged {
+            Ok(()) => self.send(&message).await,
+            refused => refused,
+        };
+        let Err(failed) = sent else {
+            self.update_breaker(|it| it.note_delivery(&attempt));
+            let age_ns = (i128::from(wall_ns()) - committed_ns).max(0);
+            self.metrics
+                .delivery_age_seconds
+                .observe(age_ns as f64 / 1e9);
+            return Ok(());
+        };
+        let verdict = self.update_breaker(|it| it.note_failure(&attempt, &failed, Instant::now()));
+        Err(self.settle(&message.id, failed, verdict))
+    }
+
+    /// Fails only if the response forbids sending the event too. A receiver may not know pings.
+    async fn ping_if_needed(&self, id: &str) -> Result<(), Failed> {
+        if self.endpoint.format != Format::CloudEvents || !self.breaker.lock().needs_ping(id) {
+            return Ok(());
+        }
+        let started = Instant::now();
+        match self.sender.send(&Message::ping()).await {
+            Ok(_) => self.update_breaker(|it| it.note_success(started)),
+            Err(failed) if failed.retry_after.is_some() || failed.cause == Cause::Gone => {
+                self.metrics.failed.inc();
+                return Err(failed);
+            }
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    async fn send(&self, message: &Message) -> Result<(), Failed> {
+        let started = Instant::now();
+        let sent = self.sender.send(message).await;
+        self.metrics
+            .request_seconds
+            .observe(started.elapsed().as_secs_f64());
+        match sent {
+            Ok(_) => self.metrics.delivered.inc(),
+            Err(_) => self.metrics.failed.inc(),
+        };
+        sent.map(drop)
+    }
+
+    /// Logs it if `update` opens or closes the circuit.
+    fn update_breaker<T>(&self, update: impl FnOnce(&mut Breaker) -> T) -> T {
+        let (endpoint, mut breaker) = (self.name(), self.breaker.lock());
+        let was_open = breaker.open().is_some();
+        let result = update(&mut breaker);
+        match breaker.open() {
+            Some(open) if !was_open => warn!(endpoint, reason = open.reason, "the circuit is open"),
+            None if was_open => info!(endpoint, "the circuit is closed"),
+            _ => {}
+        }
+        result
+    }
+
+    fn settle(&self, id: &str, failed: Failed, verdict: Verdict) -> HandlerError {
+        let (endpoint, reason) = (self.name(), failed.reason);
+        debug!(endpoint, id, reason, ?verdict, "an attempt has failed");
+        // A worker may not pause its group, so it leaves it. The events wait there.
+        if failed.cause == Cause::Gone && !self.is_paused.swap(true, Relaxed) {
+            error!(
+                endpoint,
+                reason, "the endpoint is gone, and is paused until a reload"
+            );
+            self.stop();
+        }
+        match verdict {
+            Verdict::Wait(delay) => HandlerError::Unavailable {
+                reason,
+                delay: Some(delay),
+            },
+            Verdict::Retry(delay) => HandlerError::NotDone(NotDone::Retry {
+                reason,
+                delay: Some(delay),
+            }),
+            Verdict::Park => {
+                self.metrics.parked.inc();
+                warn!(
+                    endpoint,
+                    id, reason, "an event keeps failing, and is parked"
+                );
+                NotDone::Park(reason).into()
+            }
+        }
+    }
+}

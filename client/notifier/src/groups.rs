@@ -1,0 +1,159 @@
+//! The durable group of each endpoint.
+
+use huntlog_client::proto::log_position::Position;
+use huntlog_client::proto::{self, ErrorReason};
+use huntlog_client::{CallError, Client};
+use ring::digest::{SHA256, digest};
+
+use crate::config::{Config, Endpoint, Identity};
+use crate::failure::Failure;
+use crate::output::{print, print_message};
+
+/// Returns the name of the endpoint's group. A group's filter and ordering cannot change, and a
+/// worker may not read them. So the name has a hash of both, and a worker never gets the events of
+/// another filter than the one in its file.
+pub(crate) fn name(endpoint: &Endpoint) -> String {
+    let (filter, ordering) = (&endpoint.filter, i32::from(endpoint.ordering));
+    let content = serde_json::json!([filter.hunts, filter.types, filter.effects, ordering]);
+    let hash = digest(&SHA256, content.to_string().as_bytes());
+    format!(
+        "notify-{}-{}",
+        endpoint.name,
+        hex::encode(&hash.as_ref()[..3])
+    )
+}
+
+/// Returns the name of the endpoint that a group was made for.
+fn endpoint_of(group: &str) -> Option<&str> {
+    let (name, hash) = group.strip_prefix("notify-")?.rsplit_once('-')?;
+    hex::decode(hash)
+        .is_ok_and(|it| it.len() == 3)
+        .then_some(name)
+}
+
+pub(crate) fn is_refused_as<T>(result: &Result<T, CallError>, reason: ErrorReason) -> bool {
+    matches!(result, Err(CallError::Refused(refusal)) if refusal.reason == reason)
+}
+
+pub(crate) async fn init(
+    config: &Config,
+    operator: &Identity,
+    beginning: bool,
+) -> Result<(), Failure> {
+    let mut faults = Vec::new();
+    let cluster = match operator.is_given() {
+        true => (config.cluster).with_identity(operator, |_, why| faults.push(why.to_owned())),
+        false => config.cluster.clone(),
+    };
+    if !faults.is_empty() {
+        return Err(Failure::Usage(faults.join("\n")));
+    }
+    let client = &cluster.connect()?;
+    let existing = client.list_groups(Default::default()).await?.groups;
+    for endpoint in &config.endpoints {
+        let (name, group) = (&endpoint.name, name(endpoint));
+        let is_earlier = |other: &&String| **other != group && endpoint_of(other) == Some(name);
+        let earlier = Vec::from_iter(existing.iter().filter(is_earlier));
+        let done = match create(client, endpoint, &earlier, beginning).await? {
+            false => "exists, and keeps its position",
+            true if !earlier.is_empty() => "is created, and continues where the earlier one stands",
+            true if beginning => "is created, and starts at the beginning of the log",
+            true => "is created, and starts with the next event",
+        };
+        print(&format!("endpoint {name}: the group {group} {done}"))?;
+        for group in earlier {
+            print_message(&format!(
+                "{group} has an earlier filter of {name}; once every instance has reloaded and \
+                 its parked events are dealt with, run: huntctl group delete {group}"
+            ));
+        }
+        warn_of_unknown_hunts(client, &endpoint.filter.hunts).await;
+    }
+    Ok(())
+}
+
+/// Creates the group in each partition that lacks it, and returns whether there was one. It starts
+/// where the furthest of the `earlier` groups stands, so that a change of the filter loses nothing.
+async fn create(
+    client: &Client,
+    endpoint: &Endpoint,
+    earlier: &[&String],
+    beginning: bool,
+) -> Result<bool, Failure> {
+    let mut settled = vec![None; client.partitions().await? as usize];
+    for group in earlier {
+        let request = proto::GetGroupRequest {
+            group: (*group).clone(),
+            consistency: None,
+        };
+        let found = client.get_group(request).await?;
+        if let Some(why) = found.unread_partitions.values().next() {
+            return Err(Failure::Unavailable(format!("reading {group}: {why}")));
+        }
+        for state in found.partitions {
+            let offset = &mut settled[state.as_of.unwrap_or_default().partition as usize];
+            *offset = Some(state.settled_offset).max(*offset);
+        }
+    }
+    let mut is_created = false;
+    for (partition, settled) in (0..).zip(settled) {
+        let position = settled.map(Position::Offset);
+        let request = proto::CreateGroupRequest {
+            group: name(endpoint),
+            policy: Some(proto::GroupPolicy {
+                filter: Some(endpoint.filter.clone()),
+                ordering: endpoint.ordering.into(),
+                // Only the notifier parks, so that its own crashes park nothing.
+                max_deliveries: Some(0),
+                max_in_flight: huntlog_client::limits::WORKER_CREDIT,
+                ..Default::default()
+            }),
+            start: Some(proto::LogPosition {
+                position: position.or(beginning.then_some(Position::Beginning(()))),
+            }),
+            partitions: vec![partition],
+        };
+        let created = client.create_group(request).await;
+        // An operator may have changed the group's lease.
+        if !is_refused_as(&created, ErrorReason::GroupExists) {
+            is_created |= created?.partitions.iter().any(|it| it.changed > 0);
+        }
+    }
+    Ok(is_created)
+}
+
+async fn warn_of_unknown_hunts(client: &Client, hunts: &[String]) {
+    for hunt in hunts {
+        let request = proto::GetScoreboardRequest {
+            hunt: hunt.clone(),
+            page_size: 1,
+            ..Default::default()
+        };
+        if is_refused_as(&client.scoreboard(request).await, ErrorReason::NotFound) {
+            print_message(&format!("warning: there is no hunt {hunt:?} yet"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::tests::endpoint;
+
+    /// Another name would leave the groups of existing installations behind.
+    #[tokio::test]
+    async fn the_name_depends_on_the_filter_and_the_ordering_only() {
+        let of = |more| name(&endpoint(more));
+        assert_eq!(of("retries = 3"), "notify-a-82b41d");
+        assert_eq!(of("hunts = ['x', 'y']"), of("hunts = ['y', 'x', 'y']"));
+        for other in [
+            "hunts = ['x']",
+            "kinds = ['custom']",
+            "effects = ['hunt_won']",
+            "ordering = 'player'",
+        ] {
+            assert_ne!(of(other), of(""));
+            assert_eq!(endpoint_of(&of(other)), Some("a"));
+        }
+    }
+}

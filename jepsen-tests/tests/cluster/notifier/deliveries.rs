@@ -1,0 +1,227 @@
+//! The content of deliveries, the commands, reloading and stopping.
+
+use std::fs;
+
+use huntlog_client::event;
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::sink::{NEW_SECRET, SECRET, Sink};
+use super::{PORT, Stage};
+use crate::documents::repository;
+use crate::monitoring::prometheus::{promtool, shipped};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_s_rights_suffice_for_every_format() {
+    let stage = Stage::start(1, 2, true).await;
+    let Some(sink) = Sink::start(&stage).await else {
+        return;
+    };
+    let over_tls = |ca: &str| {
+        let table = sink.endpoint("all", &format!("ca_file = '{ca}/ca.pem'"));
+        table.replace("http:", "https:").replace(":7710", ":7711")
+    };
+    stage.configure(PORT, &over_tls("secrets"));
+    stage
+        .expect("test all", 3, "invalid peer certificate")
+        .await;
+    let solves = "hunts = ['the reef']\neffects = ['clue_solved']";
+    let tables = [
+        over_tls("sink"),
+        sink.endpoint("answers", "kinds = ['clue_attempted']\nanswers = true"),
+        sink.endpoint("slack", &format!("format = 'slack'\n{solves}")),
+        sink.endpoint("discord", &format!("format = 'discord'\n{solves}")),
+    ];
+    stage.configure(PORT, &tables.concat());
+
+    // The service waits for its groups, which its own identity cannot create.
+    let notifier = stage.run(PORT);
+    stage
+        .shows(&notifier, "/readyz", "endpoint all: not attached")
+        .await;
+    stage.expect("init", 3, "needs the role `operator`").await;
+    let init = "init --beginning --tls-cert secrets/root.pem --tls-key secrets/root.key";
+    stage.expect(init, 0, "is created").await;
+    stage.expect(init, 0, "exists").await;
+    stage.shows(&notifier, "/readyz", "200 OK").await;
+
+    let hunt = "the reef";
+    stage
+        .append([
+            event::player_registered(hunt, "bo", "<!here>"),
+            event::player_registered(hunt, "ada", "Ada"),
+            event::clue_attempted(hunt, "ada", "a", "eight"),
+            event::clue_attempted(hunt, "bo", "a", "Seven!"),
+            event::clue_attempted(hunt, "ada", "a", "Seven!"),
+        ])
+        .await;
+    let all = sink.receives(&stage, "all", 9).await;
+    let of_reef = all
+        .iter()
+        .filter(|it| it["attributes"]["source"] == "/hunts/the%20reef");
+    let of_reef = Vec::from_iter(of_reef);
+    let revisions = of_reef
+        .iter()
+        .map(|it| it["body"]["data"]["revision"].as_u64());
+    assert!(revisions.eq((1..=7).map(Some)));
+    let (attributes, data) = (&of_reef[6]["attributes"], &of_reef[6]["body"]["data"]);
+    assert_eq!(attributes["type"], "huntlog.clue_attempted");
+    assert_eq!(
+        (&attributes["subject"], &attributes["specversion"]),
+        (&json!("ada"), &json!("1.0"))
+    );
+    assert_eq!(data["event"]["clue_attempted"], json!({"clue": "a"}));
+    assert_eq!(data["effects"][0]["clue_solved"]["rank"], 2);
+    for secret in ["eight", "Seven", "answer_hashes", "answer_salt"] {
+        assert!(!json!(all).to_string().contains(secret), "{secret}");
+    }
+    let answers = sink.receives(&stage, "answers", 3).await;
+    assert_eq!(
+        answers[2]["body"]["data"]["event"]["clue_attempted"]["answer"],
+        "Seven!"
+    );
+    assert_eq!(answers[2]["id"], of_reef[6]["id"]);
+
+    let slack = sink.receives(&stage, "slack", 2).await;
+    assert_eq!(
+        slack[0]["body"]["text"],
+        "[Harbour] &lt;!here&gt; solved The Pier, now 1st"
+    );
+    assert_eq!(
+        slack[1]["body"]["text"],
+        "[Harbour] Ada solved The Pier, now 2nd"
+    );
+    let discord = &sink.receives(&stage, "discord", 2).await[1];
+    assert_eq!(
+        discord["body"]["content"],
+        r"\[Harbour\] Ada solved The Pier, now 2nd"
+    );
+    assert_eq!(discord["body"]["allowed_mentions"], json!({"parse": []}));
+    assert_eq!(discord["query"], "wait=true");
+
+    stage.expect("test all", 0, "HTTP 200").await;
+    assert_eq!(
+        sink.receives(&stage, "all", 10).await[9]["attributes"]["source"],
+        "/hunts/example"
+    );
+
+    // The manual lists every metric, and the alerts use no other.
+    let metrics = stage
+        .shows(
+            &notifier,
+            "/metrics",
+            r#"{endpoint="all",result="delivered"} 9"#,
+        )
+        .await;
+    let read = |path| fs::read_to_string(path).expect("readable");
+    let manual = read(repository().join("docs/operating/notifier.md"));
+    for rest in metrics.split("# TYPE huntlog_notifier_").skip(1) {
+        let (name, _) = rest.split_once(' ').expect("a type");
+        assert!(manual.contains(&format!("`{name}")), "{name}");
+    }
+    for rest in read(shipped("prometheus/huntlog-notifier.alerts.yml"))
+        .split("huntlog_")
+        .skip(1)
+    {
+        let name = rest.split([' ', '[', '{', ')']).next().expect("a name");
+        assert!(metrics.contains(&format!("\nhuntlog_{name}")), "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reloads_and_stops_neither_lose_nor_repeat() {
+    let stage = Stage::start(1, 1, false).await;
+    let Some(sink) = Sink::start(&stage).await else {
+        return;
+    };
+    let announce = async |text| stage.append([event::announced("pier", "", text)]).await;
+    let table = sink.endpoint("a", "kinds = ['announced']");
+    stage.configure(PORT, &table);
+    stage.expect("init", 0, "starts with the next event").await;
+    let mut notifier = stage.run(PORT);
+    stage.shows(&notifier, "/readyz", "200 OK").await;
+    stage.expect("run", 3, "cannot listen").await;
+
+    // An invalid file changes nothing.
+    stage.configure(PORT, &format!("{table}retrys = 1"));
+    stage
+        .expect("check", 2, "7700.toml: line 16, column 1: unknown key")
+        .await;
+    notifier.signal(Signal::HUP);
+    stage.shows(&notifier, "/metrics", "reload_failed 1").await;
+    announce("one").await;
+    assert_eq!(
+        sink.receives(&stage, "a", 1).await[0]["secrets"],
+        json!([SECRET])
+    );
+
+    // A rotation, while a request is in flight.
+    sink.set_mode("a", "slow");
+    announce("two").await;
+    sink.receives(&stage, "a", 2).await;
+    let table = table.replace(
+        "secret =",
+        &format!("secret = '{NEW_SECRET}'\nprevious_secret ="),
+    );
+    stage.configure(PORT, &table);
+    notifier.signal(Signal::HUP);
+    stage.shows(&notifier, "/metrics", "reload_failed 0").await;
+    announce("three").await;
+    assert_eq!(
+        sink.receives(&stage, "a", 3).await[2]["secrets"],
+        json!([SECRET, NEW_SECRET])
+    );
+
+    // A stop, while a request is in flight.
+    notifier.signal(Signal::TERM);
+    assert!(notifier.process.wait().await.expect("it ends").success());
+    assert!(!notifier.log().contains("whsec_"));
+
+    // The group of a new filter takes over the backlog.
+    announce("four").await;
+    let earlier = stage.group("a").await;
+    stage.configure(
+        PORT,
+        &table.replace("['announced']", "['announced', 'hunt_paused']"),
+    );
+    stage
+        .expect("init", 0, &format!("huntctl group delete {earlier}"))
+        .await;
+    stage.append([event::hunt_paused("pier")]).await;
+    sink.set_mode("a", "200");
+    let _notifier = stage.run(PORT);
+    let requests = sink.receives(&stage, "a", 5).await;
+    let texts = requests
+        .iter()
+        .map(|it| it["body"]["data"]["event"]["announced"]["text"].clone());
+    assert_eq!(
+        json!(Vec::from_iter(texts)),
+        json!(["one", "two", "three", "four", null])
+    );
+}
+
+#[tokio::test]
+async fn a_name_that_resolves_to_loopback_is_not_dialled() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    listener.set_nonblocking(true).expect("set");
+    let port = listener.local_addr().expect("bound").port();
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let text = format!(
+        "[[endpoint]]\nname = 'a'\nurl = 'http://localhost:{port}/'\nallow_http = true\nsecret = '{SECRET}'"
+    );
+    fs::write(&file, text).expect("written");
+    let mut command =
+        std::process::Command::new(huntlog_jepsen::binary("huntlog-notifier").expect("built"));
+    let output = command
+        .args(["test", "a", "--config"])
+        .arg(file.path())
+        .output();
+    crate::members::Answer::from(output.expect("it starts")).refused("is not a public address");
+    assert!(listener.accept().is_err());
+}
+
+#[tokio::test]
+#[ignore = "scripts/test --all notifier"]
+async fn the_alerts_pass_their_tests() {
+    promtool(["test", "rules"], &shipped("prometheus/tests/notifier.yml")).await;
+}

@@ -3,6 +3,10 @@
 
 use std::fmt;
 
+/// Spreadsheets in many countries split at semicolons or tabs. They then miss the quotation marks
+/// around a field, and start a cell after each of these.
+const BREAKS: [char; 4] = [';', '\t', '\r', '\n'];
+
 /// Displays a text as one field.
 #[derive(Debug, Clone, Copy)]
 pub struct Text<'a>(pub &'a str);
@@ -10,24 +14,30 @@ pub struct Text<'a>(pub &'a str);
 impl fmt::Display for Text<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(text) = *self;
-        let guard = if needs_guard(text) { "'" } else { "" };
-        // Spreadsheets in many countries also split at semicolons or tabs.
-        match text.contains([',', ';', '\t', '"', '\r', '\n']) || text.trim() != text {
-            true => write!(f, "\"{guard}{}\"", text.replace('"', "\"\"")),
-            false => write!(f, "{guard}{text}"),
+        let guard = |part| [if needs_guard(part) { "'" } else { "" }, part];
+        let guarded: String = text.split_inclusive(BREAKS).flat_map(guard).collect();
+        match text.contains(BREAKS) || text.contains([',', '"']) || text.trim() != text {
+            true => write!(f, "\"{}\"", guarded.replace('"', "\"\"")),
+            false => f.write_str(&guarded),
         }
     }
 }
 
-/// Returns a field without the apostrophe that [`Text`] has added.
-pub fn unguard(field: &str) -> &str {
-    let text = field.strip_prefix('\'');
-    text.filter(|it| needs_guard(it)).unwrap_or(field)
+/// Returns a field without the apostrophes that [`Text`] has added.
+pub fn unguard(field: &str) -> String {
+    let parts = field.split_inclusive(BREAKS);
+    let parts = parts.map(|part| {
+        part.strip_prefix('\'')
+            .filter(|it| needs_guard(it))
+            .unwrap_or(part)
+    });
+    parts.collect()
 }
 
 /// A text that looks guarded is guarded again, so that [`unguard`] can tell the two apart.
 fn needs_guard(text: &str) -> bool {
-    let start = text.trim_start_matches(|c: char| c == '\'' || c.is_whitespace() || c.is_control());
+    let start = text
+        .trim_start_matches(|c: char| c == '\'' || c == '"' || c.is_whitespace() || c.is_control());
     start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
 }
 
@@ -48,7 +58,7 @@ mod tests {
             assert_eq!(Text(text).to_string(), field);
             assert_eq!(unguard(field), text);
         }
-        assert_eq!(Text("\t=A(\"b\")").to_string(), "\"'\t=A(\"\"b\"\")\"");
-        assert_eq!(Text("a;b").to_string(), "\"a;b\"");
+        assert_eq!(Text("a;\"=1\n-b").to_string(), "\"a;'\"\"=1\n'-b\"");
+        assert_eq!(unguard("a;'\"=1\n'-b"), "a;\"=1\n-b");
     }
 }

@@ -53,10 +53,11 @@ pub(super) async fn export(client: &Client, hunt: &str, clock: Clock) -> Result<
     };
     guesses.file.line(EXPORT_HEADER)?;
 
-    let (bar, mut has_creation) = (guesses.file.bar(), false);
+    let (bar, mut has_creation, mut revision) = (guesses.file.bar(), false, 0);
     bar.set_length(as_of.revision);
     let each = |event: proto::CommittedEvent, _| {
-        bar.set_position(event.revision);
+        revision = event.revision;
+        bar.set_position(revision);
         has_creation |= event.revision == 1;
         match has_creation && event.revision <= as_of.revision {
             true => guesses.add(event),
@@ -70,6 +71,10 @@ pub(super) async fn export(client: &Client, hunt: &str, clock: Clock) -> Result<
         return Err(Failure::Refused(format!(
             "retention has deleted the start of {hunt}; `event export --hunt` writes what is left"
         )));
+    }
+    if revision < as_of.revision {
+        let why = "the export is incomplete: the node is behind; try again, or without --stale";
+        return Err(Failure::Unavailable(why.to_owned()));
     }
     guesses.finish(as_of.time.unwrap_or_default())
 }
@@ -161,6 +166,9 @@ impl Guesses {
         let mut summary = format!("exported {}", counted(self.written, "attempt"));
         if let count @ 1.. = self.left_out {
             summary += &format!("; left out {count} of players who are not on the scoreboard");
+        }
+        if self.written == 0 {
+            summary += "; `replay` needs at least one";
         }
         output::print_message(&summary);
         if !self.other_kinds.is_empty() {

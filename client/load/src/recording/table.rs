@@ -116,7 +116,7 @@ impl Rows<'_> {
         let unquoted = written.trim_matches('"');
         self.is_spaced |= !self.is_export && unquoted.trim() != unquoted;
         fields.push(match self.is_export {
-            true => csv::unguard(&field).to_owned(),
+            true => csv::unguard(&field),
             false => field.trim().to_owned(),
         });
         self.offset = self.text.len() - rest.len().saturating_sub(1);

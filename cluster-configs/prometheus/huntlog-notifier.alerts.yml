@@ -30,7 +30,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The endpoint {{ $labels.endpoint }} keeps failing"
-          description: "Its events wait, and are delivered once it works again. `huntctl group keys` shows its last response, and `huntlog-notifier test` tries it."
+          description: "Its events wait, and are delivered once it works again. `huntctl group keys` shows its last response, and `huntlog-notifier test` tries it. If that works, a bad event is in the way: settle it with `huntctl group skip`."
       - alert: HuntlogNotifierPaused
         expr: 'max by (job, endpoint) (huntlog_notifier_paused) == 1'
         for: 1m

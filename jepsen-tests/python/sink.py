@@ -10,6 +10,7 @@ NAME.mode says how to answer requests for /NAME:
     slow                with 200, after a second
     hang                never
     close               with half a status line
+    cut                 with 200, and half a body
     only TEXT MODE      by MODE if the body has TEXT, and otherwise with 200
     flaky               one request in ten by one of the above, and otherwise with 200
 """
@@ -70,14 +71,15 @@ class Sink(BaseHTTPRequestHandler):
             self.rfile.read() if mode == "hang" else self.wfile.write(b"HTTP/1.1 2")
             return
         time.sleep(mode == "slow")
-        text = f"mode\n{mode} {'.' * 500}".encode()
-        self.send_response_only(200 if mode == "slow" else int(mode))
+        text = f"mode\n{mode} {self.path} {'.' * 500}".encode()
+        self.send_response_only(200 if mode in ("slow", "cut") else int(mode))
         self.send_header("content-length", str(len(text)))
         self.send_header("location", "/redirected")
         for seconds in retry_after:
             self.send_header("retry-after", seconds)
         self.end_headers()
-        self.wfile.write(text)
+        self.close_connection |= mode == "cut"
+        self.wfile.write(text[:250] if mode == "cut" else text)
 
     def handle(self) -> None:
         with suppress(ConnectionError):

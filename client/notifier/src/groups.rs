@@ -54,7 +54,12 @@ pub(crate) async fn init(
         let (name, group) = (&endpoint.name, name(endpoint));
         let is_earlier = |other: &&String| **other != group && endpoint_of(other) == Some(name);
         let earlier = Vec::from_iter(existing.iter().filter(is_earlier));
-        let done = match create(client, endpoint, &earlier, beginning).await? {
+        if earlier.len() > 1 && !existing.contains(&group) {
+            return Err(Failure::Refused(format!(
+                "{name} has several earlier groups, {earlier:?}; delete all but the one to continue"
+            )));
+        }
+        let done = match create(client, endpoint, earlier.first().copied(), beginning).await? {
             false => "exists, and keeps its position",
             true if !earlier.is_empty() => "is created, and continues where the earlier one stands",
             true if beginning => "is created, and starts at the beginning of the log",
@@ -73,17 +78,17 @@ pub(crate) async fn init(
 }
 
 /// Creates the group in each partition that lacks it, and returns whether there was one. It starts
-/// where the furthest of the `earlier` groups stands, so that a change of the filter loses nothing.
+/// where the `earlier` group stands, so that a change of the filter loses nothing.
 async fn create(
     client: &Client,
     endpoint: &Endpoint,
-    earlier: &[&String],
+    earlier: Option<&String>,
     beginning: bool,
 ) -> Result<bool, Failure> {
     let mut settled = vec![None; client.partitions().await? as usize];
-    for group in earlier {
+    if let Some(group) = earlier {
         let request = proto::GetGroupRequest {
-            group: (*group).clone(),
+            group: group.clone(),
             consistency: None,
         };
         let found = client.get_group(request).await?;
@@ -91,8 +96,8 @@ async fn create(
             return Err(Failure::Unavailable(format!("reading {group}: {why}")));
         }
         for state in found.partitions {
-            let offset = &mut settled[state.as_of.unwrap_or_default().partition as usize];
-            *offset = Some(state.settled_offset).max(*offset);
+            let partition = state.as_of.unwrap_or_default().partition;
+            settled[partition as usize] = Some(state.settled_offset);
         }
     }
     let mut is_created = false;

@@ -68,7 +68,6 @@ enum Command {
     Manual { dir: PathBuf },
 }
 
-#[tokio::main]
 async fn run(Arguments { config, command }: Arguments) -> Result<(), Failure> {
     match command {
         Command::Check { file } => check(&file.unwrap_or(config)),
@@ -89,7 +88,15 @@ async fn run(Arguments { config, command }: Arguments) -> Result<(), Failure> {
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse()) {
+    let arguments = Arguments::parse();
+    let runtime = tokio::runtime::Runtime::new().map_err(Failure::io("starting the runtime"));
+    let result = runtime.and_then(|runtime| {
+        let result = runtime.block_on(run(arguments));
+        // A name lookup that hangs must not delay the exit.
+        runtime.shutdown_background();
+        result
+    });
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output::print_message(&failure.to_string());

@@ -71,16 +71,26 @@ impl Breaker {
         self.open.as_ref()
     }
 
-    fn may_park(&self) -> bool {
-        self.parked_in_a_row < limits::PARKED_IN_A_ROW_MAX
+    /// Returns how long an open circuit makes an event wait. The group stores that delay, and no
+    /// reload undoes it, so a long `Retry-After` is served in parts.
+    pub(super) fn pause(&self, now: Instant) -> Option<Duration> {
+        let left = self.open.as_ref()?.until - now;
+        Some(left.min(self.policy.backoff_max) + Duration::from_millis(1))
+    }
+
+    /// A receiver whose database is down may still accept pings, so that evidence has a limit.
+    fn may_park(&self, cause: Cause) -> bool {
+        cause == Cause::Refused || self.parked_in_a_row < limits::PARKED_IN_A_ROW_MAX
     }
 
     /// Whether only a ping can show if the endpoint has worked since the event failed. Without
     /// pings, a bad event would block its key forever if no other key has events.
     pub(super) fn needs_ping(&self, id: &str) -> bool {
-        let is_unclear =
-            |it: &Failing| it.cause == Cause::Unknown && self.last_success < Some(it.at);
-        self.may_park() && self.failing.get(id).is_some_and(is_unclear)
+        self.failing.get(id).is_some_and(|it| {
+            matches!(it.cause, Cause::Unknown | Cause::Refused)
+                && self.may_park(it.cause)
+                && self.last_success < Some(it.at)
+        })
     }
 
     pub(super) fn start<'a>(&self, id: &'a str, number: u32, now: Instant) -> Attempt<'a> {
@@ -114,9 +124,9 @@ impl Breaker {
         now: Instant,
     ) -> Verdict {
         let earlier = self.failing.remove(attempt.id).map_or(0, |it| it.times);
-        let is_counted = self.may_park()
+        let is_counted = self.may_park(failed.cause)
             && match failed.cause {
-                Cause::Unknown => attempt.endpoint_worked,
+                Cause::Unknown | Cause::Refused => attempt.endpoint_worked,
                 Cause::Invalid => earlier > 0,
                 Cause::Unavailable | Cause::Gone => false,
             };
@@ -126,7 +136,7 @@ impl Breaker {
             self.open_circuit(attempt.started, failed, now);
         }
         if is_counted && attempt.number >= self.policy.retries {
-            self.parked_in_a_row += 1;
+            self.parked_in_a_row = self.parked_in_a_row.saturating_add(1);
             return Verdict::Park;
         }
 
@@ -141,10 +151,7 @@ impl Breaker {
         };
         self.failing.insert(attempt.id.to_owned(), failing);
         // The event comes back a little after the others, so that one of them makes the next trial.
-        let reopening = self
-            .open
-            .as_ref()
-            .map(|it| it.until - now + self.policy.backoff / 4);
+        let reopening = self.pause(now).map(|it| it + self.policy.backoff / 4);
         let delay = self.backoff(earlier).max(reopening.unwrap_or_default());
         match is_counted {
             true => Verdict::Retry(delay),
@@ -274,14 +281,20 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_that_accepts_only_pings_gets_three_events_parked() {
-        let mut bench = Bench::new(1);
-        let verdicts = ["a", "b", "c", "d"].map(|id| {
-            bench.fail(id, 1);
-            bench.0.note_success(bench.1);
-            bench.fail(id, 1) == Verdict::Park
-        });
-        assert_eq!(verdicts, [true, true, true, false]);
+    fn pings_alone_get_three_events_parked_unless_the_status_blames_them() {
+        for (cause, is_fourth_parked) in [(Cause::Unknown, false), (Cause::Refused, true)] {
+            let mut bench = Bench::new(1);
+            let parked = ["a", "b", "c", "d"].map(|id| {
+                let first = bench.start(id, 1);
+                bench.end(&first, cause, None);
+                if bench.0.needs_ping(id) {
+                    bench.0.note_success(bench.1);
+                }
+                let retry = bench.start(id, 1);
+                bench.end(&retry, cause, None) == Verdict::Park
+            });
+            assert_eq!(parked, [true, true, true, is_fourth_parked]);
+        }
     }
 
     #[test]
@@ -289,7 +302,7 @@ mod tests {
         let mut bench = Bench::new(1);
         let [first, second, third] = ["a", "b", "c"].map(|id| bench.start(id, 1));
         let verdict = bench.end(&first, Cause::Unavailable, Some(300 * SECOND));
-        assert!(matches!(verdict, Verdict::Wait(delay) if delay >= 300 * SECOND));
+        assert!(matches!(verdict, Verdict::Wait(delay) if delay.as_secs() == 60));
         bench.0.note_delivery(&second);
         bench.end(&third, Cause::Unavailable, Some(SECOND));
         assert_eq!(

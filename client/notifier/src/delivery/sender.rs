@@ -53,6 +53,8 @@ pub(super) enum Cause {
     Unavailable,
     /// The event or the endpoint is at fault. Only other requests can tell which.
     Unknown,
+    /// As `Unknown`, but the status blames the request, which a broken database does not cause.
+    Refused,
     /// A chat has found the message invalid.
     Invalid,
     /// The endpoint wants no more requests.
@@ -110,16 +112,16 @@ impl Sender {
         };
         // The status decides, even if the rest of the response never arrives.
         let (head, body) = response.into_parts();
-        let (status, quoted) = (head.status, read_start(body).await);
+        let (status, quoted) = (head.status, read_start(body, &self.url).await);
         let retry_after = head.headers.get(header::RETRY_AFTER);
         let retry_after =
             retry_after.and_then(|it| parse_retry_after(it.to_str().ok()?, SystemTime::now()));
         let cause = match status.as_u16() {
             200..300 => return Ok(status),
             410 => Cause::Gone,
-            429 => Cause::Unavailable,
-            503 if retry_after.is_some() => Cause::Unavailable,
+            429 | 503 => Cause::Unavailable,
             400 | 413 if self.format != Format::CloudEvents => Cause::Invalid,
+            400 | 409 | 413 | 422 if self.format == Format::CloudEvents => Cause::Refused,
             _ => Cause::Unknown,
         };
         let note = if status.is_redirection() {
@@ -177,7 +179,7 @@ fn url_of(endpoint: &Endpoint) -> Uri {
 }
 
 /// Returns the start of a body as one line. The rest is read so that the connection can be reused.
-async fn read_start(mut body: Incoming) -> String {
+async fn read_start(mut body: Incoming, url: &Uri) -> String {
     let mut bytes = Vec::new();
     let read = async {
         while bytes.len() < limits::RESPONSE_BYTES_MAX
@@ -187,8 +189,14 @@ async fn read_start(mut body: Incoming) -> String {
         }
     };
     let _ = timeout(limits::RESPONSE_BODY_TIMEOUT, read).await;
-    bytes.truncate(4 * limits::QUOTED_BYTES_MAX);
-    let text = String::from_utf8_lossy(&bytes);
+    // Error pages often repeat the URL, which can be a secret.
+    let mut text = String::from_utf8_lossy(&bytes).into_owned();
+    for secret in [url.path(), url.query().unwrap_or_default()] {
+        if secret.len() > 1 {
+            text = text.replace(secret, "[url]");
+        }
+    }
+    text.truncate(text.floor_char_boundary(4 * limits::QUOTED_BYTES_MAX));
     let line = printable(&Vec::from_iter(text.split_whitespace()).join(" "));
     match line.floor_char_boundary(limits::QUOTED_BYTES_MAX) {
         end if end < line.len() => format!("{}...", &line[..end]),

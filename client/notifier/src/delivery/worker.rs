@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use huntlog_client::proto::{self, ErrorReason};
 use huntlog_client::{
@@ -161,13 +161,13 @@ impl Worker {
         if trial.is_none() {
             drop(self.trial.lock().await);
         }
-        let now = Instant::now();
-        match self.breaker.lock().open() {
+        let (now, breaker) = (Instant::now(), self.breaker.lock());
+        match breaker.open() {
             None => Ok(None),
             Some(open) if open.until <= now && trial.is_some() => Ok(trial),
             Some(open) => Err(HandlerError::Unavailable {
                 reason: format!("circuit open: {}", open.reason),
-                delay: Some(open.until - now + Duration::from_millis(1)),
+                delay: breaker.pause(now),
             }),
         }
     }
@@ -178,9 +178,14 @@ impl Worker {
             (Format::CloudEvents, _) | (_, None) => Ok(chat::Context::default()),
             (_, Some(event)) => chat::Context::read(&self.client, event).await,
         };
-        let context = context.map_err(|error| HandlerError::Unavailable {
-            reason: format!("reading the names: {error}"),
-            delay: None,
+        let context = context.map_err(|error| {
+            let reason = format!("reading the names: {error}");
+            self.metrics.failed.inc();
+            warn!(endpoint = self.name(), reason, "a line cannot be written");
+            HandlerError::Unavailable {
+                reason,
+                delay: None,
+            }
         })?;
         let message = compose(&self.endpoint, id_of(&event), event, &context);
 

@@ -71,6 +71,7 @@ impl Board {
             ticks.tick().await;
             let read = read(&client, &hunt, rows).await;
             let is_missing = matches!(&read, Err(ReadError::Call(CallError::Refused(it))) if it.reason == ErrorReason::NotFound);
+            let is_missing = is_missing && self.json().is_none();
             self.is_current.store(read.is_ok() || is_missing, Relaxed);
             let outcome = Some((read.is_ok(), is_missing));
             match &read {

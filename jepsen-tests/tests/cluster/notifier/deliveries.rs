@@ -198,6 +198,8 @@ async fn reloads_and_stops_neither_lose_nor_repeat() {
         json!(Vec::from_iter(texts)),
         json!(["one", "two", "three", "four", null])
     );
+    stage.configure(PORT, &table.replace("announced", "custom"));
+    stage.expect("init", 3, "several earlier groups").await;
 }
 
 #[tokio::test]

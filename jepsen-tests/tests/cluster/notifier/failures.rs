@@ -120,6 +120,7 @@ async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
         ("chat", "only poison 400", "retries = 2\nformat = 'slack'"),
         ("busy", "429 2", "retries = 1"),
         ("gone", "410", "retries = 1"),
+        ("cut", "cut", ""),
     ];
     let tables = tables.map(|(name, mode, more)| {
         sink.set_mode(name, mode);
@@ -149,7 +150,7 @@ async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
         let parked = stage.client.list_parked(request).await.expect("listed");
         let reason = &parked.events[0].reason;
         assert!(
-            reason.starts_with(&format!("HTTP {status}: mode {status} ...")),
+            reason.starts_with(&format!("HTTP {status}: mode {status} [url] ...")),
             "{reason}"
         );
     }
@@ -177,6 +178,7 @@ async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
     }
 
     // Seconds have passed, which is many backoffs.
+    sink.receives(&stage, "cut", 2).await;
     stage
         .shows(&notifier, "/metrics", "paused{endpoint=\"gone\"} 1")
         .await;

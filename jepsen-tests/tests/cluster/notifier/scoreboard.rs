@@ -144,6 +144,22 @@ async fn only_the_public_view_is_shown(is_secure: bool) {
         json!([["bo", 10], ["ada", 5], ["late", 0]])
     );
 
+    // The view that a privileged caller asks for has neither answers nor a past.
+    let mut request = proto::GetHuntRequest {
+        hunt: HUNT.to_owned(),
+        public_view: true,
+        ..Default::default()
+    };
+    let hunt = stage.client.hunt(request.clone()).await.expect("read").hunt;
+    assert!(
+        hunt.and_then(|it| it.definition).expect("sent").clues[0]
+            .answer_hashes
+            .is_empty()
+    );
+    request.at.get_or_insert_default().moment = Some(proto::moment::Moment::Revision(1));
+    let refusal = stage.client.hunt(request).await.expect_err("refused");
+    assert!(refusal.to_string().contains("public_view"), "{refusal}");
+
     for (path, status) in [
         ("/hunts/pier/scoreboard.json", "404"),
         ("/hunts/%ff", "404"),

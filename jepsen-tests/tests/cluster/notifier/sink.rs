@@ -88,7 +88,7 @@ impl Sink {
     /// Returns the requests that were accepted, without pings.
     pub(super) fn accepted(&self, name: &str) -> Vec<Value> {
         let mut requests = self.requests(name);
-        requests.retain(|it| it["mode"] == "200" || it["mode"] == "slow");
+        requests.retain(|it| matches!(it["mode"].as_str(), Some("200" | "slow" | "cut")));
         requests.retain(|it| it["attributes"]["type"] != "huntlog.ping");
         requests
     }

@@ -127,6 +127,7 @@ async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn a_disk_full_of_segments_is_named_and_room_brings_the_node_back() {
     a_full_disk(60 << 20, 128 << 10).await;
 }
@@ -335,6 +336,7 @@ async fn a_leader_whose_disk_hangs_under_load_gives_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn a_slow_disk_slows_its_node_alone() {
     if !is_possible(Injection::unavailable()) {
         return;
@@ -372,6 +374,7 @@ async fn syncs(node: &NodeProcess) -> (f64, f64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn a_disk_of_few_writes_a_second_slows_its_node_alone() {
     if !is_possible(Throttle::unavailable()) {
         return;

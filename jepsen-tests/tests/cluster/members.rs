@@ -161,6 +161,7 @@ pub(crate) async fn ends_removed(cluster: &mut Cluster, id: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn a_cluster_grows_and_shrinks_under_load() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;

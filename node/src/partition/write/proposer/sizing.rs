@@ -31,7 +31,7 @@ pub(super) fn entry_fill(waiting: &VecDeque<Submission>, target_bytes: usize) ->
     count
 }
 
-/// What a partition knows of the time from a proposal to its commit.
+/// The record of the times from a proposal to its commit.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CommitTimes {
     fastest: Option<Duration>,

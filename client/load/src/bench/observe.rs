@@ -62,9 +62,17 @@ impl MachineCounters {
         Some(Self {
             ticks: cpu.user + cpu.nice + cpu.system + cpu.idle + further.sum::<u64>(),
             stolen_ticks: cpu.steal?,
-            tcp_segments: Process::myself().ok()?.snmp().ok()?.tcp_out_segs,
+            tcp_segments: tcp_segments_sent()?,
         })
     }
+}
+
+/// Reads one column of the kernel's table. procfs refuses the whole table if any column is missing.
+fn tcp_segments_sent() -> Option<u64> {
+    let table = std::fs::read_to_string("/proc/net/snmp").ok()?;
+    let mut rows = table.lines().filter(|row| row.starts_with("Tcp:"));
+    let mut columns = rows.next()?.split(' ').zip(rows.next()?.split(' '));
+    columns.find(|(name, _)| *name == "OutSegs")?.1.parse().ok()
 }
 
 impl Observer {

@@ -88,7 +88,12 @@ where
             pages: None,
         });
         let own = self.layer.peers.identity();
-        let refused = wrong_cluster(&*self.layer.cuts_of, &own, request.headers());
+        let refused = wrong_cluster(
+            &*self.layer.cuts_of,
+            &own,
+            request.uri().path(),
+            request.headers(),
+        );
         // With the header, the client would take this node for one of an unrelated cluster.
         let is_named = !matches!(refused, Some(ApiError::Starting));
         GuardedCall {
@@ -106,11 +111,28 @@ where
     }
 }
 
-/// Returns the error for a request that names a cluster other than this node's. A node that
-/// is not in a cluster yet accepts every request.
-fn wrong_cluster(cuts_of: &CutsOf, own: &LocalIdentity, headers: &HeaderMap) -> Option<ApiError> {
+/// The services that a node offers before it belongs to a cluster, by the start of their paths.
+const SERVED_WITHOUT_CLUSTER: [&str; 3] = [
+    "/huntlog.v1.AdminService/",
+    "/huntlog.v1.DebugService/",
+    "/grpc.",
+];
+
+/// Returns the error for a request that names a cluster other than this node's.
+fn wrong_cluster(
+    cuts_of: &CutsOf,
+    own: &LocalIdentity,
+    path: &str,
+    headers: &HeaderMap,
+) -> Option<ApiError> {
     let wanted = headers.get(CLUSTER_ID_HEADER)?.as_bytes();
-    if own.cluster_id.is_empty() || wanted == own.cluster_id.as_bytes() {
+    if own.cluster_id.is_empty() {
+        // By the time that a handler has read the request, this node may serve another cluster,
+        // such as a restored one (I25).
+        let is_served = SERVED_WITHOUT_CLUSTER.iter().any(|it| path.starts_with(it));
+        return (!is_served).then_some(ApiError::Starting);
+    }
+    if wanted == own.cluster_id.as_bytes() {
         return None;
     }
     let wanted = String::from_utf8_lossy(wanted).into_owned();

@@ -156,6 +156,19 @@ async fn an_answer_nobody_waits_for_counts_as_cancelled() {
     assert!(counted(&metrics, "CANCELLED"));
 }
 
+#[test]
+fn a_node_without_a_cluster_admits_no_stream_that_names_one() {
+    let refusal = |path, headers: &HeaderMap| {
+        wrong_cluster(&|_| None, &LocalIdentity::default(), path, headers)
+    };
+    let mut headers = HeaderMap::new();
+    let work = "/huntlog.v1.GroupService/Work";
+    assert!(refusal(work, &headers).is_none());
+    headers.insert(CLUSTER_ID_HEADER, OWN.parse().expect("a header value"));
+    assert!(matches!(refusal(work, &headers), Some(ApiError::Starting)));
+    assert!(refusal("/huntlog.v1.AdminService/Status", &headers).is_none());
+}
+
 /// A request for another cluster reaches no service, and every answer names the node's own
 /// cluster.
 #[tokio::test]

@@ -89,8 +89,8 @@ impl Server {
             return (StatusCode::SERVICE_UNAVAILABLE, why).into_response();
         };
         let is_update = request.headers.contains_key(LIVE_UPDATE);
-        let shown = self.views.show(&query, is_update).await;
-        let document = layout::document(&query, &shown, &self.views.monitor.roster());
+        let (shown, roster) = self.views.show(&query, is_update).await;
+        let document = layout::document(&query, &shown, &roster);
         (shown.status(), Html(document.into_string())).into_response()
     }
 }

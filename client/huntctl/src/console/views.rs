@@ -16,10 +16,11 @@ use super::pasts::Pasts;
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use crate::destination::Destination;
+use crate::diagnose::overview::Roster;
 use crate::failure::Failure;
 
 pub(super) struct Views {
-    pub monitor: Monitor,
+    monitor: Monitor,
     client: Client,
     fold_client: Client,
     commands: Commands,
@@ -107,18 +108,24 @@ impl Views {
         })
     }
 
-    /// Returns the view of `query`. A live update waits for its turn, but a user never does.
-    pub(super) async fn show(&self, query: &Query, is_update: bool) -> Shown {
-        let refusal = match query.check() {
+    /// Returns the view of `query`, and the roster to show with it. A live update waits for its
+    /// turn, but a user never does.
+    pub(super) async fn show(&self, query: &Query, is_update: bool) -> (Shown, Arc<Roster>) {
+        let refused = |problem| Shown::new(View::failed(query, problem), Instant::now(), false);
+        let shown = match query.check() {
             Ok(()) if query.page == Page::Cluster => {
-                let view = pages::cluster::view(&self.monitor);
-                return Shown::new(view, self.monitor.roster().taken, false);
+                // With a newer roster, the page's notice could contradict its cards.
+                let roster = self.monitor.roster();
+                let view = pages::cluster::view(&roster, &self.monitor.checkups());
+                return (Shown::new(view, roster.taken, false), roster);
             }
-            _ if query.page == Page::Unknown => Problem::new(Kind::NotFound, "no such page"),
-            Ok(()) => return self.show_cached(query, is_update).await,
-            Err(problem) => problem,
+            _ if query.page == Page::Unknown => {
+                refused(Problem::new(Kind::NotFound, "no such page"))
+            }
+            Ok(()) => self.show_cached(query, is_update).await,
+            Err(problem) => refused(problem),
         };
-        Shown::new(View::failed(query, refusal), Instant::now(), false)
+        (shown, self.monitor.roster())
     }
 
     async fn show_cached(&self, query: &Query, is_update: bool) -> Shown {

@@ -9,25 +9,24 @@ use crate::command::cluster::role;
 use crate::console::chart::{Chart, Line};
 use crate::console::html::{Tone, badge, bar, cells, command, figure, number, panel, table, text};
 use crate::console::limits::CHART_SPAN;
-use crate::console::monitor::{Checkups, Monitor};
+use crate::console::monitor::Checkups;
 use crate::console::problem::{Kind, Problem};
 use crate::console::query::Query;
 use crate::diagnose::overview::{Checkup, NodeState, Roster};
 use crate::output::counted;
 
-pub(in crate::console) fn view(monitor: &Monitor) -> View {
-    let (roster, checkups) = (monitor.roster(), monitor.checkups());
+pub(in crate::console) fn view(roster: &Roster, checkups: &Checkups) -> View {
     let checkup = checkups.back().expect("never empty");
     let body = html! {
-        (summary(&roster, checkup))
-        .cards { @for node in &roster.nodes { (card(node, &roster, checkup)) } }
+        (summary(roster, checkup))
+        .cards { @for node in &roster.nodes { (card(node, roster, checkup)) } }
         @if let Some(refusal) = &checkup.forbidden {
             (panel("Load, disks and the doctor's findings", Problem::new(Kind::Forbidden, refusal)))
         } @else {
-            (load(&checkups, checkup))
+            (load(checkups, checkup))
             (panel("The doctor's findings", findings(checkup)))
         }
-        (panel("Partitions", partitions(&roster)))
+        (panel("Partitions", partitions(roster)))
     };
     View::titled(&Query::to(Page::Cluster), html! {}, Ok(body))
 }

@@ -48,6 +48,10 @@ pub const PARTITION_HEADER: &str = "huntlog-partition";
 /// has no right to see.
 pub const FILTERED_HEADER: &str = "huntlog-filtered";
 
+/// The request header by which a reader, subscriber or worker announces that it knows pools, and so
+/// covers their partitions. Its value is ignored.
+pub const POOLS_HEADER: &str = "huntlog-knows-pools";
+
 /// The domain of the `ErrorInfo` in the status of a failed call.
 pub const ERROR_DOMAIN: &str = "huntlog";
 

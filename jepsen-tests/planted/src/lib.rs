@@ -128,11 +128,29 @@ pub enum Bug {
     SnapshotWithoutForks,
     /// The client does not check a cursor's cluster id.
     CursorIdIgnored,
+    /// A replica that leaves a node loses its stored vote.
+    DormantReplicaErased,
+    /// A move removes the old voter before the new one votes.
+    RemovedBeforePromoted,
+    /// A move keeps its target node, even if that node is dead.
+    NeverRetargeted,
+    /// A node refuses Raft's messages for a partition that has left it.
+    DormantReplicaDeaf,
+    /// A subscription stays on a node that its partition has left.
+    SubscriptionOutlivesReplica,
+    /// The unapplied entries of a replica that has left keep their segment for ever.
+    DormantTailPins,
+    /// A silent node loses its replicas before the healing delay is over.
+    HealsAtOnce,
+    /// An original partition creates a hunt whose id names a pool.
+    ReservationIgnored,
+    /// A pool's partitions start without the existing groups.
+    PoolWithoutGroups,
 }
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 55] = [
+    pub const ALL: [Self; 64] = [
         Self::AcknowledgeBeforeSync,
         Self::NoDedup,
         Self::SnapshotWithoutSessions,
@@ -188,6 +206,15 @@ impl Bug {
         Self::ForkDoesNotFence,
         Self::SnapshotWithoutForks,
         Self::CursorIdIgnored,
+        Self::DormantReplicaErased,
+        Self::RemovedBeforePromoted,
+        Self::NeverRetargeted,
+        Self::DormantReplicaDeaf,
+        Self::SubscriptionOutlivesReplica,
+        Self::DormantTailPins,
+        Self::HealsAtOnce,
+        Self::ReservationIgnored,
+        Self::PoolWithoutGroups,
     ];
 
     /// Returns the bug's name on a command line.
@@ -249,6 +276,15 @@ impl Bug {
             Self::ForkDoesNotFence => "fork-does-not-fence",
             Self::SnapshotWithoutForks => "snapshot-without-forks",
             Self::CursorIdIgnored => "cursor-id-ignored",
+            Self::DormantReplicaErased => "dormant-replica-erased",
+            Self::RemovedBeforePromoted => "removed-before-promoted",
+            Self::NeverRetargeted => "never-retargeted",
+            Self::DormantReplicaDeaf => "dormant-replica-deaf",
+            Self::SubscriptionOutlivesReplica => "subscription-outlives-replica",
+            Self::DormantTailPins => "dormant-tail-pins",
+            Self::HealsAtOnce => "heals-at-once",
+            Self::ReservationIgnored => "reservation-ignored",
+            Self::PoolWithoutGroups => "pool-without-groups",
         }
     }
 }

@@ -182,6 +182,27 @@ conditions! {
             partition has a leader, and a new voter has caught up in it.",
         command: "huntctl member list",
     }
+    UnderReplicated = "under_replicated", Warning as Warning {
+        meaning: "A partition has fewer reachable replicas than placement asks for",
+        impact: "The partition survives fewer failures until the node returns or is healed.",
+        next_step: "Start the missing node, or wait for the healing delay. Healing needs a \
+            reachable node that has no replica of the partition yet.",
+        command: "huntctl placement show",
+    }
+    MoveBlocked = "move_blocked", Warning as Warning {
+        meaning: "A replica cannot be moved or rebuilt",
+        impact: "A removal, a repair or a rebalancing waits. Nothing is lost.",
+        next_step: "Remove the cause that the message names: start or add a node, or free disk \
+            space. The move then continues by itself.",
+        command: "huntctl placement show",
+    }
+    OldConsumers = "old_consumers", Warning as Warning {
+        meaning: "A reader, subscriber or worker that does not know pools is connected",
+        impact: "It misses the events of all hunts in pools.",
+        next_step: "Upgrade the client that the message names. A program with generated stubs must \
+            cover the pools' partitions, and send the header `huntlog-knows-pools`.",
+        command: "huntctl doctor",
+    }
 
     // The members and the network between them.
     NoQuorum = "no_quorum", Critical {

@@ -16,6 +16,7 @@
 //! | 7 | 0.7.0 | in groups: stopping workers, unavailable keys, releasing in bulk, the count and the acknowledgement of lost events, the count of rejected effects and the policy for them |
 //! | 8 | 0.8.0 | rulings (event types 26 to 30); negative points and exact answers; disqualifying after the finish; the effect of a deduction that is cut short; in new hunts, the rules for ties, ranks and limited places |
 //! | 9 | 0.9.0 | the fork of a restored log, after which epochs and fences count from its floor; the time of the last backup |
+//! | 10 | 0.10.0 | pools, and the reservation of their names; outside the state machine, the placement table in memberships, and copied entries in segments |
 //!
 //! Any change to the decisions, records or digests of apply needs a new level: the next
 //! number, a row here, and a release in [`RELEASES`].
@@ -23,15 +24,15 @@
 use std::fmt;
 
 /// The first release that reads each level, from level 1 on.
-const RELEASES: [&str; 9] = [
-    "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0",
+const RELEASES: [&str; 10] = [
+    "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0",
 ];
 
 /// The level of an empty log.
 pub const FIRST_LEVEL: u32 = 1;
 
 /// The highest level that this release reads.
-pub const LATEST_LEVEL: u32 = 9;
+pub const LATEST_LEVEL: u32 = 10;
 
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 
@@ -58,6 +59,9 @@ pub const RELEASE_0_8: u32 = 8;
 
 /// The level that came with release 0.9.0.
 pub const RELEASE_0_9: u32 = 9;
+
+/// The level that came with release 0.10.0.
+pub const RELEASE_0_10: u32 = 10;
 
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.

@@ -1,12 +1,14 @@
 //! The ids of nodes, partitions, log entries and hunts, which nodes and clients share.
 
 mod hunt;
+mod pool;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 pub use hunt::{ID_BYTES_MAX, PARTITIONS_MAX, SLOTS, composed, partition_of};
+pub use pool::{Layout, POOL_NAME_RULE, Pool, is_pool_name, pool_named_by, shard_id};
 
 /// The id of a node within its cluster, from 1. The id of a removed node is never used
 /// again.

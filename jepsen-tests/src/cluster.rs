@@ -360,11 +360,13 @@ impl Cluster {
         replicas.is_some_and(|replicas| replicas.iter().all(|replica| replica.ready))
     }
 
-    /// The status of each partition on the node `id`; `None` unless it runs all of them.
+    /// The status of each partition on the node `id`. Without placement, `None` unless it runs all
+    /// of them.
     async fn all_replicas(&self, id: u64) -> Option<Vec<PartitionStatus>> {
         let status = self.status(id).await?;
-        let all = status.partitions.len() == status.partition_count.max(1) as usize;
-        all.then_some(status.partitions)
+        let pooled: u32 = status.pools.iter().map(|pool| pool.partition_count).sum();
+        let all = status.partitions.len() == (status.partition_count.max(1) + pooled) as usize;
+        (all || status.placement_replicas > 0).then_some(status.partitions)
     }
 
     /// Waits until every running node is ready in every partition.
@@ -415,7 +417,15 @@ impl Cluster {
         self.wait_for(&format!("a leader of partition {partition}"), async || {
             let mut leader = None;
             for node in self.nodes.iter().filter(|node| node.runs()) {
-                let seen = self.replica(node.spec().id, partition).await?.leader_id;
+                let status = self.status(node.spec().id).await?;
+                let replica = status
+                    .partitions
+                    .iter()
+                    .find(|it| it.partition == partition);
+                if replica.is_none() && status.placement_replicas > 0 {
+                    continue;
+                }
+                let seen = replica?.leader_id;
                 if seen == 0 || leader.is_some_and(|leader| leader != seen) {
                     return None;
                 }

@@ -24,6 +24,7 @@ mod openssl;
 mod partitions;
 mod past;
 mod paused_nodes;
+mod placement;
 mod power_loss;
 mod python_client;
 mod recorded_hunt;

@@ -1,0 +1,1 @@
+//! The libraries on placed clusters.

@@ -1,0 +1,1 @@
+//! huntctl on placed clusters.

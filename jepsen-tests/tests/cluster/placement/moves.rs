@@ -1,0 +1,1 @@
+//! Replicas move, and are rebuilt, under load.

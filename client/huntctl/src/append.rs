@@ -17,7 +17,7 @@ pub(crate) async fn append_one(
     expected: Vec<proto::ExpectedRevision>,
 ) -> Result<(), Failure> {
     let producer = open(client, session, &events[0].hunt).await?;
-    let count = client.partitions().await?;
+    let count = client.layout().await?.total();
     let total = events.len();
     let ticket = producer.append_batch_expecting(events, expected).await?;
     let appended = ticket.await?;

@@ -17,6 +17,8 @@ use crate::command::args::{
     PlayerCommand, SessionCommand,
 };
 use crate::command::backup::BackupArguments;
+use crate::command::placement::PlacementCommand;
+use crate::command::pool::{PoolCommand, TrackCommand};
 use crate::console::ConsoleArguments;
 use crate::context::Context;
 use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
@@ -50,6 +52,9 @@ const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The default time limit of `bench connect`: long enough to measure a slow storm to its end.
 const STORM_TIMEOUT: Duration = Duration::from_mins(1);
 
+/// The default time limit of `pool add`, which waits until the new partitions take writes.
+const POOL_TIMEOUT: Duration = Duration::from_mins(1);
+
 /// Operates a huntlog cluster: hunts, events, nodes.
 #[derive(Debug, Parser)]
 #[command(name = "huntctl", version, after_help = EXIT_CODES, max_term_width = 100)]
@@ -63,7 +68,7 @@ pub(crate) struct Arguments {
     pub context: Option<String>,
     /// Time limit of a request, retries included, such as 500ms or 2m [default: 10s; replay
     /// and play: 5m; member promote and member replace: 30m; doctor, top and debug: 2s; bench
-    /// connect, cluster up and cluster restart: 1m].
+    /// connect, cluster up, cluster restart and pool add: 1m; waiting for replicas to move: none].
     #[arg(long, global = true, value_parser = parse_duration, value_name = "DURATION")]
     pub timeout: Option<Duration>,
     /// Format of the results.
@@ -101,6 +106,7 @@ impl Arguments {
             }
             Command::Doctor(_) | Command::Top(_) | Command::Debug(_) => DIAGNOSIS_TIMEOUT,
             Command::Bench(BenchCommand::Cluster(Connect(_))) => STORM_TIMEOUT,
+            Command::Pool(PoolCommand::Add { .. }) => POOL_TIMEOUT,
             _ => TIMEOUT,
         };
         let mut options = ClientOptions {
@@ -114,6 +120,8 @@ impl Arguments {
         if matches!(
             self.command,
             Command::Member(_)
+                | Command::Placement(PlacementCommand::Set { .. })
+                | Command::Pool(PoolCommand::Add { .. })
                 | Command::Cluster(AnyClusterCommand::Remote(
                     ClusterCommand::Init { .. } | ClusterCommand::Finalize
                 ))
@@ -156,6 +164,15 @@ pub(crate) enum Command {
     /// Show and change the members of the cluster.
     #[command(subcommand)]
     Member(MemberCommand),
+    /// Spread the partitions over the nodes, and show the moves.
+    #[command(subcommand)]
+    Placement(PlacementCommand),
+    /// Add partitions to a running cluster.
+    #[command(subcommand)]
+    Pool(PoolCommand),
+    /// Spread one hunt's custom events over the partitions of a pool.
+    #[command(subcommand)]
+    Track(TrackCommand),
     /// Transfer leadership.
     #[command(subcommand)]
     Leader(LeaderCommand),

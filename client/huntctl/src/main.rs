@@ -29,7 +29,9 @@ use tracing_subscriber::EnvFilter;
 
 use args::{AnyClusterCommand, Arguments, Command};
 use command::args::HuntCommand;
-use command::{backup, cluster, event, hunt, leader, member, node, player, session, snapshot};
+use command::{
+    backup, cluster, event, hunt, leader, member, node, placement, player, pool, session, snapshot,
+};
 use destination::Destination;
 use diagnose::{Sampler, debug, doctor, top};
 use failure::Failure;
@@ -115,7 +117,14 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Cluster(AnyClusterCommand::Remote(command)) => {
             cluster::run(&destination()?, format, command).await
         }
-        Command::Member(command) => interruptible(member::run(&client()?, format, command)).await,
+        Command::Member(command) => {
+            interruptible(member::run(&client()?, format, command, arguments.timeout)).await
+        }
+        Command::Placement(command) => {
+            placement::run(&client()?, format, command, arguments.timeout).await
+        }
+        Command::Pool(command) => pool::run(&client()?, format, command).await,
+        Command::Track(command) => pool::run_track(&client()?, format, command).await,
         Command::Leader(command) => leader::run(&client()?, format, command).await,
         Command::Node(command) => node::run(&destination()?, format, command).await,
         Command::Snapshot { node, partition } => {

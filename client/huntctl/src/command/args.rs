@@ -337,7 +337,7 @@ pub(crate) enum MemberCommand {
     #[command(arg = stale())]
     List,
     /// Add a running node that belongs to no cluster, as a learner: it receives the log and
-    /// does not vote.
+    /// does not vote. With placement, replicas then move to it by themselves.
     Add {
         #[command(flatten)]
         node: NewNode,
@@ -346,7 +346,7 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Make a learner a voter, once it has caught up.
+    /// Make a learner a voter, once it has caught up. With placement this changes nothing.
     Promote {
         id: u64,
         /// Promote the learner even if it does not respond, or if the reachable voters
@@ -354,7 +354,8 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Remove a member permanently: its id cannot be used again.
+    /// Remove a member permanently: its id cannot be used again. With placement, its replicas
+    /// move away first, and the removal goes on if the command is interrupted.
     Remove {
         id: u64,
         /// Remove the member even if the reachable voters would no longer be a quorum.
@@ -407,7 +408,7 @@ pub(crate) enum LeaderCommand {
         /// The id of the new leader; 0 means the most up-to-date follower.
         #[arg(long, default_value_t = 0)]
         to: u64,
-        /// Only this partition; by default all.
+        /// Only this partition; by default all of which the new leader has a replica.
         #[arg(long)]
         partition: Option<u32>,
     },

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::args::{ClusterCommand, NewNode};
 use super::member::member_json;
 use super::partitions;
+use super::pool::pool_json;
 use super::upgrade::{self, levels};
 use crate::destination::Destination;
 use crate::failure::Failure;
@@ -61,7 +62,7 @@ async fn accept_time(
     format: Format,
     until: prost_types::Timestamp,
 ) -> Result<(), Failure> {
-    partitions::call_each(client, format, None, async |client| {
+    partitions::call_each(client, format, None, &[], async |client| {
         let answer = client.accept_time(until).await?;
         let time = format_time_if(answer.log_time.as_ref());
         let end = match answer.already_done {
@@ -175,7 +176,7 @@ fn totals_row(report: &NodeReport) -> Vec<String> {
     let mut state = format!(
         "{} of {} ready",
         sum(|p| p.ready.into()),
-        node.partition_count
+        partitions::total(node) as usize - partitions::placed_elsewhere(node).len()
     );
     if !node.quarantined.is_empty() {
         state = format!("{state}, {} quarantined", node.quarantined.len());
@@ -234,6 +235,16 @@ pub(crate) fn role(partition: &proto::PartitionStatus) -> String {
     short_name(partition.role().as_str_name(), "ROLE_")
 }
 
+/// Returns the replica whose role stands for the node. With placement, a node that is a learner in
+/// partition 0 votes in others.
+pub(crate) fn typical_replica(node: &proto::GetStatusResponse) -> Option<&proto::PartitionStatus> {
+    let voting = node
+        .partitions
+        .iter()
+        .find(|it| it.role() != proto::Role::Learner);
+    voting.or(node.partitions.first())
+}
+
 pub(crate) fn node_json(report: &NodeReport) -> Value {
     let node = match &report.status {
         Ok(node) => node,
@@ -277,6 +288,8 @@ pub(crate) fn node_json(report: &NodeReport) -> Value {
         "feature_level_max": levels::range(node).1,
         "draining": node.draining,
         "partition_count": node.partition_count.max(1),
+        "pools": node.pools.iter().map(pool_json).collect::<Value>(),
+        "placement_replicas": node.placement_replicas,
         "quarantined": quarantined.collect::<Vec<_>>(),
         "partitions": partitions.collect::<Vec<_>>(),
     })
@@ -301,6 +314,7 @@ fn examine_partition(
                     meant.unwrap_or_default()
                 ));
             }
+            (Ok(_), None) if !partitions::should_hold(report, partition, reports) => {}
             (Ok(_), None) => faults.push(report.describe_absence(partition)),
             (Ok(_), Some(p)) => {
                 if report.status.as_ref().is_ok_and(|status| status.draining) {

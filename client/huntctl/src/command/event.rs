@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use huntlog_client::{CallError, Client, Start, StartAll, VectorCursor, proto};
+use huntlog_ids::pool_named_by;
 use huntlog_json::time::format_time;
 use huntlog_json::{input, parse_events};
 use huntlog_load::nodes::choose_partitions;
@@ -73,12 +74,8 @@ pub(crate) async fn run(
 
 /// Returns the end of each partition on the node that answers.
 async fn own_end(client: &Client) -> Result<Position, Failure> {
-    let mut offsets = vec![0; client.partitions().await? as usize];
-    for status in client.status().await?.partitions {
-        if let Some(offset) = offsets.get_mut(status.partition as usize) {
-            *offset = status.end_offset;
-        }
-    }
+    let ends = partitions::end_offsets(client).await?.into_iter();
+    let offsets = Vec::from_iter(ends.map(Option::unwrap_or_default));
     Ok(Position::Cursor(offsets.into()))
 }
 
@@ -90,6 +87,8 @@ pub(super) struct Selection {
     pub(super) partitions: Vec<u32>,
     /// The cluster's number of partitions.
     count: u32,
+    /// Whether a pool that is added later can have such events too.
+    can_grow: bool,
     /// The partition of each of the filter's hunts.
     located: Vec<u32>,
     /// The id that printed positions carry, if any.
@@ -101,12 +100,25 @@ impl Selection {
     pub(super) async fn resolve(
         client: &Client,
         arguments: FilterArguments,
-        from: Option<Position>,
+        mut from: Option<Position>,
         mut with_cluster_id: bool,
     ) -> Result<Self, Failure> {
         let chosen = arguments.partition;
         let filter = parse_filter(arguments)?;
-        let count = client.partitions().await?;
+        let layout = client.layout().await?;
+        let count = layout.total();
+        if let Some(Position::Cursor(cursor)) = &mut from {
+            let extended =
+                VectorCursor::from(partitions::extend_to_pools(cursor.offsets(), &layout));
+            *cursor = match cursor.cluster_id() {
+                Some(id) => extended.with_cluster_id(id),
+                None => extended,
+            };
+        }
+        let awaits_pool =
+            |hunt: &String| pool_named_by(hunt).is_some_and(|name| layout.pool(name).is_none());
+        let can_grow =
+            chosen.is_none() && (filter.hunts.is_empty() || filter.hunts.iter().any(awaits_pool));
         let located = partitions::locate_all(client, &filter.hunts).await?;
         let homes = BTreeSet::from_iter(located.iter().copied());
         let mut partitions = Vec::from_iter(choose_partitions(count, chosen)?);
@@ -142,6 +154,7 @@ impl Selection {
             from,
             partitions,
             count,
+            can_grow,
             cluster_id,
         })
     }
@@ -166,7 +179,9 @@ impl Selection {
     fn position(&self, offsets: Vec<u64>) -> String {
         match (&self.cluster_id, &self.partitions[..]) {
             (Some(id), _) => VectorCursor::from(offsets).with_cluster_id(id).to_string(),
-            (None, [partition]) => offsets[*partition as usize].to_string(),
+            (None, [partition]) if offsets.len() <= self.count as usize => {
+                offsets[*partition as usize].to_string()
+            }
             (None, _) => VectorCursor::from(offsets).to_string(),
         }
     }
@@ -187,7 +202,9 @@ async fn tail(
     limit: u64,
 ) -> Result<(), Failure> {
     let count = selection.count;
-    if let [partition] = selection.partitions[..] {
+    if let [partition] = selection.partitions[..]
+        && !selection.can_grow
+    {
         let start = selection
             .first_offset(partition)
             .map_or(Start::End, Start::Offset);
@@ -206,8 +223,10 @@ async fn tail(
         }
         return Ok(());
     }
+    let is_single = selection.partitions.len() == 1;
     let start = match &selection.from {
         None => StartAll::End,
+        Some(_) if is_single => StartAll::Cursor(selection.first_offsets().into()),
         Some(Position::Offset(_)) => StartAll::Beginning,
         Some(Position::Cursor(cursor)) => {
             // A cursor has offset 0 for each partition that the earlier read did not reach.
@@ -229,13 +248,27 @@ async fn tail(
         .await?;
     let following = async {
         for _ in 0..limit {
-            print(format, &subscription.next().await?, count)?;
+            let event = subscription.next().await?;
+            print(
+                format,
+                &event,
+                count.max(subscription.cursor().offsets().len() as u32),
+            )?;
         }
         Ok(())
     };
-    let ended = interruptible(following).await;
-    // If writing the output failed, the cursor is already past an event that was not printed.
-    if !matches!(ended, Err(Failure::Io { .. })) {
+    // A tail that began with one partition is ended by a signal's default action, and prints its
+    // position only at the limit. If writing the output failed, the cursor is already past an event
+    // that was not printed.
+    let ended = match is_single {
+        true => following.await,
+        false => interruptible(following).await,
+    };
+    let has_position = match is_single {
+        true => ended.is_ok() && limit > 0,
+        false => !matches!(ended, Err(Failure::Io { .. })),
+    };
+    if has_position {
         let from = selection.position(subscription.cursor().offsets().to_vec());
         output::print_message(&format!("continue with --from {from}"));
     }
@@ -344,7 +377,7 @@ async fn append(
         return Err(Failure::Usage("no event given".to_owned()));
     }
     let producer = open(client, &session, &events[0].hunt).await?;
-    let count = client.partitions().await?;
+    let count = client.layout().await?.total();
     let total = events.len();
     if atomic {
         let appended = producer.append_batch(events).await?.await?;

@@ -112,13 +112,18 @@ pub(crate) fn check(format: Format, path: &Path) -> Result<(), Failure> {
 async fn locate(client: &Client, format: Format, hunt: &str) -> Result<(), Failure> {
     let located = client.locate_hunt(hunt.to_owned()).await?;
     let (partition, count) = (located.partition, located.partition_count);
+    let pool = huntlog_ids::pool_named_by(hunt).filter(|_| partition >= count.max(1));
     match format {
         Format::Json => output::json(&json!({
             "hunt": hunt,
             "partition": partition,
             "partition_count": count,
+            "pool": pool,
         })),
-        Format::Table => output::line(&format!("{hunt}: partition {partition} of {count}")),
+        Format::Table => output::line(&match pool {
+            Some(pool) => format!("{hunt}: partition {partition}, in pool {pool}"),
+            None => format!("{hunt}: partition {partition} of {count}"),
+        }),
     }
 }
 

@@ -14,7 +14,15 @@ pub(crate) async fn run(
     command: LeaderCommand,
 ) -> Result<(), Failure> {
     let LeaderCommand::Transfer { to, partition } = command;
-    call_each(client, format, partition, async |client| {
+    let mut absent = Vec::new();
+    if to != 0 && client.status().await?.placement_replicas > 0 {
+        let all = client.placement().await?.partitions.into_iter();
+        absent.extend(
+            all.filter(|it| !it.voter_ids.contains(&to))
+                .map(|it| it.partition),
+        );
+    }
+    call_each(client, format, partition, &absent, async |client| {
         let before = client.status().await?.partitions;
         let answer = client.transfer_leader(to).await?;
         let after = (client.partition(), answer.leader_id, answer.term);

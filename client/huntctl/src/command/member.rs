@@ -1,5 +1,6 @@
 //! Commands that show and change the members of the cluster.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use huntlog_client::proto::{self, ErrorReason};
@@ -8,49 +9,67 @@ use serde_json::{Value, json};
 
 use super::args::{MemberCommand, NewNode};
 use super::partitions;
+use super::placement::{LOOK_INTERVAL, follow_moves};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
 
-/// The interval between two checks of a learner's progress.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-
 /// Refusals that `--force` overrides.
 const FORCEABLE: [ErrorReason; 2] = [ErrorReason::QuorumAtRisk, ErrorReason::NodeSilent];
 
+/// Runs a command. `patience` limits the wait for replicas to move.
 pub(crate) async fn run(
     client: &Client,
     format: Format,
     command: MemberCommand,
+    patience: Option<Duration>,
 ) -> Result<(), Failure> {
     match command {
         MemberCommand::List => list(client, format).await,
         MemberCommand::Add { node, force } => {
             let id = node.id;
             let answer = add(client, node, force).await?;
-            let (is, was) = ("is a learner", "was a member already");
-            done(format, id, answer.already_done, [is, was])
+            let is = match is_placed(client).await {
+                true => "is a member; replicas move to it by themselves",
+                false => "is a learner",
+            };
+            done(
+                format,
+                id,
+                answer.already_done,
+                [is, "was a member already"],
+            )
         }
         MemberCommand::Promote { id, force } => {
             let answer = promote(client, id, force).await?;
+            if is_placed(client).await {
+                let is = "is a member; placement chooses the voters, so nothing changed";
+                return done(format, id, true, [is, is]);
+            }
             let (is, was) = ("is a voter", "was a voter already");
             done(format, id, answer.already_done, [is, was])
         }
         MemberCommand::Remove { id, force } => {
-            let answer = remove(client, id, force).await?;
+            let already = remove(client, id, force, patience).await?;
             let (is, was) = ("is removed", "had been removed already");
-            done(format, id, answer.already_done, [is, was])
+            done(format, id, already, [is, was])
         }
         MemberCommand::Replace { old, node, force } => {
             let new = node.id;
             add(client, node, force).await?;
             promote(client, new, false).await?;
-            let answer = remove(client, old, false).await?;
+            let already = remove(client, old, false, patience).await?;
             let is = format!("has taken the place of node {old}");
             let was = format!("had taken the place of node {old} already");
-            done(format, new, answer.already_done, [&is, &was])
+            done(format, new, already, [&is, &was])
         }
     }
+}
+
+/// Whether placement is on. Without a response it counts as off.
+async fn is_placed(client: &Client) -> bool {
+    let status = client.status().await;
+    status.is_ok_and(|it| it.placement_replicas > 0)
 }
 
 /// Prints the result of a change. `words` has two texts: one for a change made now, and one
@@ -101,12 +120,40 @@ async fn promote(
     }
 }
 
+/// Removes a member, and returns whether it had been removed already. With placement the cluster
+/// finishes a removal by itself, so the moves are watched instead of repeating the audited call.
 async fn remove(
     client: &Client,
     id: u64,
     force: bool,
-) -> Result<proto::RemoveMemberResponse, Failure> {
-    forceable(force, |force| client.remove_member(id, force)).await
+    patience: Option<Duration>,
+) -> Result<bool, Failure> {
+    let was_member = Cell::new(false);
+    let leaving = async {
+        if !is_placed(client).await {
+            return std::future::pending().await;
+        }
+        loop {
+            let nodes = client.placement().await.unwrap_or_default().nodes;
+            match nodes.iter().find(|node| node.node_id == id) {
+                Some(node) if node.leaving => return,
+                Some(_) => was_member.set(true),
+                None => {}
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    };
+    let call = || forceable(force, |force| client.remove_member(id, force));
+    tokio::select! {
+        answer = call() => return Ok(answer?.already_done && !was_member.get()),
+        () = leaving => {}
+    }
+    output::print_message(&format!(
+        "node {id} is leaving, and its replicas move first; interrupting this command does not stop the removal"
+    ));
+    let is_gone = |it: &proto::GetPlacementResponse| it.nodes.iter().all(|node| node.node_id != id);
+    follow_moves(client, patience, is_gone).await?;
+    call().await.map(|_| false)
 }
 
 /// Makes a change. With `force`, a change that is refused as risky is made anyway, after
@@ -156,11 +203,19 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         }
         false => client.members().await?,
     };
+    let placement = match is_placed(client).await {
+        true => client.placement().await?,
+        false => proto::GetPlacementResponse::default(),
+    };
+    let leaving = placement.nodes.iter().filter(|node| node.leaving);
+    let leaving = Vec::from_iter(leaving.map(|node| node.node_id));
     if format == Format::Json {
         let behind = list.behind.iter();
         let behind = behind.map(|it| json!({"node_id": it.node_id, "partitions": it.partitions}));
         return output::json(&json!({
             "behind": behind.collect::<Vec<_>>(),
+            "placement_replicas": placement.replicas,
+            "leaving_node_ids": leaving,
             "leader_id": list.leader_id,
             "last_log_index": list.last_log_index,
             "change_in_progress": list.change_in_progress,
@@ -179,6 +234,16 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         "UUID",
     ];
     output::table(&columns, list.members.iter().map(|m| row(&list, m)))?;
+    if placement.replicas > 0 {
+        output::line(
+            "the roles are those in partition 0; `huntctl placement show` has all replicas",
+        )?;
+    }
+    for id in leaving {
+        output::line(&format!(
+            "node {id} is leaving, once its replicas have moved"
+        ))?;
+    }
     if list.change_in_progress {
         output::line("a change is in progress")?;
     }

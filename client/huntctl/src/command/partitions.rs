@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use huntlog_client::CallError;
 use huntlog_client::{Client, proto};
+use huntlog_ids::Layout;
 use huntlog_load::nodes::{NodeReport, choose_partitions};
 use serde_json::{Value, json};
 
+use super::pool::pool_of;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
@@ -24,16 +26,28 @@ pub(super) fn in_words(partitions: &[u32]) -> String {
 
 /// Makes a call in each chosen partition, and prints the JSON object or the line that it returns.
 /// The objects of several partitions form an array. A failure in one partition does not stop the
-/// calls in the others.
+/// calls in the others. The partitions in `absent`, of which the node concerned has no replica, are
+/// skipped with a notice.
 pub(super) async fn call_each(
     client: &Client,
     format: Format,
     chosen: Option<u32>,
+    absent: &[u32],
     call: impl AsyncFn(Client) -> Result<(Value, String), Failure>,
 ) -> Result<(), Failure> {
-    let count = client.partitions().await?;
+    let count = client.layout().await?.total();
     let partitions = choose_partitions(count, chosen)?;
     let several = partitions.len() > 1;
+    let (skipped, partitions): (Vec<_>, Vec<_>) = partitions.partition(|it| absent.contains(it));
+    if !skipped.is_empty() {
+        let why = format!("the node has no replica of {}", in_words(&skipped));
+        if partitions.is_empty() {
+            return Err(Failure::Refused(format!(
+                "{why}; see `huntctl placement show`"
+            )));
+        }
+        output::print_message(&format!("skipped: {why}"));
+    }
     let (mut objects, mut failure) = (Vec::new(), None);
     for partition in partitions {
         match call(client.at(partition)).await {
@@ -63,7 +77,88 @@ pub(super) async fn call_each(
 /// Returns the cluster's number of partitions, as the nodes report it.
 pub(super) fn count(reports: &[NodeReport]) -> u32 {
     let nodes = reports.iter().filter_map(|it| it.status.as_ref().ok());
-    nodes.map(|node| node.partition_count).fold(1, u32::max)
+    nodes.map(total).fold(1, u32::max)
+}
+
+/// Returns the number of partitions that a node knows, those of pools included.
+pub(crate) fn total(node: &proto::GetStatusResponse) -> u32 {
+    huntlog_client::layout_of(node).total()
+}
+
+/// Returns the partitions that placement has put on other nodes only.
+pub(crate) fn placed_elsewhere(node: &proto::GetStatusResponse) -> Vec<u32> {
+    let is_here = |partition: &u32| {
+        node.placement_replicas == 0
+            || node.partitions.iter().any(|it| it.partition == *partition)
+            || node.quarantined.iter().any(|it| it.partition == *partition)
+    };
+    (0..total(node)).filter(|it| !is_here(it)).collect()
+}
+
+/// Whether the node of `report` should have a replica of a partition. With placement, the newest
+/// replica's voters should. If no replica responds, any silent node may have one.
+pub(super) fn should_hold(report: &NodeReport, partition: u32, reports: &[NodeReport]) -> bool {
+    let mut nodes = reports.iter().filter_map(|it| it.status.as_ref().ok());
+    if partition == 0 || nodes.all(|node| node.placement_replicas == 0) {
+        return true;
+    }
+    let replicas = reports.iter().filter_map(|it| it.partition(partition));
+    let newest = replicas.max_by_key(|it| (it.term, it.last_log_index));
+    let mut voters = newest
+        .iter()
+        .flat_map(|it| &it.members)
+        .filter(|it| it.voter);
+    match &report.status {
+        Ok(node) => {
+            !placed_elsewhere(node).contains(&partition)
+                || voters.any(|it| it.node_id == node.node_id)
+        }
+        Err(_) => newest.is_none() || voters.any(|it| it.client_address == report.address),
+    }
+}
+
+/// Returns the end offset of each partition: that of the node that responds, or, if the partition is
+/// placed elsewhere, that of a node with a replica. It is `None` if the node has stopped its replica.
+pub(crate) async fn end_offsets(client: &Client) -> Result<Vec<Option<u64>>, CallError> {
+    let (count, node) = (client.layout().await?.total(), client.status().await?);
+    let elsewhere = placed_elsewhere(&node);
+    let end_of = async |partition| {
+        if !elsewhere.contains(&partition) {
+            let own = node.partitions.iter().find(|it| it.partition == partition);
+            return Ok(own.map(|it| it.end_offset));
+        }
+        let mut from_offset = 0;
+        loop {
+            let mut reader = client.at(partition).read(proto::ReadRequest {
+                from_offset,
+                max_events: 1,
+                ..Default::default()
+            });
+            let Err(error) = reader.next_page().await else {
+                return Ok(Some(reader.end_offset().unwrap_or(from_offset)));
+            };
+            let earliest = match &error {
+                CallError::Refused(refusal) => refusal.number("earliest"),
+                _ => None,
+            };
+            from_offset = earliest.filter(|it| *it > from_offset).ok_or(error)?;
+        }
+    };
+    futures::future::try_join_all((0..count).map(end_of)).await
+}
+
+/// Extends offsets from before some pools were added with 0 for their partitions. Offsets of any
+/// other number are left as they are.
+pub(crate) fn extend_to_pools(offsets: &[u64], layout: &Layout) -> Vec<u64> {
+    let mut offsets = offsets.to_vec();
+    if layout
+        .pools
+        .iter()
+        .any(|pool| pool.first as usize == offsets.len())
+    {
+        offsets.resize(layout.total() as usize, 0);
+    }
+    offsets
 }
 
 /// Lists each distinct fault once, prefixed with the affected partitions unless it affects all.
@@ -100,8 +195,17 @@ pub(super) fn digests_differ(replicas: &[&proto::PartitionStatus]) -> bool {
 
 /// Prints a row for each partition.
 pub(super) fn list(format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
-    let rows = Vec::from_iter((0..count(reports)).map(|partition| row(partition, reports)));
-    let columns = [
+    let nodes = reports.iter().filter_map(|it| it.status.as_ref().ok());
+    let pools = nodes
+        .map(|it| &it.pools[..])
+        .max_by_key(|it| it.len())
+        .unwrap_or_default();
+    let rows = Vec::from_iter((0..count(reports)).map(|partition| {
+        let mut row = row(partition, reports);
+        row["pool"] = pool_of(pools, partition).into();
+        row
+    }));
+    let mut columns = vec![
         ("PARTITION#", "partition"),
         ("LEADER#", "leader_id"),
         ("TERM#", "term"),
@@ -113,6 +217,9 @@ pub(super) fn list(format: Format, reports: &[NodeReport]) -> Result<(), Failure
         ("DIGEST", "digest"),
         ("FAULTS", "faults"),
     ];
+    if !pools.is_empty() {
+        columns.insert(1, ("POOL", "pool"));
+    }
     match format {
         Format::Json => output::json(&Value::Array(rows)),
         Format::Table => output::table_of_json(&columns, &rows),
@@ -124,7 +231,7 @@ fn row(partition: u32, reports: &[NodeReport]) -> Value {
     let replicas = Vec::from_iter(reports.iter().filter_map(|it| it.partition(partition)));
     let absent = reports
         .iter()
-        .filter(|it| it.partition(partition).is_none());
+        .filter(|it| it.partition(partition).is_none() && should_hold(it, partition, reports));
     let mut faults = Vec::from_iter(absent.map(|it| it.describe_absence(partition)));
     if digests_differ(&replicas) {
         faults.push("the digests differ".to_owned());

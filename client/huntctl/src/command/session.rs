@@ -16,7 +16,7 @@ pub(crate) async fn run(
     command: SessionCommand,
 ) -> Result<(), Failure> {
     let SessionCommand::List { partition } = command;
-    let count = client.partitions().await?;
+    let count = client.layout().await?.total();
     let mut sessions = Vec::new();
     for partition in choose_partitions(count, partition)? {
         let mut page_token = String::new();

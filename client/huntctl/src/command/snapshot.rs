@@ -3,7 +3,7 @@
 use huntlog_load::nodes::only;
 use serde_json::json;
 
-use super::partitions::call_each;
+use super::partitions::{call_each, placed_elsewhere};
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::Format;
@@ -16,7 +16,8 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let node = destination.choose_node(node)?;
     let client = only(&node, &destination.options)?;
-    call_each(&client, format, partition, async |client| {
+    let absent = placed_elsewhere(&client.status().await?);
+    call_each(&client, format, partition, &absent, async |client| {
         let answer = client.take_snapshot().await?;
         let (index, bytes) = (answer.log_index, answer.size_bytes);
         Ok((

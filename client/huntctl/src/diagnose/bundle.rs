@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use flate2::{Compression, write::GzEncoder};
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use huntlog_client::{CallError, Client, proto};
 use huntlog_json::time::wall_ns;
 use huntlog_load::nodes::NodeReport;
@@ -20,6 +20,7 @@ use super::finding::report_lines;
 use super::redact::Redactor;
 use super::sample::{NodeSample, Sample, Sampler};
 use crate::command::cluster::node_json;
+use crate::command::placement::placement_json;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
@@ -124,7 +125,7 @@ impl Contents {
         }
     }
 
-    /// Adds the log lines, the slow requests and the host's description of each node.
+    /// Adds the log lines, the slow requests, the host's description and the placement of each node.
     async fn add_logs(
         &mut self,
         sampler: &Sampler,
@@ -134,10 +135,17 @@ impl Contents {
         let questions = sample.nodes.iter().map(async |node| {
             let client = sampler.client_of(&node.address)?;
             let (all, slow) = (fetch_lines(&client, false), fetch_lines(&client, true));
-            Ok::<_, Failure>((node, tokio::join!(all, slow, client.describe_host())))
+            let placement = async {
+                let is_placed = node.status.placement_replicas > 0;
+                OptionFuture::from(is_placed.then(|| client.placement())).await
+            };
+            Ok::<_, Failure>((
+                node,
+                tokio::join!(all, slow, client.describe_host(), placement),
+            ))
         });
         for answers in join_all(questions).await {
-            let (node, (all, slow, host)) = answers?;
+            let (node, (all, slow, host, placement)) = answers?;
             let mut failed = Vec::new();
             for (name, (lines, ended)) in [("log.jsonl", all), ("slow-requests.jsonl", slow)] {
                 let lines = lines.iter().map(|line| redactor.redact_line(line));
@@ -147,6 +155,11 @@ impl Contents {
             match host {
                 Ok(host) => self.add_file(node, "host.txt", host.text),
                 Err(error) => failed.push(("host.txt", error)),
+            }
+            match placement.map(|answer| answer.map(|it| placement_json(&it))) {
+                Some(Ok(json)) => self.add_file(node, "placement.json", format!("{json:#}\n")),
+                Some(Err(error)) => failed.push(("placement.json", error)),
+                None => {}
             }
             for (name, error) in failed {
                 self.errors

@@ -40,9 +40,8 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
     // The check of each condition.
     match condition {
         Failed | Starting | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
-        | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind => {
-            nodes(&|it| it.report_of(condition))
-        }
+        | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind | UnderReplicated
+        | MoveBlocked => nodes(&|it| it.report_of(condition)),
         PartitionQuarantined => nodes(&node::quarantined),
         LeaderSilent => nodes(&|it| it.report_of_any(node::LEADERLESS)),
         Draining => nodes(&node::draining),
@@ -53,7 +52,20 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
             nodes(&|_| Some("it runs 0 partitions".to_owned()))
         }
         NoLeader => partitions(cluster::no_leader),
-        NoQuorum => partitions(cluster::no_quorum),
+        NoQuorum => {
+            let vanished = sample.vanished_partitions().into_iter();
+            let vanished = about_partitions(vanished.map(|id| (id, "no replica responds".into())));
+            let mut found = partitions(cluster::no_quorum);
+            found.extend(vanished.map(Evidence::of_cluster));
+            found
+        }
+        OldConsumers => {
+            let mut found: Vec<_> = nodes(&|it| it.report_of(condition));
+            found.extend(cluster::pools_without_workers(sample));
+            found
+        }
+        // Placement has learners in partition 0, and one more voter at the end of each move.
+        EvenVoters | LearnerWaiting if sample.is_placed() => Vec::new(),
         FailureToleranceZero => partitions(cluster::failure_tolerance_zero),
         DigestsDiffer => partitions(cluster::digests_differ),
         NodeDown => cluster::at_addresses(&sample.silent, sample),

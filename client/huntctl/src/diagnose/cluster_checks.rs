@@ -10,6 +10,7 @@ use super::finding::Evidence;
 use super::node_checks::{LEADERLESS, partial_answer};
 use super::partitions::name_partitions;
 use super::sample::{NodeSample, Replicas, Sample, in_seconds};
+use crate::command::pool::pool_of;
 use crate::command::upgrade::levels;
 
 /// A voter counts as up if its last heartbeat is more recent than this.
@@ -150,19 +151,54 @@ pub(super) fn leaders_disagree(partition: &Replicas<'_>) -> Option<String> {
     differences(knowing.map(|(node, it)| (*node, format!("leader {}", it.leader_id))))
 }
 
-/// Compares how many partitions the voters in service lead.
+/// Compares how many partitions the voters in service lead. As in the nodes' own balancing, each
+/// pool counts separately, and a leader is compared with the voters that could take its partition.
 pub(super) fn leaders_uneven(sample: &Sample) -> Option<String> {
-    let voters = voters(sample.partitions().first()?);
-    let fit = sample.nodes.iter().filter(|node| {
+    let is_fit = |node: &&NodeSample| {
         let wait = node.config["cluster.balance_after_seconds"].as_f64();
-        voters.iter().any(|it| it.node_id == node.status.node_id)
-            && node.status.partitions.iter().any(|it| it.ready)
+        node.status.partitions.iter().any(|it| it.ready)
             && node.uptime_seconds() > wait.map(|seconds| BALANCE_FACTOR * seconds)
+    };
+    let pools = sample.pools();
+    sample.partitions().iter().find_map(|partition| {
+        let pool = pool_of(pools, partition.newest.partition);
+        let led = |node: &NodeSample| {
+            let replicas = node.status.partitions.iter();
+            let led = replicas.filter(|it| it.role() == proto::Role::Leader);
+            led.filter(|it| pool_of(pools, it.partition) == pool)
+                .count()
+        };
+        let fit = || partition.voting_nodes().filter(is_fit);
+        let leader = fit().find(|node| node.status.node_id == partition.newest.leader_id)?;
+        let is_uneven = led(leader) > fit().map(led).min()? + 1;
+        let counts = differences(fit().map(|node| (node, format!("{} led", led(node)))))?;
+        is_uneven.then(|| match pool {
+            Some(pool) => format!("in pool {pool}: {counts}"),
+            None => counts,
+        })
+    })
+}
+
+/// Finds the groups that have workers, but none in the partitions of some pool.
+pub(super) fn pools_without_workers(sample: &Sample) -> Vec<Evidence> {
+    let pools = sample.pools();
+    let mut workers = BTreeMap::<&str, BTreeMap<Option<&str>, f64>>::new();
+    for node in &sample.nodes {
+        let [groups, partitions] =
+            ["group", "partition"].map(|it| node.metrics.by_label("huntlog_group_workers", it));
+        for ((group, count), (partition, _)) in std::iter::zip(groups, partitions) {
+            let pool = partition.parse().ok().and_then(|it| pool_of(pools, it));
+            *workers.entry(group).or_default().entry(pool).or_default() += count;
+        }
+    }
+    workers.retain(|_, counts| counts.values().any(|count| *count > 0.0));
+    let found = workers.iter().flat_map(|(group, counts)| {
+        let idle = counts
+            .iter()
+            .filter_map(|(pool, count)| pool.filter(|_| *count == 0.0));
+        idle.map(move |pool| format!("group {group} has workers, but none in pool {pool}"))
     });
-    let counts = fit.clone().map(NodeSample::partitions_led);
-    let is_uneven = counts.clone().max()? > counts.min()? + 1;
-    differences(fit.map(|node| (node, format!("{} led", node.partitions_led()))))
-        .filter(|_| is_uneven)
+    found.map(Evidence::of_cluster).collect()
 }
 
 pub(super) fn digests_differ(partition: &Replicas<'_>) -> Option<String> {
@@ -206,6 +242,10 @@ pub(super) fn version_skew(sample: &Sample) -> Vec<Evidence> {
 }
 
 pub(super) fn upgrade_not_finalized(partition: &Replicas<'_>) -> Option<String> {
+    // Only partition 0 is on all nodes.
+    if partition.is_placed() && partition.newest.partition != 0 {
+        return None;
+    }
     let read = partition
         .all
         .iter()
@@ -217,11 +257,19 @@ pub(super) fn upgrade_not_finalized(partition: &Replicas<'_>) -> Option<String> 
         .then(|| format!("level {in_force} is active, and all nodes support {read}"))
 }
 
+/// With placement, retention is compared only among the voters of a partition, because dedicated
+/// nodes may have their own.
 pub(super) fn settings_differ(sample: &Sample) -> Vec<Evidence> {
     let differing = SHARED_SETTINGS.iter().filter_map(|key| {
-        let nodes = sample.nodes.iter();
-        let values = nodes.filter_map(|node| Some((node, node.config.get(key)?.to_string())));
-        Some(format!("{key} is {}", differences(values)?))
+        let value = |node| Some((node, NodeSample::setting(node, key)?));
+        let found = match sample.is_placed() && key.starts_with("retention.") {
+            true => sample
+                .partitions()
+                .iter()
+                .find_map(|it| differences(it.voting_nodes().filter_map(value))),
+            false => differences(sample.nodes.iter().filter_map(value)),
+        };
+        Some(format!("{key} is {}", found?))
     });
     differing.map(Evidence::of_cluster).collect()
 }

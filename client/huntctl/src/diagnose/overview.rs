@@ -22,6 +22,8 @@ pub(crate) struct Roster {
     pub taken: Instant,
     pub nodes: Vec<NodeState>,
     pub partitions: Vec<PartitionState>,
+    /// The replicas and moves, if placement is on and a node tells them.
+    pub placement: Option<proto::GetPlacementResponse>,
     /// The number of further failures that every partition survives; negative without a quorum.
     pub spare: Option<f64>,
 }
@@ -114,7 +116,8 @@ fn rate_as_leader(node: &NodeSample) -> Option<f64> {
 fn spare_voters(sample: &Sample) -> Option<f64> {
     let partitions = sample.partitions();
     let spare = partitions.iter().map(|it| failure_tolerance(it).0);
-    spare.reduce(f64::min)
+    let vanished = sample.vanished_partitions().into_iter().map(|_| -1.0);
+    spare.chain(vanished).reduce(f64::min)
 }
 
 /// A source of rosters. Unlike a [`Sampler`], it keeps its connections, since it asks often.
@@ -160,6 +163,20 @@ impl RosterPoller {
         }
     }
 
+    /// Asks the leader of partition 0, which plans the moves, or else any node that has answered.
+    async fn placement(
+        &self,
+        sample: &Sample,
+        leader: Option<u64>,
+    ) -> Option<proto::GetPlacementResponse> {
+        let node = leader
+            .and_then(|id| sample.node(id))
+            .or(sample.nodes.first());
+        let node = node.filter(|_| sample.is_placed())?;
+        let (_, client) = self.nodes.get(&node.status.node_id)?;
+        client.as_ref().ok()?.placement().await.ok()
+    }
+
     pub(crate) async fn poll(&mut self) -> Roster {
         let mut nodes = join_all(self.nodes.keys().map(|id| self.ask(*id))).await;
         // The wait for a dead node is long enough for an election, so ask the others again.
@@ -181,7 +198,10 @@ impl RosterPoller {
         for node in &mut nodes {
             node.lag_entries = sample.node(node.id).and_then(|it| sample.lag_entries(it));
         }
-        let partitions = Vec::from_iter(sample.partitions().iter().map(partition_state));
+        let mut partitions = Vec::from_iter(sample.partitions().iter().map(partition_state));
+        let placement = self
+            .placement(&sample, partitions.first().and_then(|it| it.leader))
+            .await;
 
         if let Some(first) = partitions.first() {
             let members = &first.newest.members;
@@ -191,10 +211,21 @@ impl RosterPoller {
                 self.add(member.node_id, &member.client_address);
             }
         }
+        partitions.extend(sample.vanished_partitions().into_iter().map(|partition| {
+            PartitionState {
+                newest: proto::PartitionStatus {
+                    partition,
+                    ..Default::default()
+                },
+                leader: None,
+            }
+        }));
+        partitions.sort_by_key(|it| it.newest.partition);
         Roster {
             taken: Instant::now(),
             nodes,
             partitions,
+            placement,
             spare: spare_voters(&sample),
         }
     }

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 /// The keys of the configuration that stay readable. `log.level` is not among them, because a
 /// filter can quote the value of a field. Nor are `tls.key` and `tls.peer_key`, where a key can
 /// have been pasted in place of its path.
-const CONFIG_KEYS: &str = "node.id node.data_dir cluster.name cluster.initial_members \
+const CONFIG_KEYS: &str = "node.id node.data_dir node.zone node.pools cluster.name cluster.initial_members \
     cluster.partitions cluster.balance_after_seconds \
     listen.client listen.peer listen.admin raft.heartbeat_ms raft.election_min_ms \
     raft.election_max_ms raft.ignore_digests_through raft.ignore_digests_partition \

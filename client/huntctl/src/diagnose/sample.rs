@@ -13,6 +13,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
 use super::partitions::about_partitions;
+use crate::command::partitions::total;
 use crate::failure::Failure;
 
 /// A source of samples. It compares each sample with the previous one.
@@ -196,6 +197,10 @@ impl NodeSample {
         self.diagnostics.uptime.map(in_seconds)
     }
 
+    pub(super) fn setting(&self, key: &str) -> Option<String> {
+        self.config.get(key).map(Value::to_string)
+    }
+
     /// Returns the time that `lately` covers.
     pub(super) fn lately_seconds(&self) -> Option<f64> {
         let told = &self.diagnostics;
@@ -211,7 +216,7 @@ impl NodeSample {
     /// partitions, joins the messages of all affected partitions.
     pub(super) fn report_of_any(&self, conditions: &[Condition]) -> Option<String> {
         let mut reports = self.reports_of(conditions);
-        if self.status.partition_count <= 1 || reports.contains_key(&None) {
+        if total(&self.status) <= 1 || reports.contains_key(&None) {
             return reports.pop_first().map(|(_, text)| text);
         }
         about_partitions(
@@ -307,6 +312,27 @@ impl Sample {
         partitions.collect()
     }
 
+    pub(super) fn is_placed(&self) -> bool {
+        self.nodes.iter().any(|it| it.status.placement_replicas > 0)
+    }
+
+    /// Returns the longest list of pools that a node knows.
+    pub(super) fn pools(&self) -> &[proto::Pool] {
+        let lists = self.nodes.iter().map(|node| &node.status.pools[..]);
+        lists.max_by_key(|it| it.len()).unwrap_or_default()
+    }
+
+    /// Returns the placed partitions of which no replica has answered, unless a node that refuses the
+    /// caller may have one.
+    pub(super) fn vanished_partitions(&self) -> Vec<u32> {
+        let count = self.nodes.iter().map(|it| total(&it.status)).max();
+        let count = count.filter(|_| self.is_placed() && self.refusing.is_empty());
+        let seen = self.partitions();
+        let all = 0..count.unwrap_or(0);
+        all.filter(|id| seen.iter().all(|it| it.newest.partition != *id))
+            .collect()
+    }
+
     /// Returns the id of the member at a client address.
     pub(super) fn member_at(&self, address: &str) -> Option<u64> {
         let partitions = self.partitions().into_iter();
@@ -354,4 +380,19 @@ pub(super) struct Replicas<'a> {
     pub newest: &'a proto::PartitionStatus,
     /// [`Sample::refusing`]: these nodes run, although they are not in `all`.
     pub refusing: &'a [(String, String)],
+}
+
+impl<'a> Replicas<'a> {
+    pub(super) fn is_placed(&self) -> bool {
+        self.all
+            .iter()
+            .any(|(node, _)| node.status.placement_replicas > 0)
+    }
+
+    /// Returns the nodes that have answered, and vote.
+    pub(super) fn voting_nodes(&self) -> impl Iterator<Item = &'a NodeSample> {
+        let voters = || self.newest.members.iter().filter(|it| it.voter);
+        let nodes = self.all.iter().map(|(node, _)| *node);
+        nodes.filter(move |node| voters().any(|it| it.node_id == node.status.node_id))
+    }
 }

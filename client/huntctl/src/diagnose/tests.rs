@@ -180,3 +180,107 @@ fn messages_that_can_quote_the_access_file_are_hidden() {
         assert_eq!(Vec::from_iter(kept.map(|it| it.code.as_str())), readable);
     }
 }
+
+/// Returns nodes 1 to 6 with placement. Partition 0 has the voters 1 to 3. The nodes 4 to 6, with
+/// their own retention, hold the six partitions of a pool and lead two each.
+fn placed_sample() -> Sample {
+    let replica = |node_id: u64, partition: u32| {
+        let (leader_id, members) = match partition {
+            0 => (1, 1..=6),
+            _ => (4 + u64::from(partition) % 3, 4..=6),
+        };
+        let members = members.map(|node_id| proto::Member {
+            node_id,
+            voter: partition > 0 || node_id <= 3,
+            ..Default::default()
+        });
+        let role = if node_id == leader_id {
+            proto::Role::Leader
+        } else {
+            proto::Role::Follower
+        };
+        proto::PartitionStatus {
+            partition,
+            leader_id,
+            role: role.into(),
+            ready: true,
+            members: members.collect(),
+            ..Default::default()
+        }
+    };
+    let node = |node_id| NodeSample {
+        status: proto::GetStatusResponse {
+            node_id,
+            placement_replicas: 3,
+            pools: vec![proto::Pool {
+                name: "gps".to_owned(),
+                first_partition: 1,
+                partition_count: 6,
+            }],
+            partitions: (0..=6)
+                .filter(|it| *it == 0 || node_id > 3)
+                .map(|it| replica(node_id, it))
+                .collect(),
+            ..Default::default()
+        },
+        diagnostics: proto::GetDiagnosticsResponse {
+            uptime: Some(prost_types::Duration {
+                seconds: 999,
+                nanos: 0,
+            }),
+            ..Default::default()
+        },
+        config: json!({"retention.max_bytes": node_id / 4}),
+        ..Default::default()
+    };
+    Sample {
+        nodes: (1..=6).map(node).collect(),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn placed_nodes_are_compared_only_within_their_partitions() {
+    assert_eq!(found_in(&placed_sample()), []);
+
+    let mut sample = placed_sample();
+    sample.nodes[5].config["retention.max_bytes"] = 7.into();
+    assert_eq!(found_in(&sample), [Condition::SettingsDiffer]);
+
+    let mut sample = placed_sample();
+    for node in &mut sample.nodes[3..] {
+        for replica in &mut node.status.partitions[1..] {
+            replica.leader_id = 4;
+            replica.set_role(match node.status.node_id {
+                4 => proto::Role::Leader,
+                _ => proto::Role::Follower,
+            });
+        }
+    }
+    assert_eq!(found_in(&sample), [Condition::LeadersUneven]);
+}
+
+#[test]
+fn a_partition_of_which_no_replica_responds_has_no_quorum() {
+    let mut sample = placed_sample();
+    sample.nodes.truncate(3);
+    let findings = examine_sample(&sample);
+    assert_eq!(findings[0].condition, Condition::NoQuorum);
+    assert_eq!(
+        findings[0].evidence[0].text,
+        "partitions 1-6: no replica responds"
+    );
+}
+
+#[test]
+fn a_group_with_workers_outside_a_pool_only_is_found() {
+    for (outside, inside, is_found) in [(1, 0, true), (1, 1, false), (0, 0, false)] {
+        let mut sample = placed_sample();
+        for (node, partition, count) in [(0, 0, outside), (4, 1, inside)] {
+            let series =
+                format!("huntlog_group_workers{{partition=\"{partition}\",group=\"g\"}} {count}");
+            sample.nodes[node].metrics = Exposition::parse(&series);
+        }
+        assert_eq!(found_in(&sample) == [Condition::OldConsumers], is_found);
+    }
+}

@@ -11,7 +11,8 @@ use super::checks::examine_sample;
 use super::cluster_checks::partial_answers;
 use super::finding::{Evidence, Finding};
 use super::sample::{NodeSample, Sample, Sampler};
-use crate::command::cluster::role;
+use crate::command::cluster::{role, typical_replica};
+use crate::command::partitions::total;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
@@ -118,11 +119,7 @@ fn print_sample(sample: &Sample, format: Format) -> Result<(), Failure> {
         );
     }
     let mut columns = COLUMNS;
-    if sample
-        .nodes
-        .iter()
-        .any(|node| node.status.partition_count > 1)
-    {
+    if sample.nodes.iter().any(|node| total(&node.status) > 1) {
         let leader = columns.iter_mut().filter(|(_, key)| *key == "leader_id");
         leader.for_each(|column| *column = ("LEADS#", "partitions_led"));
     }
@@ -166,7 +163,7 @@ fn figures_of(node: &NodeSample, sample: &Sample) -> Value {
     // A node that leads any partition is shown as a leader.
     let replicas = &node.status.partitions;
     let led = replicas.iter().find(|it| it.role() == proto::Role::Leader);
-    let replica = led.or(replicas.first());
+    let replica = led.or(typical_replica(&node.status));
     let in_ms = |histogram, quantile| Some(node.added.quantile(histogram, quantile)? * 1e3);
     // The append latency that this node's clients see. On a follower it includes forwarding.
     let appends = match replica.map(proto::PartitionStatus::role) {
@@ -178,7 +175,7 @@ fn figures_of(node: &NodeSample, sample: &Sample) -> Value {
         "node_id": node.status.node_id,
         "address": node.address,
         "role": replica.map(role),
-        "leader_id": replica.map(|it| it.leader_id).filter(|id| *id != 0 && node.status.partition_count <= 1),
+        "leader_id": replica.map(|it| it.leader_id).filter(|id| *id != 0 && total(&node.status) <= 1),
         "partitions_led": node.partitions_led(),
         "events_per_second": events.map(|events| events / node.added_seconds),
         "p50_ms": in_ms(appends, 0.5),

@@ -38,7 +38,7 @@ impl Change<'_> {
             policy,
             start,
         } = arguments;
-        let (count, chosen) = (self.client.partitions().await?, filter.partition);
+        let (count, chosen) = (self.client.layout().await?.total(), filter.partition);
         let homes = BTreeSet::from_iter(
             crate::command::partitions::locate_all(self.client, &filter.hunt).await?,
         );

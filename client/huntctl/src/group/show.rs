@@ -31,6 +31,7 @@ pub(super) async fn fetch(
 ) -> Result<proto::GetGroupResponse, Failure> {
     Ok(client
         .get_group(proto::GetGroupRequest {
+            partitions: Vec::new(),
             group: group.to_owned(),
             consistency: None,
         })
@@ -66,7 +67,7 @@ pub(crate) fn losses(name: &str, group: &proto::GetGroupResponse) -> Vec<String>
 async fn partitions_with(client: &Client, name: &str) -> Result<Vec<u32>, Failure> {
     let group = fetch(client, name).await?;
     output::warn(&[losses(name, &group), differences(&group)].concat());
-    let all = 0..client.partitions().await?;
+    let all = 0..client.layout().await?.total();
     Ok(all
         .filter(|it| !group.missing_partitions.contains(it))
         .collect())

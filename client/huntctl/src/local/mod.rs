@@ -237,14 +237,25 @@ async fn leaders_seen_by(
         ..ClientOptions::default()
     };
     let options = Destination::read(cluster.context(), options)?.options;
-    let status = match only(&node.client, &options)?.status().await {
-        Ok(status) => status,
+    let client = only(&node.client, &options)?;
+    let seen = async {
+        let status = client.status().await?;
+        let mut leaders = Vec::from_iter(status.partitions.iter().map(|it| it.leader_id));
+        if status.placement_replicas > 0 {
+            let all = client.placement().await?.partitions;
+            leaders = all.iter().map(|it| it.leader_id).collect();
+        }
+        Ok((leaders, status.pools))
+    };
+    let (mut leaders, pools) = match seen.await {
+        Ok(seen) => seen,
         Err(CallError::Unavailable { .. }) => return Ok(None),
         Err(error) => return Err(Failure::from(error).during(&node.client)),
     };
-    let leaders = status.partitions.iter().map(|it| it.leader_id);
-    let leaders = Vec::from_iter(leaders.filter(|id| *id != 0));
-    let is_complete = !leaders.is_empty() && leaders.len() == cluster.layout.partitions as usize;
+    leaders.retain(|id| *id != 0);
+    let in_pools: u32 = pools.iter().map(|pool| pool.partition_count).sum();
+    let is_complete =
+        !leaders.is_empty() && leaders.len() == (cluster.layout.partitions + in_pools) as usize;
     Ok(is_complete.then_some(leaders))
 }
 

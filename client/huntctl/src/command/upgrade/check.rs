@@ -37,7 +37,9 @@ pub(super) fn judge(partition: u32, reports: &[NodeReport]) -> Verdict {
         let id = node.node_id;
         releases.entry(node.version.clone()).or_default().push(id);
         let Some(part) = report.partition(partition) else {
-            faults.push(report.describe_absence(partition));
+            if partitions::should_hold(report, partition, reports) {
+                faults.push(report.describe_absence(partition));
+            }
             continue;
         };
         leaders.insert(part.leader_id);

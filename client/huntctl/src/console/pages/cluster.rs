@@ -1,11 +1,13 @@
 //! The cluster page: nodes, leaders, load, and the doctor's findings.
 
-use huntlog_client::proto::{GetStatusResponse, Role};
+use huntlog_client::proto::{GetStatusResponse, PartitionPlacement, Role};
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::{Page, View};
-use crate::command::cluster::role;
+use crate::command::cluster::{role, typical_replica};
+use crate::command::placement::{describe_move, describe_progress, describe_settings, listed};
+use crate::command::pool::pool_of;
 use crate::console::chart::{Chart, Line};
 use crate::console::html::{Tone, badge, bar, cells, command, figure, number, panel, table, text};
 use crate::console::limits::CHART_SPAN;
@@ -66,18 +68,21 @@ fn readiness(status: &GetStatusResponse) -> Markup {
 fn card(node: &NodeState, roster: &Roster, checkup: &Checkup) -> Markup {
     let partitions = roster.partitions.iter();
     let led = partitions.filter(|it| it.leader == Some(node.id)).count();
-    let role = |status: &GetStatusResponse| match (led, status.partitions.first()) {
+    let role = |status: &GetStatusResponse| match (led, typical_replica(status)) {
         (_, None) => "none yet".to_owned(),
         (0, Some(it)) if it.role() == Role::Leader => "leader without a quorum".to_owned(),
         (0, Some(it)) => role(it),
         _ if roster.partitions.len() == 1 => "leader".to_owned(),
         _ => format!("leader of {}", counted(led, "partition")),
     };
+    let mut placed = roster.placement.iter().flat_map(|it| &it.nodes);
+    let placed = placed.find(|it| it.node_id == node.id);
     let lag = node.lag_entries.map(|it| format!("{} entries", number(it)));
     html! {
         section.panel.leads[led > 0].down[node.status.is_err()] data-node=(node.id) {
             .title {
                 h2 { "Node " (node.id) }
+                @if placed.is_some_and(|it| it.leaving) { (badge(Tone::Warning, "leaving")) }
                 @match &node.status {
                     Ok(status) => (readiness(status)),
                     Err(_) => (badge(Tone::Bad, "does not respond")),
@@ -88,6 +93,10 @@ fn card(node: &NodeState, roster: &Roster, checkup: &Checkup) -> Markup {
                 Err(why) => p.small { (text(why)) },
                 Ok(status) => dl.facts {
                     (figure("Role", role(status)))
+                    @if let Some(it) = placed {
+                        @if !it.zone.is_empty() { (figure("Zone", text(&it.zone))) }
+                        @if !it.pools.is_empty() { (figure("Pools", text(&it.pools.join(", ")))) }
+                    }
                     (figure("Version", text(&status.version)))
                     (figure("Lag", lag.as_deref().unwrap_or("unknown")))
                     @if let Some(&(free, size)) = checkup.disks.get(&node.id) {
@@ -182,26 +191,49 @@ fn findings(checkup: &Checkup) -> Markup {
     }
 }
 
+fn moves(partition: &PartitionPlacement) -> Markup {
+    html! {
+        (describe_move(partition).unwrap_or_default())
+        @if let Some(progress) = describe_progress(partition) { ", " (progress) }
+        @if !partition.blocked.is_empty() {
+            " " (badge(Tone::Warning, "blocked")) " " (text(&partition.blocked))
+        }
+    }
+}
+
 fn partitions(roster: &Roster) -> Markup {
+    let pools = roster.any_status().map_or(&[][..], |it| &it.pools);
     let rows = roster.partitions.iter().map(|it| {
         let leader = match it.leader {
             Some(id) => html! { span data-leader=(id) { "Node " (id) } },
             None => badge(Tone::Bad, "none"),
         };
         let it = &it.newest;
-        cells![
+        let mut row = cells![
             it.partition,
             leader,
             it.term,
             number(it.hunts),
             number(it.end_offset)
-        ]
+        ];
+        if !pools.is_empty() {
+            row.extend(cells![text(pool_of(pools, it.partition).unwrap_or("–"))]);
+        }
+        if let Some(placement) = &roster.placement {
+            let placed = placement.partitions.get(it.partition as usize);
+            let placed = placed.cloned().unwrap_or_default();
+            row.extend(cells![listed(&placed.voter_ids), moves(&placed)]);
+        }
+        row
     });
-    let headings = ["Partition", "Leader", "~Term#", "Hunts#", "Events#"];
-    table(
-        "Partitions",
-        &headings,
-        rows,
-        "No node reports a partition.",
-    )
+    let mut headings = vec!["Partition", "Leader", "~Term#", "Hunts#", "Events#"];
+    headings.extend((!pools.is_empty()).then_some("Pool"));
+    headings.extend(roster.placement.iter().flat_map(|_| ["On nodes", "Move"]));
+    html! {
+        @if let Some(it) = &roster.placement {
+            p.muted { (describe_settings(it.replicas, it.heal_after)) }
+            @for warning in &it.warnings { p { (badge(Tone::Warning, "warning")) " " (text(warning)) } }
+        }
+        (table("Partitions", &headings, rows, "No node reports a partition."))
+    }
 }

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use futures::future::try_join_all;
 use huntlog_client::VectorCursor;
 use huntlog_client::proto::{CommittedEvent, EventType};
+use huntlog_ids::Layout;
 use huntlog_json::text::printable;
 use huntlog_json::time::ns_of;
 use huntlog_json::{event_type, kind_name};
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use super::event_search::search_before;
 use super::{Page, Sources, View};
 use crate::append::describe_effect;
+use crate::command::partitions::{end_offsets, extend_to_pools};
 use crate::console::html::{
     Tone, badge, cells, command, field, form, hunt_link, link, number, table, text, time,
 };
@@ -43,20 +45,20 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
 }
 
 /// Returns the offset in each partition below which events are shown.
-async fn ends(sources: &Sources<'_>, query: &Query, count: u32) -> Result<Vec<u64>, Problem> {
-    let replicas = sources.client.status().await?.partitions;
-    let ends = Vec::from_iter(replicas.iter().map(|it| it.end_offset));
-    if ends.len() != count as usize {
+async fn ends(sources: &Sources<'_>, query: &Query, layout: &Layout) -> Result<Vec<u64>, Problem> {
+    let count = layout.total();
+    let ends = end_offsets(&sources.client).await?.into_iter();
+    let Some(ends) = ends.take(count as usize).collect::<Option<Vec<_>>>() else {
         let why = "the node that responded does not run every partition; see the cluster page";
         return Err(Failure::Unavailable(why.to_owned()).into());
-    }
+    };
     // A single offset is enough where only one partition is read.
     let is_single = count == 1 || query.get("hunt").is_some();
     let before = match query.parsed::<u64>("before") {
         Ok(Some(offset)) if is_single => vec![offset; ends.len()],
         _ => match query.parsed::<VectorCursor>("before")? {
             None => return Ok(ends),
-            Some(cursor) => cursor.offsets().to_vec(),
+            Some(cursor) => extend_to_pools(cursor.offsets(), layout),
         },
     };
     if before.len() != ends.len() {
@@ -77,8 +79,9 @@ async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
         kind: values("kind"),
         effect: Vec::new(),
     })?;
-    let count = sources.client.partitions().await?;
-    let mut ends = ends(sources, query, count).await?;
+    let layout = sources.client.layout().await?;
+    let count = layout.total();
+    let mut ends = ends(sources, query, &layout).await?;
     if let Some(hunt) = query.get("hunt") {
         let home = sources.client.locate(hunt).await?;
         for (_, end) in (0..).zip(&mut ends).filter(|(it, _)| *it != home) {

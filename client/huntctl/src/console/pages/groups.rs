@@ -19,6 +19,7 @@ use crate::group::show::{differences, figures, losses, partition_of};
 
 async fn fetch(sources: &Sources<'_>, name: &str) -> Result<proto::GetGroupResponse, Problem> {
     let request = proto::GetGroupRequest {
+        partitions: Vec::new(),
         group: name.to_owned(),
         consistency: None,
     };
@@ -95,7 +96,7 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
     let troubles = |it: &proto::GroupPartition| it.held_keys + it.retrying_keys + it.parked_events;
     let troubled = group.partitions.iter().find(|it| troubles(it) > 0);
     let default = troubled.or(group.partitions.first()).map(partition_of);
-    let count = sources.client.partitions().await?;
+    let count = sources.client.layout().await?.total();
     let chosen = choose_partitions(count, query.parsed("partition")?.or(default));
     let partition = chosen.map_err(Failure::from)?.start;
     let query = &query.with("partition", partition);

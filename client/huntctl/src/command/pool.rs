@@ -1,0 +1,131 @@
+//! Commands for pools of partitions, and for the tracks in them.
+
+use huntlog_client::{Client, proto};
+
+use serde_json::{Value, json};
+
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum PoolCommand {
+    /// Add partitions for the hunts whose ids start with @NAME/. A pool cannot be resized or
+    /// removed. Safe to repeat.
+    Add {
+        /// 1 to 32 lower-case ASCII letters, digits, '-' or '_'.
+        name: String,
+        /// The number of partitions to add. A cluster has at most 64 in all.
+        #[arg(long)]
+        partitions: u32,
+        /// Add the pool even if subscribers or workers that do not know pools are connected. They
+        /// will miss its events.
+        #[arg(long)]
+        force: bool,
+    },
+    /// List the pools and their partitions.
+    List,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum TrackCommand {
+    /// Create the shards that take a hunt's custom events, as hunts in a pool. Safe to repeat.
+    Create {
+        pool: String,
+        hunt: String,
+        /// The number of shards, which cannot be changed. Players are spread over them.
+        #[arg(long)]
+        shards: u32,
+    },
+    /// Show a track's shards, with their partitions and revisions.
+    Show { pool: String, hunt: String },
+}
+
+/// Returns the name of the pool that a partition is in.
+pub(crate) fn pool_of(pools: &[proto::Pool], partition: u32) -> Option<&str> {
+    let pool = pools.iter().rfind(|it| it.first_partition <= partition)?;
+    Some(&pool.name)
+}
+
+pub(crate) fn pool_json(pool: &proto::Pool) -> Value {
+    json!({
+        "name": pool.name,
+        "first_partition": pool.first_partition,
+        "partition_count": pool.partition_count,
+    })
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    format: Format,
+    command: PoolCommand,
+) -> Result<(), Failure> {
+    let PoolCommand::Add {
+        name,
+        partitions,
+        force,
+    } = command
+    else {
+        let rows = Vec::from_iter(client.status().await?.pools.iter().map(pool_json));
+        let columns = [
+            ("POOL", "name"),
+            ("FIRST PARTITION#", "first_partition"),
+            ("PARTITIONS#", "partition_count"),
+        ];
+        return match format {
+            Format::Json => output::json(&rows.into()),
+            Format::Table => output::table_of_json(&columns, &rows),
+        };
+    };
+    let answer = client.add_pool(&name, partitions, force).await?;
+    output::warn(&answer.warnings);
+    let pool = answer.pool.unwrap_or_default();
+    if format == Format::Json {
+        let mut object = pool_json(&pool);
+        object["already_done"] = answer.already_done.into();
+        object["warnings"] = answer.warnings.into();
+        return output::json(&object);
+    }
+    let state = match answer.already_done {
+        true => "was there already",
+        false => "is added",
+    };
+    output::line(&format!(
+        "pool {name} {state}: {} from number {}, for hunts whose ids start with @{name}/",
+        output::counted(pool.partition_count, "partition"),
+        pool.first_partition
+    ))
+}
+
+pub(crate) async fn run_track(
+    client: &Client,
+    format: Format,
+    command: TrackCommand,
+) -> Result<(), Failure> {
+    let (TrackCommand::Create { pool, hunt, .. } | TrackCommand::Show { pool, hunt }) = &command;
+    let track = match command {
+        TrackCommand::Create { shards, .. } => client.create_track(pool, hunt, shards).await?,
+        TrackCommand::Show { .. } => client.track(pool, hunt).await?,
+    };
+    let mut rows = Vec::new();
+    for (shard, id) in track.hunts().iter().enumerate() {
+        let request = proto::GetHuntRequest {
+            hunt: id.clone(),
+            ..Default::default()
+        };
+        let found = client.hunt(request).await?.hunt.unwrap_or_default();
+        let partition = client.locate(id).await?;
+        rows.push(json!({
+            "shard": shard, "hunt": id, "partition": partition, "revision": found.revision,
+        }));
+    }
+    let columns = [
+        ("SHARD#", "shard"),
+        ("HUNT", "hunt"),
+        ("PARTITION#", "partition"),
+        ("REVISION#", "revision"),
+    ];
+    match format {
+        Format::Json => output::json(&json!({"pool": pool, "hunt": hunt, "shards": rows})),
+        Format::Table => output::table_of_json(&columns, &rows),
+    }
+}

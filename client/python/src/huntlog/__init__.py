@@ -18,6 +18,7 @@ from .events import Outcome
 from .handler import Delivery, Park, Retry, Unavailable
 from .producer import AsyncProducer
 from .reader import AsyncReader
+from .track import Track
 from .v1.event_pb2 import CommittedEvent, Event
 from .v1.event_service_pb2 import ExpectedRevision
 from .v1.hunt_service_pb2 import Moment
@@ -43,6 +44,7 @@ __all__ = [
     "Producer",
     "Reader",
     "Retry",
+    "Track",
     "Unavailable",
     "Worker",
     "events",

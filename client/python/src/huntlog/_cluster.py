@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import re
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -13,7 +14,7 @@ from google.protobuf.message import Message
 
 from . import _limits as limits
 from ._config import Config
-from .errors import Error, NotApplied, from_status, timed_out
+from .errors import Cut, Error, NotApplied, from_status, timed_out
 from .v1 import admin_service_pb2 as admin
 from .v1 import hunt_service_pb2 as hunts
 
@@ -21,6 +22,9 @@ T = TypeVar("T")
 M = TypeVar("M", bound=Message)
 
 _ID_HEADER = "huntlog-cluster-id"
+# Tells the node that a reader or a worker covers the partitions of pools.
+_KNOWS_POOLS = ("huntlog-knows-pools", "1")
+_POOL_PREFIX = re.compile(r"@([a-z0-9_-]{1,32})/")
 _CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", limits.MESSAGE_BYTES),
     # Otherwise a new channel inherits the reconnect backoff of the one that it replaces.
@@ -38,6 +42,12 @@ _TLS_FAILURES = {
     "SSL_ERROR_SSL": "check that the node uses TLS, with a certificate from tls_ca",
     "erification": "check that the node's certificate lists this address",
 }
+
+
+def pool_named_by(hunt: str) -> str | None:
+    """Returns the name in an id like "@name/pier", whether such a pool exists or not."""
+    found = _POOL_PREFIX.match(hunt)
+    return found[1] if found else None
 
 
 class Backoff:
@@ -77,31 +87,82 @@ class Cluster:
         self._nodes = {address: Node(address) for address in config.endpoints}
         self._preferred: dict[int, Node] = {}
         self.id = ""
-        self._partitions = 0
+        # The number of partitions outside pools, and of all. Pools are only ever added.
+        self.original = self.total = 0
+        self.pools: dict[str, range] = {}
         self._located: dict[str, int] = {}
+        self._is_placed = False
+        self._addresses: dict[int, str] = {}
+        self._polling: asyncio.Task[None] | None = None
 
     async def partitions(self) -> range:
-        if not self._partitions:
+        """Returns the partitions that are known so far, those of pools included."""
+        if not self.total:
             await self.retry(0, lambda timeout: self.connect(0, timeout), self.timeout)
-        return range(self._partitions)
+        return range(self.total)
+
+    async def refresh(self, timeout: float | None = None) -> None:
+        """Learns the pools that have been added."""
+        method, request = "AdminService/GetStatus", admin.GetStatusRequest()
+        self._learn_layout(await self._call(method, request, admin.GetStatusResponse, timeout))
+
+    def poll_pools(self) -> None:
+        """Starts a `refresh` in the background, unless this has done so just now."""
+
+        async def poll() -> None:
+            with suppress(Error):  # The callers' own streams report an outage.
+                await self.refresh()
+            await asyncio.sleep(limits.POOLS_INTERVAL)
+
+        if not self.closed and (self._polling is None or self._polling.done()):
+            self._polling = asyncio.create_task(poll())
+
+    async def prefer_replicas(self, partitions: Iterable[int]) -> None:
+        """Finds the leaders under placement, where another node may have to relay a stream."""
+        if self._is_placed and set(partitions) - self._preferred.keys():
+            method, request = "AdminService/GetPlacement", admin.GetPlacementRequest()
+            placement = await self._call(method, request, admin.GetPlacementResponse, None)
+            for it in placement.partitions:
+                node = self._nodes.get(self._addresses.get(it.leader_id, ""))
+                if node and node.avoided_until <= time.monotonic():
+                    self._preferred.setdefault(it.partition, node)
 
     async def locate(self, hunt: str, timeout: float | None = None) -> int:
         """Asks the cluster: the hash depends on its Unicode tables, which may not be Python's."""
-        if self._partitions == 1:
+        pool = pool_named_by(hunt)
+        if self.original == 1 and not pool:
             return 0
-        if (partition := self._located.get(hunt)) is None:
-            request = hunts.LocateHuntRequest(hunt=hunt)
-            located = await self.query("LocateHunt", request, hunts.LocateHuntResponse, timeout)
-            if len(self._located) >= limits.LOCATED_HUNTS:
-                del self._located[next(iter(self._located))]
-            partition = self._located[hunt] = located.partition
+        if (cached := self._located.get(hunt)) is not None and self._is_in(cached, pool):
+            return cached
+
+        async def attempt(timeout: float) -> int:
+            node = await self.connect(0, timeout)
+            method, request = "HuntService/LocateHunt", hunts.LocateHuntRequest(hunt=hunt)
+            located = await self.send(node, 0, method, request, hunts.LocateHuntResponse, timeout)
+            if located.partition >= self.total:
+                await self.refresh(timeout)
+            with self.observe(node):
+                if not self._is_in(located.partition, pool):
+                    message = f"not all nodes know the pool {pool} yet"
+                    raise Error(message, "POOL_PENDING", transient=True)
+            return located.partition
+
+        partition = await self.retry(0, attempt, self.timeout if timeout is None else timeout)
+        if len(self._located) >= limits.LOCATED_HUNTS:
+            del self._located[next(iter(self._located))]
+        self._located[hunt] = partition
         return partition
 
-    async def refusal_for(self, cluster_id: str) -> Error:
-        """Returns the refusal of a request for another cluster, which says how it is related."""
+    def _is_in(self, partition: int, pool: str | None) -> bool:
+        """Returns whether the known pools allow this partition for a hunt that names `pool`."""
+        return partition in self.pools.get(pool or "", range(self.original))
 
-        async def attempt(timeout: float) -> Error:
-            node = await self.connect(0, timeout)
+    async def check_offsets(self, cluster_id: str, offsets: dict[int, int]) -> None:
+        """Raises unless a restore from that cluster has kept the events before `offsets`."""
+
+        async def ask(timeout: float, node: Node | None = None) -> Error:
+            """Returns the refusal of a request for that cluster, which says how it is related."""
+            node = await self.connect(0, timeout, node)
             headers = tuple((dict(node.headers) | {_ID_HEADER: cluster_id}).items())
             method = _method("AdminService/GetStatus", admin.GetStatusResponse)
             assert node.channel
@@ -116,16 +177,32 @@ class Cluster:
                     return Error(refusal.message, refusal.reason, refusal.metadata)
                 raise Error(f"{node.address} belongs to another cluster", transient=True)
 
-        return await self.retry(0, attempt, self.timeout)
+        refusals = [await self.retry(0, ask, self.timeout)]
+        if not (cuts := refusals[0].cuts):
+            raise refusals[0]
+        # With placement, a node reports only the cuts of its own replicas.
+        if any(offset and partition not in cuts for partition, offset in offsets.items()):
+            for node in list(self._nodes.values()):
+                with suppress(Error):
+                    refusals.append(await ask(limits.ATTEMPT_TIMEOUT[0], node))
+        for partition, offset in offsets.items():
+            refusal = next((it for it in refusals if partition in it.cuts), refusals[0])
+            # A pool that the restore has left out has no cut.
+            if offset > refusal.cuts.get(partition, Cut(0, 0)).offset:
+                raise refusal
 
     async def query(
         self, method: str, request: Message, response: type[M], timeout: float | None = None
     ) -> M:
         """Calls the HuntService. Any node responds for all partitions, so this needs no routing."""
+        return await self._call(f"HuntService/{method}", request, response, timeout)
 
+    async def _call(
+        self, method: str, request: Message, response: type[M], timeout: float | None
+    ) -> M:
         async def attempt(timeout: float) -> M:
             node = await self.connect(0, timeout)
-            return await self.send(node, 0, f"HuntService/{method}", request, response, timeout)
+            return await self.send(node, 0, method, request, response, timeout)
 
         return await self.retry(0, attempt, self.timeout if timeout is None else timeout)
 
@@ -151,13 +228,13 @@ class Cluster:
     def _choose(self, partition: int) -> Node:
         return self._preferred.get(partition) or min(self._nodes.values(), key=lambda it: it.turn)
 
-    async def connect(self, partition: int, timeout: float) -> Node:
+    async def connect(self, partition: int, timeout: float, node: Node | None = None) -> Node:
         """Returns a connected node, the leader if it is known. Raises only `NotApplied`.
 
         Connecting is a step of its own because a write that fails on a connection has an unknown
         outcome, while one that found no connection was certainly not applied.
         """
-        node = self._choose(partition)
+        node = node or self._choose(partition)
         try:
             with self.observe(node):
                 async with asyncio.timeout(timeout), node.connecting:
@@ -212,10 +289,19 @@ class Cluster:
             message = f"{node.address} belongs to cluster {status.cluster_id}, not {self.id}"
             raise Error(message, "WRONG_CLUSTER", transient=True)
         node.headers += ((_ID_HEADER, self.id),)
-        self._partitions = status.partition_count or 1
+        self._learn_layout(status)
+
+    def _learn_layout(self, status: admin.GetStatusResponse) -> None:
+        self.original = status.partition_count or 1
+        for pool in status.pools:
+            first = pool.first_partition
+            self.pools[pool.name] = range(first, first + pool.partition_count)
+        self.total = max([self.original, *(it.stop for it in self.pools.values())])
+        self._is_placed |= status.placement_replicas > 0
         for partition in status.partitions[:1]:
-            for member in partition.members:
-                self._discover(member.client_address)
+            self._addresses = {it.node_id: it.client_address for it in partition.members}
+            for address in self._addresses.values():
+                self._discover(address)
 
     def _discover(self, address: str) -> Node | None:
         has_room = len(self._nodes) < len(self.config.endpoints) + limits.DISCOVERED_NODES
@@ -260,6 +346,8 @@ class Cluster:
             error = from_status(node.address, status)
             if status.code() == grpc.StatusCode.DEADLINE_EXCEEDED:
                 error.reason = "DEADLINE"
+            # The library names only partitions that a node has reported, so this one lags.
+            error.transient |= error.reason == "UNKNOWN_PARTITION"
         except TimeoutError:
             error = Error(f"{node.address} did not respond in time", "DEADLINE", transient=True)
         except asyncio.CancelledError:
@@ -282,6 +370,8 @@ class Cluster:
 
     async def close(self) -> None:
         self.closed = True
+        if self._polling:
+            self._polling.cancel()
         for node in list(self._nodes.values()):
             async with node.connecting:
                 if node.channel:
@@ -304,10 +394,11 @@ class Stream(Generic[M]):
         self._cluster, self._node, self._partition = cluster, node, partition
         self._is_new = True
         channel, codec = node.channel, _method(method, response)
+        headers = (*node.headers, _KNOWS_POOLS)
         self._call: Any = (
-            channel.stream_stream(*codec)(metadata=node.headers)
+            channel.stream_stream(*codec)(metadata=headers)
             if request is None
-            else channel.unary_stream(*codec)(request, metadata=node.headers)
+            else channel.unary_stream(*codec)(request, metadata=headers)
         )
 
     async def read(self, timeout: float) -> M | None:

@@ -8,6 +8,7 @@ NAME_BYTES = 128
 CREDIT = 4096
 REASON_BYTES = 200
 DELAY = 86_400.0
+TRACK_SHARDS = 64
 
 # Appends are combined only up to this size, so the batch also fits once its answers are hashed.
 COMBINED_BYTES = 1 << 20
@@ -29,5 +30,7 @@ AVOID_SILENT = (2.0, 60.0)
 RENEWAL_INTERVAL = 1.0
 # An idle subscription or worker hears from its node every second.
 STREAM_SILENCE = 3.0
+# The time between two checks for new pools, while a subscription or a worker needs them.
+POOLS_INTERVAL = 1.0
 
 assert BATCH_BYTES + APPEND_OVERHEAD_BYTES <= BUFFER_BYTES

@@ -5,18 +5,20 @@
   it, whether or not its callers still wait. Later refusals do not make it `NotApplied`.
 - If that cannot go on, the batch fails as `OutcomeUnknown` and is never sent again. The session
   is then reopened: the new epoch fences any copy that is still in the network.
-- Only a batch whose every attempt was refused can be split or numbered anew.
+- Only a batch whose every attempt was refused can be split, numbered anew, or moved to the
+  partition of a new pool.
 """
 
 import asyncio
 import os
 import time
 from collections import deque
+from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 
 from . import _limits as limits
-from ._cluster import Backoff, Cluster, Node
+from ._cluster import Backoff, Cluster, Node, pool_named_by
 from .errors import Error, NotApplied, OutcomeUnknown, timed_out
 from .events import Outcome
 from .v1 import event_service_pb2 as pb
@@ -49,6 +51,7 @@ class Append:
     """The events of one call, which stay together."""
 
     batch: pb.Batch
+    hunts: set[str]
     size: int
     timeout: float
     deadline: float
@@ -56,6 +59,30 @@ class Append:
     timer: asyncio.TimerHandle | None = None
     is_expired: bool = False
     may_be_applied: bool = False
+    # Set when its partition has refused it, because a pool has taken over the id of a hunt.
+    is_astray: bool = False
+
+    @property
+    def pool_hunts(self) -> set[str]:
+        """Its hunts whose ids have the form of a pool's."""
+        return set(filter(pool_named_by, self.hunts))
+
+    async def locate(self, cluster: Cluster, is_stale: bool = False) -> int:
+        """Returns its partition, after asking for new pools if `is_stale`."""
+        try:
+            if is_stale:
+                await cluster.refresh(self.deadline - time.monotonic())
+            homes = {
+                await cluster.locate(it, self.deadline - time.monotonic()): it for it in self.hunts
+            }
+        except Error as error:
+            raise NotApplied._from(error) from None
+        if len(homes) == 1:
+            return next(iter(homes))
+        if self.pool_hunts and not is_stale:
+            return await self.locate(cluster, is_stale=True)
+        places = ", ".join(f"{hunt!r} is in {partition}" for partition, hunt in homes.items())
+        raise NotApplied(f"a batch must stay in one partition, but {places}", "SPANS_PARTITIONS")
 
     def resolve(self, result: list[Outcome] | Error) -> None:
         if self.timer:
@@ -68,7 +95,15 @@ class Append:
 
 
 class Session:
-    def __init__(self, cluster: Cluster, partition: int, owner: Owner) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        partition: int,
+        owner: Owner,
+        session_in: Callable[[int], "Session"] | None = None,
+    ) -> None:
+        """`session_in` returns the owner's session in another partition."""
+        self._session_in = session_in
         self.owner = owner
         self._cluster = cluster
         self._partition = partition
@@ -118,6 +153,8 @@ class Session:
                     raise Error._from(self.owner.fatal)
                 if self._nonce:
                     await self._open(node, backoff.timeout)
+                elif self._queue and self._belongs_elsewhere(self._queue[0]):
+                    await self._reroute(self._queue[0])
                 elif self._queue:
                     await self._send_next(node, backoff)
                     backoff, self._last_error = Backoff(), None
@@ -133,6 +170,31 @@ class Session:
                 # The batch in flight must not be combined anew, even after a bug.
                 self._nonce = os.urandom(16)
                 self._resolve_all(Error(f"the session has failed: {error!r}"))
+
+    def _belongs_elsewhere(self, append: Append) -> bool:
+        pools, is_original = self._cluster.pools, self._partition < self._cluster.original
+        if pools and is_original and any(pool_named_by(it) in pools for it in append.hunts):
+            return True
+        return append.is_astray
+
+    async def _reroute(self, append: Append) -> None:
+        """Moves the first append to its pool. Later ones wait, so a hunt's keep their order."""
+        home: int | Error
+        try:
+            home = await append.locate(self._cluster, is_stale=append.is_astray)
+        except Error as error:
+            home = error
+        if not self._queue or self._queue[0] is not append:
+            return  # It has expired meanwhile.
+        append.is_astray = False
+        if isinstance(home, Error):
+            self._queue.popleft().resolve(home)
+        elif home == self._partition or not self._session_in:
+            raise Error("the hunt's pool is still being added", "POOL_PENDING", transient=True)
+        else:
+            assert append.timer
+            append.timer.cancel()
+            self._session_in(home).add(self._queue.popleft())
 
     async def _open(self, node: Node, timeout: float) -> None:
         request = pb.OpenSessionRequest(
@@ -215,6 +277,8 @@ class Session:
         is_retried = error.transient or error.reason == "SESSION_UNKNOWN"
         if not is_retried and len(appends) > 1:
             self._combine_max, is_retried = len(appends) // 2, True
+        elif error.reason == "NOT_HERE" and appends[0].pool_hunts:
+            appends[0].is_astray = is_retried = True
         for append in appends:
             append.may_be_applied = is_unknown
             if is_unknown or append.is_expired or not is_retried:

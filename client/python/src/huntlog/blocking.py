@@ -164,6 +164,7 @@ class Client(_Closing):
     read = _wrapping(_blocking(AsyncClient.read), Reader)
     subscribe = _wrapping(_blocking(AsyncClient.subscribe), Reader)
     locate = _blocking(AsyncClient.locate)
+    track = _blocking(AsyncClient.track)
     hunt = _blocking(AsyncClient.hunt)
     player = _blocking(AsyncClient.player)
     scoreboard = _blocking(AsyncClient.scoreboard)

@@ -6,10 +6,11 @@ from typing import Self, TypeVar, Unpack
 from google.protobuf.message import Message
 
 from . import _loop
-from ._cluster import Cluster
+from ._cluster import Cluster, pool_named_by
 from ._config import Options, resolve
 from .producer import AsyncProducer, close_all
 from .reader import AsyncReader, Names, build_filter
+from .track import Track, find
 from .v1 import hunt_service_pb2 as pb
 from .v1.event_service_pb2 import Consistency
 from .worker import AsyncWorker
@@ -81,7 +82,14 @@ class AsyncClient:
     @_loop.threadsafe
     async def locate(self, hunt: str) -> int:
         """Returns the partition of a hunt, which need not exist yet."""
+        if (pool := pool_named_by(hunt)) and pool not in self._cluster.pools:
+            await self._cluster.refresh()
         return await self._cluster.locate(hunt)
+
+    @_loop.threadsafe
+    async def track(self, pool: str, hunt: str) -> Track:
+        """Returns the track that `huntctl track create` has made for a hunt. It never changes."""
+        return await find(self._cluster, pool, hunt)
 
     async def hunt(self, hunt: str, *, at: At = None, stale: bool = False) -> pb.Hunt:
         request = pb.GetHuntRequest(hunt=hunt, at=_moment(at), consistency=_consistency(stale))

@@ -9,6 +9,7 @@ import os
 import time
 import uuid
 import weakref
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from concurrent.futures import Future
 from typing import Self
@@ -18,7 +19,7 @@ from . import _loop
 from ._cluster import Cluster
 from ._config import check_timeout
 from ._session import Append, Owner, Session
-from .errors import Error, NotApplied
+from .errors import NotApplied
 from .events import Outcome
 from .v1.event_pb2 import Event
 from .v1.event_service_pb2 import Batch, ExpectedRevision
@@ -32,22 +33,15 @@ async def prepare(
     cluster: Cluster, batch: Batch, timeout: float, deadline: float | None = None
 ) -> tuple[int, Append]:
     """Checks a batch, and finds its partition."""
-    append = Append(batch, batch.ByteSize(), timeout, deadline or time.monotonic() + timeout)
+    hunts = {event.hunt for event in batch.events}
+    hunts.update(it.hunt for it in batch.expected_revisions)
+    hunts.update(it.hunt for it in batch.acks)
+    append = Append(batch, hunts, batch.ByteSize(), timeout, deadline or time.monotonic() + timeout)
     if not 0 < len(batch.events) <= limits.BATCH_EVENTS or append.size > limits.BATCH_BYTES:
         limit = f"1 to {limits.BATCH_EVENTS} events and at most {limits.BATCH_BYTES} bytes"
         message = f"a batch has {limit}, not {len(batch.events)} and {append.size}"
         raise NotApplied(message, "INVALID")
-    hunts = {event.hunt for event in batch.events}
-    hunts.update(it.hunt for it in batch.expected_revisions)
-    hunts.update(it.hunt for it in batch.acks)
-    try:
-        homes = {await cluster.locate(it, append.deadline - time.monotonic()): it for it in hunts}
-    except Error as error:
-        raise NotApplied._from(error) from None
-    if len(homes) > 1:
-        places = ", ".join(f"{hunt!r} is in {partition}" for partition, hunt in homes.items())
-        raise NotApplied(f"a batch must stay in one partition, but {places}", "SPANS_PARTITIONS")
-    return next(iter(homes)), append
+    return await append.locate(cluster), append
 
 
 class AsyncProducer:
@@ -64,6 +58,9 @@ class AsyncProducer:
         self._sessions: dict[int, Session] = {}
         self._unresolved: set[Future[list[Outcome]]] = set()
         self._buffered_bytes = 0
+        # The unresolved appends of each hunt that names a pool, but was sent to an original
+        # partition. If the pool appears, they are moved, and later ones must not overtake them.
+        self._movable: Counter[str] = Counter()
         self._admission = asyncio.Lock()
         self._freed = asyncio.Event()
         self._unreported: BaseException | None = None
@@ -144,7 +141,10 @@ class AsyncProducer:
                 limit.reschedule(None)  # The lookup has a better error for its own timeout.
                 partition, append = await prepare(self._cluster, batch, timeout, deadline)
                 size = append.size + limits.APPEND_OVERHEAD_BYTES
-                while self._buffered_bytes + size > limits.BUFFER_BYTES:
+                is_pooled, named = partition >= self._cluster.original, append.pool_hunts
+                while self._buffered_bytes + size > limits.BUFFER_BYTES or (
+                    is_pooled and not self._movable.keys().isdisjoint(named)
+                ):
                     self._freed.clear()
                     await asyncio.wait_for(self._freed.wait(), deadline - time.monotonic())
         except TimeoutError:
@@ -155,18 +155,26 @@ class AsyncProducer:
 
         # The name is drawn only now, so that each process of a forking server gets its own.
         self._owner.name = self._owner.name or f"{self._prefix}python-{uuid.uuid4().hex}"
-        if partition not in self._sessions:
-            self._sessions[partition] = Session(self._cluster, partition, self._owner)
-            _producers.add(self)
-            _flush_at_exit_of_child()
-        self._sessions[partition].add(append)
+        self._session_in(partition).add(append)
         self._buffered_bytes += size
+        movable = set() if is_pooled else named
+        self._movable.update(movable)
         self._unresolved.add(append.future)
-        append.future.add_done_callback(lambda future: self._release(future, size))
+        append.future.add_done_callback(lambda future: self._release(future, size, movable))
         return append.future
 
-    def _release(self, future: Future[list[Outcome]], size: int) -> None:
+    def _session_in(self, partition: int) -> Session:
+        if partition not in self._sessions:
+            session = Session(self._cluster, partition, self._owner, self._session_in)
+            self._sessions[partition] = session
+            _producers.add(self)
+            _flush_at_exit_of_child()
+        return self._sessions[partition]
+
+    def _release(self, future: Future[list[Outcome]], size: int, movable: set[str]) -> None:
         self._buffered_bytes -= size
+        if movable:
+            self._movable -= Counter(movable)
         self._freed.set()
         self._unresolved.remove(future)
 

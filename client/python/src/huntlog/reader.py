@@ -10,7 +10,7 @@ from typing import Self
 
 from . import _limits as limits
 from . import _loop
-from ._cluster import Cluster, Stream
+from ._cluster import Cluster, Stream, pool_named_by
 from .errors import Error
 from .v1 import event_service_pb2 as pb
 from .v1.event_pb2 import CommittedEvent
@@ -58,18 +58,33 @@ class _Source:
             self._stream.cancel()
 
     async def _attempt(self, timeout: float) -> _Page | None:
+        if not self._stream and not await self._drop_moved_hunts():
+            return None
         stream, self._stream = self._stream or await self._open(timeout), None
         try:
             page = await stream.read(max(timeout, limits.STREAM_SILENCE))
             if page is None and self._follow:
                 raise Error("the node has ended the subscription", transient=True)
-        except BaseException:
+        except BaseException as error:
             stream.cancel()
+            if isinstance(error, Error) and error.reason == "NOT_HERE":
+                # A new pool has taken over the id of a hunt in the filter.
+                await self._cluster.refresh()
+                error.transient = True
             raise
         self._stream = stream
         if page is not None:
             self._offset = max(self._offset or 0, page.next_offset)
         return page
+
+    async def _drop_moved_hunts(self) -> bool:
+        """Removes the hunts of new pools from the filter. Returns False if none is left."""
+        hunts = self._filter.hunts
+        named = list(filter(pool_named_by, hunts))
+        moved = {it for it in named if await self._cluster.locate(it) != self._partition}
+        if kept := [it for it in hunts if it not in moved]:
+            hunts[:] = kept
+        return bool(kept) or not moved
 
     async def _open(self, timeout: float) -> Stream[pb.ReadResponse] | Stream[pb.SubscribeResponse]:
         partition, filter, offset = self._partition, self._filter, self._offset
@@ -89,8 +104,11 @@ class AsyncReader:
     After an `Error` or a cancellation, iterating again continues where it stopped.
     """
 
-    def __init__(self, cluster_id: str) -> None:
-        self._cluster_id = cluster_id
+    def __init__(self, cluster: Cluster, filter: pb.Filter, follow: bool) -> None:
+        self._cluster, self._filter, self._follow = cluster, filter, follow
+        self._needs_pools = not filter.hunts or any(map(pool_named_by, filter.hunts))
+        # The number of partitions that the cluster had when the sources were chosen.
+        self._total = 0
         self._sources: dict[int, _Source] = {}
         self._offsets: dict[int, int] = {}
         # Each item has a partition, the offset to resume from after it, and perhaps an event.
@@ -106,26 +124,22 @@ class AsyncReader:
         given = {int(it[0]): int(it[1]) for it in re.findall(r"([0-9]+):([0-9]+)", start)}
         if len(given) != start.count(":"):
             raise ValueError(f"the cursor {start} names a partition twice")
+        reader = cls(cluster, filter, follow)
+        if cluster.total and (reader._needs_pools or max(given, default=0) >= cluster.total):
+            await cluster.refresh()
         partitions = await cluster.partitions()
-        if unknown := given.keys() - partitions:
-            raise ValueError(f"the cursor names partition {min(unknown)}, which does not exist")
         if (cluster_id := start.partition("@")[2]) not in ("", cluster.id):
-            refusal = await cluster.refusal_for(cluster_id)
-            cuts = refusal.cuts
-            if any(it not in cuts or offset > cuts[it].offset for it, offset in given.items()):
-                raise refusal
+            await cluster.check_offsets(cluster_id, given)
+        elif unknown := given.keys() - partitions:
+            raise ValueError(f"the cursor names partition {min(unknown)}, which does not exist")
 
-        # A partition refuses a filter that names the hunts of another.
-        homes = {hunt: await cluster.locate(hunt) for hunt in filter.hunts}
-        reader = cls(cluster.id)
-        for partition in sorted(set(homes.values())) or partitions:
-            if given and partition not in given:
+        filters = await reader._split_filter()
+        for partition, own in filters.items():
+            # A cursor from before a pool was added has seen nothing of it.
+            if given and partition not in given and partition < cluster.original:
                 raise ValueError(f"the cursor {start} lacks partition {partition}")
-            own = pb.Filter(players=filter.players, types=filter.types, effects=filter.effects)
-            own.hunts.extend(hunt for hunt, home in homes.items() if home == partition)
-            offset = None if start == "end" else given.get(partition, 0)
-            reader._sources[partition] = _Source(cluster, partition, own, offset, follow)
-            reader._offsets[partition] = offset or 0
+            reader._add(partition, own, None if start == "end" else given.get(partition, 0))
+        await cluster.prefer_replicas(filters)
 
         # The first pages fix where "end" is, and reveal a refusal now instead of later.
         try:
@@ -139,6 +153,34 @@ class AsyncReader:
                 reader._offsets[page.partition] = first
         return reader
 
+    async def _split_filter(self) -> dict[int, pb.Filter]:
+        """Returns each partition's filter, since it refuses one that names another's hunts."""
+        cluster, filter = self._cluster, self._filter
+        while True:
+            total = cluster.total
+            homes = {hunt: await cluster.locate(hunt) for hunt in filter.hunts}
+            if total == cluster.total:
+                break
+        self._total, filters = total, {}
+        for partition in sorted(set(homes.values())) or range(total):
+            own = pb.Filter(players=filter.players, types=filter.types, effects=filter.effects)
+            own.hunts.extend(hunt for hunt, home in homes.items() if home == partition)
+            filters[partition] = own
+        return filters
+
+    def _add(self, partition: int, filter: pb.Filter, offset: int | None) -> None:
+        self._sources[partition] = _Source(self._cluster, partition, filter, offset, self._follow)
+        self._offsets[partition] = offset or 0
+
+    async def _cover_pools(self) -> None:
+        """Adds the partitions of new pools, from their beginning."""
+        if self._follow:
+            self._cluster.poll_pools()
+        if self._total != self._cluster.total:
+            for partition, own in (await self._split_filter()).items():
+                if partition not in self._offsets and self._close.alive:
+                    self._add(partition, own, 0)
+
     @property
     def cursor(self) -> str:
         """The position after the last event returned, like "0:12,1:7". Pass it as `start`."""
@@ -147,7 +189,7 @@ class AsyncReader:
     @property
     def cursor_with_cluster_id(self) -> str:
         """The cursor as in "0:12,1:7@ID". Only this form can be checked after a restore."""
-        return f"{self.cursor}@{self._cluster_id}"
+        return f"{self.cursor}@{self._cluster.id}"
 
     def close(self) -> None:
         """Ends the iteration, also one that another thread or task is waiting in."""
@@ -179,7 +221,12 @@ class AsyncReader:
     @_loop.threadsafe
     async def _fill(self) -> bool:
         """Buffers the next pages. Returns False at the end."""
-        while self._close.alive and self._sources and not self._buffer:
+        while self._close.alive and not self._buffer:
+            # Even an idle subscription gets here every second.
+            if self._needs_pools:
+                await self._cover_pools()
+            if not self._sources:
+                break
             fetches = [source.fetch() for source in self._sources.values()]
             await asyncio.wait(fetches, return_when=asyncio.FIRST_COMPLETED)
             for partition, source in list(self._sources.items()):

@@ -103,14 +103,25 @@ class AsyncWorker:
             self._name = f"{host}-{os.getpid()}-{uuid.uuid4().hex[:8]}"
         nonce, credit = os.urandom(16), max(self._concurrency, limits.BATCH_ACKS)
         has_attached = asyncio.Event()
-        for partition in await self._cluster.partitions():
-            attach = pb.Attach(group=self._group, partition=partition, worker=self._name)
-            attach.nonce, attach.credit, attach.announces_starts = nonce, credit, True
-            self._streams.append(WorkStream(self._cluster, attach, self._process, has_attached))
-        if self._is_stopping:
-            return
-        tasks = [asyncio.create_task(stream.run()) for stream in self._streams]
+        await self._cluster.partitions()
+        tasks: list[asyncio.Task[None]] = []
         try:
+            while not self._is_stopping:
+                # Each new pool adds streams.
+                self._cluster.poll_pools()
+                for partition in range(len(tasks), self._cluster.total):
+                    attach = pb.Attach(group=self._group, partition=partition, worker=self._name)
+                    attach.nonce, attach.credit, attach.announces_starts = nonce, credit, True
+                    stream = WorkStream(self._cluster, attach, self._process, has_attached)
+                    self._streams.append(stream)
+                    tasks.append(asyncio.create_task(stream.run()))
+                done, _ = await asyncio.wait(
+                    tasks, timeout=limits.POOLS_INTERVAL, return_when=asyncio.FIRST_COMPLETED
+                )
+                if done:
+                    break
+            if self._is_stopping:
+                self.stop()  # Another thread's call can have missed the newest streams.
             await asyncio.gather(*tasks)
         finally:
             for task in tasks:

@@ -1,5 +1,6 @@
 //! The calls for backups, and for cursors that outlive a restore.
 
+use futures::future::join_all;
 use huntlog_proto::CLUSTER_ID_HEADER;
 use huntlog_proto::v1::{self, ErrorReason};
 use tonic::metadata::AsciiMetadataValue;
@@ -60,13 +61,37 @@ impl Client {
             }
         };
         let refusal = self
-            .ask(Repeat::Idempotent, v1::GetStatusRequest {}, ask)
+            .ask(Repeat::Idempotent, v1::GetStatusRequest {}, &ask)
             .await?;
-        let mut offsets = (0..).zip(cursor.offsets());
-        match offsets.all(|(id, offset)| refusal.cut(id).is_some_and(|cut| *offset <= cut.offset)) {
-            true => Ok(()),
-            false => Err(CallError::Refused(refusal.into())),
+        if refusal.cut(0).is_none() {
+            return Err(CallError::Refused(refusal.into()));
         }
+
+        // With placement, a node reports only the cuts of its own replicas.
+        let mut refusals = vec![refusal];
+        let mut offsets = (0..).zip(cursor.offsets());
+        if offsets
+            .clone()
+            .any(|(id, offset)| *offset > 0 && refusals[0].cut(id).is_none())
+        {
+            let limit = self.cluster.options.connect_timeout;
+            let asked = self.cluster.addresses().into_iter().map(|address| {
+                let attempt = self.cluster.attempt(&address, limit);
+                let request = attempt.request(v1::GetStatusRequest {});
+                tokio::time::timeout(limit, ask(attempt, request))
+            });
+            let answers = join_all(asked).await.into_iter().flatten().flatten();
+            refusals.extend(answers.map(Response::into_inner));
+        }
+        // A pool that the restore has left out has no cut.
+        let lost = offsets.find_map(|(id, offset)| {
+            let refusal = refusals
+                .iter()
+                .find(|it| it.cut(id).is_some())
+                .unwrap_or(&refusals[0]);
+            (*offset > refusal.cut(id).map_or(0, |cut| cut.offset)).then_some(refusal)
+        });
+        lost.map_or(Ok(()), |it| Err(CallError::Refused(it.clone().into())))
     }
 
     /// Opens a stream of the answering node's log, for a backup.

@@ -1,6 +1,7 @@
 //! Copying a cluster into a backup. A full, an incremental and a resumed backup are the same
 //! operation: each partition gets the entries after its last one.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
@@ -11,7 +12,7 @@ use huntlog_client::{CallError, Client, ClientOptions, ConfigError};
 use prost::Message as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::{FileError, FileKind, Head, Manifest, Medium, entry_id, log_id};
+use crate::{FileError, FileKind, Head, Manifest, Medium, entry_id, log_id, name_partitions};
 
 /// The time limit of a call to one node, so that a dead node is soon passed over.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -105,9 +106,9 @@ pub enum CopyError {
         /// The backup's last entry.
         last: u64,
     },
-    /// No reachable node runs a partition.
-    #[error("no reachable node runs partition {0}; start one")]
-    NoReplica(u32),
+    /// No reachable node has a replica of these partitions. All others were copied.
+    #[error("no reachable node has a replica of {}; start a node that has one", name_partitions(.0))]
+    NoReplica(Vec<u32>),
     /// A call has failed.
     #[error(transparent)]
     Call(#[from] CallError),
@@ -136,8 +137,10 @@ pub async fn back_up(
     report: &(dyn Fn(Progress) + Sync),
 ) -> Result<Summary, CopyError> {
     let stored = Manifest::load(medium)?;
-    let partitions = client.partitions().await?;
+    // This waits for a node that belongs to a cluster.
+    client.cluster_id().await?;
     let status = client.status().await?;
+    let partitions = status.partition_count.max(1);
     let mut manifest = Manifest::new(status.cluster_id, status.cluster_name, partitions);
     let name = |it: &Manifest| format!("{} ({})", it.cluster_name, it.cluster_id);
     match stored {
@@ -159,7 +162,12 @@ pub async fn back_up(
         due: Instant::now(),
     };
     let mut nodes = survey(client, options, &run.manifest.cluster_id).await?;
-    for partition in 0..partitions {
+    for node in &nodes {
+        run.manifest.add_pools(&node.status.pools);
+    }
+    // Copying partition 0 can reveal more pools.
+    let (mut partition, mut missing) = (0, Vec::new());
+    while partition < run.manifest.total_partitions() {
         let mut deadline = Instant::now() + options.timeout;
         loop {
             let last_before = run.last_index(partition);
@@ -169,17 +177,28 @@ pub async fn back_up(
             if run.last_index(partition) > last_before {
                 deadline = Instant::now() + options.timeout;
             }
-            if !is_transient(&error) || Instant::now() >= deadline {
+            // The other partitions are still worth saving, and the nodes have had their time to return.
+            let is_late = Instant::now() >= deadline;
+            if matches!(error, CopyError::NoReplica(_)) && (is_late || !missing.is_empty()) {
+                missing.push(partition);
+                break;
+            }
+            if !is_transient(&error) || is_late {
                 return Err(error);
             }
             sleep(RETRY_PAUSE).await;
             nodes = survey(client, options, &run.manifest.cluster_id).await?;
         }
+        partition += 1;
+    }
+    if !missing.is_empty() {
+        run.manifest.save(medium)?;
+        return Err(CopyError::NoReplica(missing));
     }
     let total_bytes = run.manifest.check_sizes(medium)?;
     let mut unreachable = client.known_nodes();
     unreachable.retain(|address| nodes.iter().all(|node| node.address != *address));
-    let unapplied = (0..partitions).filter_map(|partition| {
+    let unapplied = (0..run.manifest.total_partitions()).filter_map(|partition| {
         let (node, replica) =
             replicas_of(&nodes, partition).max_by_key(|(_, it)| it.last_log_index)?;
         let indexes = run.last_index(partition)? + 1..=replica.last_log_index;
@@ -215,29 +234,39 @@ fn is_transient(error: &CopyError) -> bool {
     )
 }
 
+/// Asks the members for their status, which lists their replicas.
 async fn survey(
     client: &Client,
     options: &ClientOptions,
     cluster_id: &str,
 ) -> Result<Vec<Node>, ConfigError> {
-    let options = ClientOptions {
+    let of_one = ClientOptions {
         follow_leader: false,
         timeout: options.timeout.min(NODE_TIMEOUT),
         ..options.clone()
     };
-    let mut asked = Vec::new();
-    for address in client.known_nodes() {
-        let client = Client::connect([&address], options.clone())?;
-        asked.push(async move {
+    let ask = |address: String| {
+        let client = Client::connect([&address], of_one.clone())?;
+        Ok::<_, ConfigError>(async move {
             let status = client.status().await.ok()?;
             (status.cluster_id == cluster_id).then_some(Node {
                 address,
                 client,
                 status,
             })
-        });
-    }
-    Ok(join_all(asked).await.into_iter().flatten().collect())
+        })
+    };
+    let known = client.known_nodes();
+    let asked: Result<Vec<_>, _> = known.iter().cloned().map(ask).collect();
+    let mut nodes = Vec::from_iter(join_all(asked?).await.into_iter().flatten());
+
+    // A replica can have moved to a member that has joined since the client last asked.
+    let members = replicas_of(&nodes, 0).flat_map(|(_, it)| &it.members);
+    let mut joined = BTreeSet::from_iter(members.map(|it| it.client_address.clone()));
+    joined.retain(|address| options.follow_leader && !known.contains(address));
+    let asked = joined.into_iter().flat_map(ask);
+    nodes.extend(join_all(asked).await.into_iter().flatten());
+    Ok(nodes)
 }
 
 struct Run<'a> {
@@ -282,7 +311,9 @@ impl Run<'_> {
         }
         // While one node may still succeed, the others' refusals are not final.
         errors.sort_by_key(is_transient);
-        Err(errors.pop().unwrap_or(CopyError::NoReplica(partition)))
+        Err(errors
+            .pop()
+            .unwrap_or(CopyError::NoReplica(vec![partition])))
     }
 
     async fn copy_from(&mut self, node: &Node, partition: u32) -> Result<(), CopyError> {
@@ -310,6 +341,10 @@ impl Run<'_> {
         let Some(Part::Head(head)) = stream.next().await? else {
             return Err(broken("the stream has no head").into());
         };
+        if partition == 0 {
+            // The node now knows every pool that this stream lists.
+            self.manifest.add_pools(&client.status().await?.pools);
+        }
         let end = head.last.map(log_id);
         let end = end.ok_or_else(|| broken("the head has no last entry"))?;
         let mut last = head.snapshot.map(log_id).or(after);

@@ -96,3 +96,11 @@ pub fn log_id(id: EntryId) -> LogId {
         index: id.log_index,
     }
 }
+
+/// Returns words such as "partition 1" or "partitions 1, 4", for messages.
+#[must_use]
+pub fn name_partitions(partitions: &[u32]) -> String {
+    let numbers = Vec::from_iter(partitions.iter().map(u32::to_string));
+    let plural = if numbers.len() == 1 { "" } else { "s" };
+    format!("partition{plural} {}", numbers.join(", "))
+}

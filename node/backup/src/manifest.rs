@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use huntlog_ids::LogId;
-use huntlog_proto::v1::{LogEntries, LogEntry};
+use huntlog_proto::v1::{LogEntries, LogEntry, Pool};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
@@ -15,6 +15,8 @@ use crate::{FileError, Medium};
 pub const MANIFEST: &str = "backup.json";
 
 const FORMAT: u32 = 1;
+/// The format of a backup with pools, whose partitions an earlier release would take for original ones.
+const FORMAT_WITH_POOLS: u32 = 2;
 
 /// The contents of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +28,10 @@ pub struct Manifest {
     pub cluster_id: String,
     /// That cluster's name.
     pub cluster_name: String,
-    /// All its partitions, by number.
+    /// The number of partitions that it was formed with, if pools have added more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    original_partitions: Option<u32>,
+    /// All its partitions, those of pools included, by number.
     pub partitions: Vec<PartitionBackup>,
 }
 
@@ -171,7 +176,33 @@ impl Manifest {
             release: String::new(),
             cluster_id,
             cluster_name,
+            original_partitions: None,
             partitions: vec![PartitionBackup::default(); partitions as usize],
+        }
+    }
+
+    /// Returns the number of all partitions.
+    #[must_use]
+    pub fn total_partitions(&self) -> u32 {
+        u32::try_from(self.partitions.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the number of partitions that the cluster was formed with.
+    #[must_use]
+    pub fn original_partitions(&self) -> u32 {
+        self.original_partitions.unwrap_or(self.total_partitions())
+    }
+
+    /// Adds the partitions of `pools` that are new, with nothing copied yet.
+    pub fn add_pools(&mut self, pools: &[Pool]) {
+        let ends = pools
+            .iter()
+            .map(|it| it.first_partition.saturating_add(it.partition_count));
+        if let Some(total) = ends.max().filter(|end| *end > self.total_partitions()) {
+            self.format = FORMAT_WITH_POOLS;
+            self.original_partitions = Some(self.original_partitions());
+            self.partitions
+                .resize_with(total as usize, PartitionBackup::default);
         }
     }
 
@@ -196,7 +227,10 @@ impl Manifest {
         }
         let invalid = |error| damaged(medium, MANIFEST, error);
         match serde_json::from_slice(&bytes).map_err(invalid)? {
-            Version { format: FORMAT, .. } => serde_json::from_slice(&bytes).map_err(invalid),
+            Version {
+                format: FORMAT | FORMAT_WITH_POOLS,
+                ..
+            } => serde_json::from_slice(&bytes).map_err(invalid),
             Version { format, release } => Err(FileError::Format {
                 file: medium.path(MANIFEST),
                 format,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use comfy_table::{Table, presets};
-use huntlog_backup::{Directory, FileError};
+use huntlog_backup::{Directory, FileError, name_partitions};
 use huntlog_json::text::printable;
 use huntlog_json::time::{ns_of, parse_time};
 use huntlog_machine::LATEST_LEVEL;
@@ -39,6 +39,9 @@ pub struct RestoreArgs {
     /// Leave out everything committed after this time, such as 2026-03-01T14:05:00Z.
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     pub to_time: Option<u64>,
+    /// Restore a backup although some partitions have no finished copy in it. Their events are lost.
+    #[arg(long)]
+    pub accept_loss: bool,
     /// Only verify the source, by replaying it to its digests, and print the plan.
     #[arg(long)]
     pub dry_run: bool,
@@ -115,7 +118,7 @@ impl RestoreArgs {
         config.as_ref().map_or(Ok(()), check_coordinator)?;
         target.map_or(Ok(()), |config| check_target(config, &self.from))?;
         if let Some(backup) = Directory::find(&self.from) {
-            let source = BackupSource::open(&backup)?;
+            let source = BackupSource::open_with(&backup, self.accept_loss)?;
             return self.restore_from(&source, config.as_ref(), report);
         }
         let opened = match ReadOnlyStorage::open(&self.from, LATEST_LEVEL) {
@@ -152,8 +155,10 @@ impl RestoreArgs {
         let target = config.filter(|_| !self.dry_run);
         let partitions = u64::from(source.partitions());
         if let Some(config) = config.filter(|it| it.cluster.partitions != partitions) {
+            let has_pools = source.total_partitions() > source.partitions();
+            let pools = if has_pools { " outside pools" } else { "" };
             return Err(RestoreFailure::Configuration(format!(
-                "the source has {partitions} partitions, and the configuration has cluster.partitions = {}; a restore cannot change the number: set it to {partitions} on all nodes",
+                "the source has {partitions} partitions{pools}, and the configuration has cluster.partitions = {}; a restore cannot change the number: set it to {partitions} on all nodes",
                 config.cluster.partitions
             )));
         }
@@ -291,6 +296,13 @@ fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
             ));
         }
     }
+    if !plan.left_out_partitions.is_empty() {
+        notes.push(format!(
+            "Left out: {} with all events, since partition 0 lists no such pool at its cut.",
+            name_partitions(&plan.left_out_partitions)
+        ));
+    }
+    notes.push("Placement is off afterwards, until `huntctl placement set`.".to_owned());
     let groups = plan
         .partitions
         .iter()

@@ -14,8 +14,10 @@ use crate::partition::wall_clock_ms;
 pub struct Plan {
     /// The id of the source's cluster.
     pub parent_cluster_id: String,
-    /// All partitions, by number.
+    /// The partitions that exist at partition 0's cut, by number.
     pub partitions: Vec<PartitionPlan>,
+    /// The partitions of pools that were added after that cut.
+    pub left_out_partitions: Vec<u32>,
 }
 
 /// The cut of one partition.
@@ -41,6 +43,9 @@ pub struct PartitionPlan {
     pub overdue_hunt_count: usize,
     /// The first of those hunts.
     pub overdue_hunts: Vec<String>,
+    /// The number of partitions that the state at the cut lists. Only partition 0 lists all pools.
+    #[serde(skip)]
+    listed: u32,
 }
 
 /// The log times that a partition's source covers; `None` where it sets no limit.
@@ -64,11 +69,16 @@ pub fn plan(
     replay: Replay<'_>,
 ) -> Result<Plan, RestoreError> {
     let (mut partitions, mut times) = (Vec::new(), Vec::new());
-    for partition in 0..source.partitions() {
+    let (mut partition, mut total) = (0, source.partitions());
+    while partition < total {
         let log = source.open(partition, &replay.rules(partition))?;
         let (planned, covered) = plan_partition(log, to_time_ms, replay)?;
+        if partition == 0 {
+            total = total.max(planned.listed);
+        }
         partitions.push(planned);
         times.push(covered);
+        partition += 1;
     }
     if partitions.iter().all(|it| it.cut_log_index.is_none()) {
         let text = "the source has no entry that is known to be committed; use another";
@@ -90,6 +100,7 @@ pub fn plan(
     Ok(Plan {
         parent_cluster_id: source.cluster_id().to_owned(),
         partitions,
+        left_out_partitions: (total..source.total_partitions()).collect(),
     })
 }
 
@@ -190,6 +201,7 @@ pub(super) fn describe(view: &View) -> PartitionPlan {
             .take(limits::HUNTS_DUE_NAMED_MAX)
             .map(Into::into)
             .collect(),
+        listed: view.layout().total(),
         ..PartitionPlan::default()
     }
 }

@@ -5,10 +5,10 @@ use std::io::{self, Read};
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
-use huntlog_backup::{FileError, Head, MANIFEST, Manifest, Medium, log_id};
+use huntlog_backup::{FileError, Head, MANIFEST, Manifest, Medium, log_id, name_partitions};
 use huntlog_machine::{Applied, EntryRef, Machine};
 use huntlog_proto::peer::AdoptRequest;
-use huntlog_raft::{MachineRules, PartitionId, entry_data};
+use huntlog_raft::{MachineRules, Members, NodeId, PartitionId, SnapshotDescription, entry_data};
 use huntlog_storage::{LogEntry, PartitionLog, SnapshotInfo, Storage};
 use prost::Message as _;
 
@@ -19,12 +19,14 @@ use crate::limits;
 pub trait Source {
     /// Returns the cluster's id.
     fn cluster_id(&self) -> &str;
-    /// Returns its number of partitions.
+    /// Returns the number of partitions that it was formed with.
     fn partitions(&self) -> u32;
+    /// Returns the number of partitions that the source knows of, those of pools included.
+    fn total_partitions(&self) -> u32;
     /// Opens the log of a partition.
     ///
     /// # Errors
-    /// When the state at its start cannot be restored.
+    /// When the source lacks it, or the state at its start cannot be restored.
     fn open(&self, partition: u32, rules: &MachineRules) -> Result<SourceLog<'_>, RestoreError>;
 }
 
@@ -57,6 +59,7 @@ pub(super) fn decode(entry: &LogEntry) -> Option<EntryRef<'_>> {
 pub struct BackupSource<'a> {
     medium: &'a dyn Medium,
     manifest: Manifest,
+    accepts_loss: bool,
 }
 
 impl<'a> BackupSource<'a> {
@@ -65,16 +68,48 @@ impl<'a> BackupSource<'a> {
     /// # Errors
     /// When it is damaged, or no run has finished.
     pub fn open(medium: &'a dyn Medium) -> Result<Self, RestoreError> {
-        let manifest = Manifest::load(medium)?;
-        let is_whole = |it: &Manifest| it.partitions.iter().all(|it| it.head.is_some());
-        let manifest = manifest.filter(is_whole).ok_or_else(|| {
+        Self::open_with(medium, false)
+    }
+
+    /// Like [`Self::open`]. With `accepts_loss`, only partition 0 needs a finished copy.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_with(medium: &'a dyn Medium, accepts_loss: bool) -> Result<Self, RestoreError> {
+        let manifest = Manifest::load(medium)?.filter(|it| has_copy(it, 0));
+        let manifest = manifest.ok_or_else(|| {
             RestoreError::Incomplete(format!(
                 "{} names no finished backup; run `huntctl backup` again, which resumes",
                 medium.path(MANIFEST)
             ))
         })?;
-        Ok(Self { medium, manifest })
+        let source = Self {
+            medium,
+            manifest,
+            accepts_loss,
+        };
+        // A pool's partitions are needed only if the cut lists the pool.
+        (0..source.partitions()).try_for_each(|partition| source.check_copy(partition))?;
+        Ok(source)
     }
+
+    fn check_copy(&self, partition: u32) -> Result<(), RestoreError> {
+        if self.accepts_loss || has_copy(&self.manifest, partition) {
+            return Ok(());
+        }
+        let mut missing = Vec::from_iter(partition..self.total_partitions().max(partition + 1));
+        missing.retain(|it| !has_copy(&self.manifest, *it));
+        Err(RestoreError::Incomplete(format!(
+            "{} names no finished backup of {}; run `huntctl backup` again, which resumes; if no replica is left, --accept-loss restores the rest",
+            self.medium.path(MANIFEST),
+            name_partitions(&missing)
+        )))
+    }
+}
+
+fn has_copy(manifest: &Manifest, partition: u32) -> bool {
+    let backup = manifest.partitions.get(partition as usize);
+    backup.is_some_and(|it| it.head.is_some())
 }
 
 impl Source for BackupSource<'_> {
@@ -83,11 +118,27 @@ impl Source for BackupSource<'_> {
     }
 
     fn partitions(&self) -> u32 {
-        u32::try_from(self.manifest.partitions.len()).unwrap_or(u32::MAX)
+        self.manifest.original_partitions()
+    }
+
+    fn total_partitions(&self) -> u32 {
+        self.manifest.total_partitions()
     }
 
     fn open(&self, partition: u32, rules: &MachineRules) -> Result<SourceLog<'_>, RestoreError> {
-        let backup = &self.manifest.partitions[partition as usize];
+        self.check_copy(partition)?;
+        let lost = "all events after its cut are LOST, since no backup of it has finished";
+        let left_out =
+            Vec::from_iter((!has_copy(&self.manifest, partition)).then(|| lost.to_owned()));
+        // A release without pools can have copied a cluster that has some.
+        let Some(backup) = self.manifest.partitions.get(partition as usize) else {
+            return Ok(SourceLog {
+                machine: rules.empty(PartitionId(partition)),
+                chunks: Box::new(std::iter::empty()),
+                head: None,
+                left_out,
+            });
+        };
         let fault = Cell::new(None);
         let mut snapshot = Pieces {
             pieces: self.manifest.read_snapshot(self.medium, partition),
@@ -113,7 +164,7 @@ impl Source for BackupSource<'_> {
             machine,
             chunks: Box::new(chunks),
             head: backup.head.as_ref(),
-            left_out: Vec::new(),
+            left_out,
         })
     }
 }
@@ -143,18 +194,25 @@ pub struct DirectorySource<'a> {
     storage: &'a Storage,
     cluster_id: String,
     partitions: u32,
+    /// With placement, the partitions of which the node has a replica. Its logs of others are outdated.
+    replicas: Option<Vec<u32>>,
 }
 
 impl<'a> DirectorySource<'a> {
     /// Reads the node's identity.
     ///
     /// # Errors
-    /// When the node never belonged to a cluster.
+    /// When the node never belonged to a cluster, or its memberships cannot be read.
     pub fn open(storage: &'a Storage) -> Result<Self, RestoreError> {
         let identity = storage.identity().filter(|it| !it.cluster_id.is_empty());
-        let found =
-            identity.and_then(|it| Some((AdoptRequest::decode(it.members).ok()?, it.cluster_id)));
-        let (adoption, cluster_id) = found.ok_or_else(|| {
+        let found = identity.and_then(|it| {
+            Some((
+                AdoptRequest::decode(it.members).ok()?,
+                it.cluster_id,
+                it.node_id,
+            ))
+        });
+        let (adoption, cluster_id, own_id) = found.ok_or_else(|| {
             let text = "the node of that directory never belonged to a cluster; name another";
             RestoreError::Incomplete(text.to_owned())
         })?;
@@ -162,6 +220,7 @@ impl<'a> DirectorySource<'a> {
             storage,
             cluster_id,
             partitions: adoption.partition_count.max(1),
+            replicas: placed_replicas(storage, own_id)?,
         })
     }
 
@@ -200,6 +259,51 @@ impl<'a> DirectorySource<'a> {
     }
 }
 
+/// Returns the partitions that the node `own_id` has a current copy of; `None` without placement.
+fn placed_replicas(storage: &Storage, own_id: NodeId) -> Result<Option<Vec<u32>>, RestoreError> {
+    let roster = last_members(storage, PartitionId(0))?;
+    if !roster.is_placed() {
+        return Ok(None);
+    }
+    let row = roster
+        .nodes
+        .get(&own_id)
+        .and_then(|it| it.assignment.as_ref());
+    // Every member follows partition 0. Elsewhere, an assigned replica is complete once it votes.
+    let mut replicas = vec![0];
+    for partition in row
+        .iter()
+        .flat_map(|it| &it.partitions)
+        .filter(|it| it.0 != 0)
+    {
+        if last_members(storage, *partition)?.voters.contains(&own_id) {
+            replicas.push(partition.0);
+        }
+    }
+    Ok(Some(replicas))
+}
+
+/// Returns the newest membership that the node has stored.
+fn last_members(storage: &Storage, partition: PartitionId) -> Result<Members, RestoreError> {
+    let log = storage.partition(partition);
+    let snapshots = storage.snapshots();
+    let described = snapshots.list(partition).iter().rev().find_map(|it| {
+        Some((
+            SnapshotDescription::decode(snapshots.open(it).ok()?.meta()).ok()?,
+            it.log_id.index + 1,
+        ))
+    });
+    let (mut description, start) = described.unwrap_or_default();
+    let range = start.max(log.history_start())..log.last().map_or(0, |id| id.index + 1);
+    // The replay reports damage, and can still restore to a time before it.
+    for chunk in read_chunks(log, range).map_while(Result::ok) {
+        chunk
+            .iter()
+            .try_for_each(|entry| description.advance(entry))?;
+    }
+    Ok(description.members())
+}
+
 fn is_in_log(log: &PartitionLog, snapshot: &SnapshotInfo) -> bool {
     let id = snapshot.log_id;
     log.id_at(id.index) == Some(id) || log.last_purged().is_some_and(|it| it.index >= id.index)
@@ -229,7 +333,18 @@ impl Source for DirectorySource<'_> {
         self.partitions
     }
 
+    fn total_partitions(&self) -> u32 {
+        let ends = self.storage.partitions().into_iter().map(|id| id.0 + 1);
+        ends.fold(self.partitions, u32::max)
+    }
+
     fn open(&self, partition: u32, rules: &MachineRules) -> Result<SourceLog<'_>, RestoreError> {
+        if let Some(replicas) = self.replicas.as_ref().filter(|it| !it.contains(&partition)) {
+            return Err(RestoreError::Incomplete(format!(
+                "the cluster has placement, and this node has only {}, but no current replica of partition {partition}; start all surviving nodes, run `huntctl backup --stale`, and restore that backup",
+                name_partitions(replicas)
+            )));
+        }
         let log = self.storage.partition(PartitionId(partition));
         let mut left_out = Vec::new();
         let machine = self.base(&log, rules, &mut left_out)?;

@@ -16,8 +16,7 @@ use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
 
-const FROM_DIRECTORY: &str =
-    "stop the node, and name its directory in `huntlog-node restore --from`";
+const FROM_DIRECTORY: &str = "stop the node, and name its directory in `huntlog-node restore --from`, provided that it has every partition";
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArguments {
@@ -81,11 +80,10 @@ pub(crate) async fn run(
     )
     .await;
     bar.finish_and_clear();
-    let summary = copied.map_err(|error| match explain(error) {
-        Failure::Unavailable(words) if arguments.stale => {
-            Failure::Unavailable(format!("{words}; if it fails again, {FROM_DIRECTORY}"))
-        }
-        failure => failure,
+    let summary = copied.map_err(if arguments.stale {
+        explain_stale
+    } else {
+        explain
     })?;
     match arguments.stale {
         true => warn_of_omissions(&summary),
@@ -121,6 +119,20 @@ async fn record(client: &Client) {
         output::warn(&[format!(
             "the backup is complete, but its time was not recorded: {error}"
         )]);
+    }
+}
+
+fn explain_stale(error: CopyError) -> Failure {
+    if matches!(&error, CopyError::NoReplica(missing) if !missing.contains(&0)) {
+        return Failure::Unavailable(format!(
+            "{error}; the other partitions were copied; if no replica is left, `huntlog-node restore` takes what earlier runs have copied, and needs --accept-loss if that is nothing"
+        ));
+    }
+    match explain(error) {
+        Failure::Unavailable(words) => {
+            Failure::Unavailable(format!("{words}; if it fails again, {FROM_DIRECTORY}"))
+        }
+        failure => failure,
     }
 }
 

@@ -29,6 +29,8 @@
 //!   All other bounds are in [`limits`].
 //! - **Quotas.** Once a quota has refused a batch, the client sends at the quota's rate.
 //! - **Partitions.** Each batch goes to the partition of its hunts. See [`Producer`].
+//! - **Pools.** Producers, subscriptions and workers pick up partitions that are added while they
+//!   run. A [`Track`] spreads one hunt's high-volume events over a pool.
 //! - **Durable groups.** Handlers in parallel, in order for each key. See [`Worker`].
 //! - **Finding the leader**, and continuing reads and subscriptions at another node when a
 //!   node fails.
@@ -66,6 +68,7 @@ mod read;
 mod routing;
 mod status;
 mod timeline;
+mod track;
 mod worker;
 
 pub use append::{Appended, EventAppended, Producer, Ticket, sequencer};
@@ -75,11 +78,13 @@ pub use dialer::{ByteStream, Dialer, Dialing};
 pub use error::{
     AppendError, CallError, Cause, ConfigError, Cut, Disposition, InvalidBatch, Reason, Refusal,
 };
+pub use huntlog_ids::{Layout, Pool};
 pub use huntlog_proto::v1 as proto;
 pub use options::{ClientOptions, SessionOptions};
 pub use read::{
     InvalidCursor, LogStream, Reader, Start, StartAll, Subscription, SubscriptionAll, VectorCursor,
 };
-pub use routing::{narrow_filter, partition_of};
+pub use routing::{layout_of, narrow_filter, narrow_filter_in, partition_of};
 pub use timeline::{Timeline, TimelineError};
+pub use track::Track;
 pub use worker::{Delivery, Done, HandlerError, NotDone, Notice, Warning, Worker, WorkerOptions};

@@ -153,3 +153,6 @@ pub const REASON_BYTES: usize = 200;
 
 /// The most distinct times of a [`Timeline`](crate::Timeline). A node folds no more changes either.
 pub const TIMELINE_TIMES: usize = 2_000_000;
+
+/// The most shards of a [`Track`](crate::Track). No pool has more partitions.
+pub const TRACK_SHARDS: u32 = huntlog_ids::PARTITIONS_MAX;

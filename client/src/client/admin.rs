@@ -175,7 +175,8 @@ impl Client {
             .await
     }
 
-    /// Removes a member for ever. Idempotent.
+    /// Removes a member for ever. Idempotent. With placement, its replicas move away first. The call
+    /// waits for that within the client's time-out, and the removal goes on after a time-out.
     ///
     /// # Errors
     /// As [`Self::add_member`].

@@ -3,11 +3,13 @@
 mod admin;
 mod backup;
 mod hunts;
+mod placement;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_ids::Layout;
 use huntlog_proto::v1;
 use tonic::{Request, Response, Status};
 
@@ -79,6 +81,14 @@ impl Client {
         }
     }
 
+    /// Returns a client of all partitions, even if this one is from [`Self::at`].
+    pub(crate) fn unpinned(&self) -> Self {
+        Self {
+            pin: None,
+            ..self.clone()
+        }
+    }
+
     /// Whether this client is from [`Self::stale`].
     #[must_use]
     pub fn is_stale(&self) -> bool {
@@ -90,13 +100,23 @@ impl Client {
         *of_request = of_request.or(self.consistency);
     }
 
-    /// Returns the cluster's number of partitions. It is cached once a member has reported it.
+    /// Returns the number of partitions that the cluster was formed with, which is what
+    /// [`partition_of`](crate::partition_of) takes. It is cached once a member has reported it.
+    /// The partitions of pools are not counted: to visit all partitions, use [`Self::layout`].
     ///
     /// # Errors
     ///
     /// Refused, or no answer in time.
     pub async fn partitions(&self) -> Result<u32, CallError> {
         self.cluster.partitions(self.timeout()).await
+    }
+
+    /// Asks a node for the cluster's partitions, those of pools included.
+    ///
+    /// # Errors
+    /// As [`Self::partitions`].
+    pub async fn layout(&self) -> Result<Layout, CallError> {
+        self.cluster.refresh_layout(self.timeout()).await
     }
 
     /// Returns the partition of a hunt, whether the hunt exists or not. For an id that is not

@@ -95,7 +95,7 @@ impl Cluster {
         self.introduced.get_or_try_init(ask).await.map(drop)
     }
 
-    /// Returns the number of partitions, which is normally known from [`Self::introduce`].
+    /// Returns the number of original partitions, which is normally known from [`Self::introduce`].
     pub(crate) async fn partitions(&self, timeout: Duration) -> Result<u32, CallError> {
         if let Some(count) = self.partitions.get() {
             return Ok(*count);
@@ -111,6 +111,8 @@ impl Cluster {
                 let request = attempt.request(GetStatusRequest {});
                 let status = attempt.admin().get_status(request).await?;
                 if let Some(count) = partition_count(status.get_ref()) {
+                    self.learn_partitions(count);
+                    self.learn_pools(&status.get_ref().pools);
                     return Ok(status.map(|_| count));
                 }
                 // A node without a cluster refuses this call, and says what it waits for.
@@ -123,7 +125,7 @@ impl Cluster {
         );
         // The box keeps this rare call out of the futures of all callers.
         let count = Box::pin(call).await?;
-        Ok(*self.partitions.get_or_init(|| count))
+        Ok(self.learn_partitions(count))
     }
 
     /// Returns whether [`Self::introduce`] is complete. Until then, no other request is sent.
@@ -140,8 +142,9 @@ impl Cluster {
     ) -> Result<bool, Box<Refusal>> {
         self.check_id(address, &status.cluster_id)?;
         if let Some(count) = partition_count(&status) {
-            self.partitions.get_or_init(|| count);
+            self.learn_partitions(count);
         }
+        self.learn_pools(&status.pools);
         self.learn_leaders(address, &status);
         let mut partitions = status.partitions.into_iter();
         // A node without a cluster knows no members.

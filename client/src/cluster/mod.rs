@@ -6,12 +6,14 @@ mod directory;
 mod leaders;
 mod locations;
 mod members;
+mod pools;
 mod responses;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use huntlog_ids::Layout;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
@@ -43,8 +45,10 @@ pub(crate) struct Cluster {
     directory: Mutex<Directory>,
     /// One channel for each node, shared by all calls except the append streams.
     pub(crate) channels: Arc<Channels>,
-    /// The number of partitions, from the first member that reports it.
+    /// The number of original partitions, from the first member that reports it.
     partitions: OnceLock<u32>,
+    /// The longest list of pools that a node has reported.
+    layout: watch::Sender<Layout>,
     /// The partitions that nodes have reported for hunts whose ids are not ASCII.
     locations: tokio::sync::Mutex<locations::Locations>,
     /// Whether the leaders are watched.
@@ -78,6 +82,7 @@ impl Cluster {
             directory: Mutex::new(Directory::new(addresses, options.follow_leader)),
             channels: Arc::default(),
             partitions: OnceLock::new(),
+            layout: watch::Sender::new(Layout::new(1)),
             locations: tokio::sync::Mutex::default(),
             watching: AtomicBool::new(false),
             leaders_reported: watch::Sender::new(()),

@@ -411,6 +411,8 @@ pub const READ_BUFFERS_BYTES_MAX: usize = 128 * MIB;
 /// Maximum number of `Read` and `Subscribe` streams that a node relays at once from nodes
 /// with more history.
 pub const FORWARDED_READS_MAX: usize = 128;
+/// The forwarded reads that relayed subscriptions leave to other requests, which end sooner.
+pub const FORWARDED_READS_SPARE: usize = 32;
 /// Usual size of a message of events to a reader.
 pub const READ_MESSAGE_BYTES_TARGET: usize = 256 * KIB;
 /// Maximum size of a message to a reader: the target size, plus one event with its effects.
@@ -501,6 +503,23 @@ pub const TRANSFERS_MAX: usize = 4;
 pub const BALANCE_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum lag, in entries, at which a voter keeps its place in the order of successors.
 pub const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 64;
+/// The interval at which the leader of partition 0 reviews the placement.
+pub const PLACEMENT_INTERVAL: Duration = Duration::from_millis(200);
+/// The healing delay that placement starts with.
+pub const HEAL_AFTER_DEFAULT: Duration = Duration::from_secs(600);
+/// The healing delays that an operator can choose. A shorter one could not tell a restart from a
+/// loss.
+pub const HEAL_AFTER: std::ops::RangeInclusive<Duration> =
+    Duration::from_secs(5)..=Duration::from_secs(30 * 24 * 3600);
+/// The silence after which a move gives up its target node, and a replica counts as missing, unless
+/// the healing delay is shorter.
+pub const PLACEMENT_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The time that each founder of a new partition leaves to the one before it.
+pub const FOUNDER_TURN: Duration = Duration::from_secs(2);
+/// The clients without knowledge of pools that a node lists.
+pub const OLD_CONSUMERS_LISTED_MAX: usize = 16;
+/// The time for which a node warns of such a client after its last stream.
+pub const OLD_CONSUMERS_REMEMBERED: Duration = Duration::from_secs(60);
 /// Maximum number of connections on the peer port: a few from each member, and dead ones
 /// that keepalive has not closed yet.
 pub const PEER_CONNECTIONS_MAX: usize = 256;

@@ -27,6 +27,7 @@
 //! | `names` | a hash index of hunts and sessions by name, for the fold |
 //! | `level` | feature levels: which release reads which log |
 //! | `fork` | restores, and the epochs and fences after them |
+//! | `pools` | added partitions, and the ids that belong to them |
 //! | `digest` | detection of replicas that diverge |
 //! | `record`, `committed` | the records of apply's decisions; committed events for readers |
 //! | `past` | a hunt at any moment, what-if, and amendments |
@@ -69,6 +70,7 @@ mod machine;
 mod names;
 mod outcome;
 pub mod past;
+mod pools;
 pub mod record;
 mod reject;
 mod ruling;
@@ -83,8 +85,8 @@ pub use answer::{AnswerRule, answer_hash, derived_salt, normalise};
 pub use codec::DecodeError;
 pub use codec::batch::{
     BatchRef, CommandRef, EncodedCommand, Events, encode_backup_time, encode_batch, encode_fork,
-    encode_group_command, encode_open_session, encode_partitions, encode_raise_level,
-    encode_reopen_session, encode_settled_batch,
+    encode_group_command, encode_open_session, encode_partitions, encode_pool_command,
+    encode_raise_level, encode_reopen_session, encode_settled_batch,
 };
 pub use codec::definition::EncodedDefinition;
 pub use codec::entry::{Commands, EncodedCommandRef, EntryBuilder, EntryRef, Needs};
@@ -100,7 +102,7 @@ pub use hunt::{
     ClueProgress, ClueStats, EntryIndex, Frozen, Hunt, LastSolve, PlayerRef, PlayerStatus,
     Scoreboard, ScoreboardRow, TreasureStats,
 };
-pub use huntlog_ids::{LogId, NodeId, PartitionId, composed};
+pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
 pub use level::{
     FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6,
@@ -113,6 +115,7 @@ pub use outcome::{
     Applied, BatchOutcome, BatchResult, CommandResult, EventOutcome, Outcomes, Refusal,
     SessionRefusal,
 };
+pub use pools::{PoolCommand, PoolRefusal};
 pub use record::RecordHeader;
 pub use reject::RejectReason;
 pub use ruling::{Claim, EncodedRuling, Progress, Ruling, RulingKind};

@@ -158,6 +158,10 @@ pub const WINNERS_PER_FRAME_MAX: usize = 4_096;
 /// The restores that a partition remembers. Cursors of earlier clusters are refused as foreign.
 pub const FORKS_MAX: usize = 64;
 
+/// The names of pools that a partition reserves. A cluster has fewer pools, but an interrupted
+/// attempt to add one also keeps its name.
+pub const RESERVED_POOLS_MAX: usize = 256;
+
 /// The size limit for an entry's results, including the names of all unlocked clues. Above it,
 /// the entry's record omits names. In force at feature levels 1 and 2.
 pub const RECORD_RESULTS_BYTES_MAX: usize = 8 << 20;

@@ -10,7 +10,7 @@ use crate::codec::runs::{Positioned, Run, RunReader};
 use crate::effect::{Effects, EventNames};
 use crate::groups::{GroupRefusal, Stale};
 use crate::reject::Rejection;
-use crate::{ExpectedRevision, Forked, LogId, PartitionId, RejectReason};
+use crate::{ExpectedRevision, Forked, LogId, PartitionId, PoolRefusal, RejectReason};
 
 /// The result of applying one entry.
 #[derive(Debug, Clone)]
@@ -59,6 +59,8 @@ pub enum CommandResult {
     Partitions(u32),
     /// The number of groups, keys or parked events that a group's command has changed.
     Group(Result<u64, GroupRefusal>),
+    /// The pools are as the command says, or it was refused.
+    Pool(Result<(), PoolRefusal>),
     /// A fork or the time of a backup is part of the state now.
     Recorded,
 }

@@ -9,10 +9,11 @@ use crate::fork::Forks;
 use crate::groups::{ConsumerGroup, Groups};
 use crate::level::FIRST_LEVEL;
 use crate::names::Names;
+use crate::pools::Pools;
 use crate::sessions::{SessionInfo, Sessions};
 use crate::topics::Topics;
 use crate::{
-    Cut, Digest, DigestCheck, Hunt, Limits, LogId, PartitionId, PlayerRef, Scoreboard,
+    Cut, Digest, DigestCheck, Hunt, Layout, Limits, LogId, PartitionId, PlayerRef, Scoreboard,
     ScoreboardRow,
 };
 
@@ -22,7 +23,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct View {
     pub(crate) partition: PartitionId,
-    pub(crate) partition_count: u32,
+    pub(crate) pools: Arc<Pools>,
     /// The feature level in force.
     pub(crate) level: u32,
     pub(crate) last_applied: Option<LogId>,
@@ -48,7 +49,7 @@ impl View {
     pub(crate) fn new(partition: PartitionId, limits: Limits) -> Self {
         Self {
             partition,
-            partition_count: 1,
+            pools: Arc::default(),
             level: FIRST_LEVEL,
             last_applied: None,
             time_ms: 0,
@@ -81,7 +82,26 @@ impl View {
     /// Returns the cluster's number of partitions; 1 until a command in the log sets it.
     #[must_use]
     pub fn partition_count(&self) -> u32 {
-        self.partition_count
+        self.pools.layout.original
+    }
+
+    /// Returns the partitions that this one knows. Only partition 0 knows all pools.
+    #[must_use]
+    pub fn layout(&self) -> &Layout {
+        &self.pools.layout
+    }
+
+    /// Returns the name of the pool that `hunt` belongs to, if this partition has reserved it.
+    #[must_use]
+    pub fn reservation_of<'a>(&self, hunt: &'a str) -> Option<&'a str> {
+        self.pools.reservation_of(hunt)
+    }
+
+    /// Returns whether the id of any hunt starts with `prefix`.
+    #[must_use]
+    pub fn has_hunt_starting(&self, prefix: &str) -> bool {
+        let mut next = self.hunts(Some(prefix), 1);
+        self.hunt(prefix).is_some() || next.any(|hunt| hunt.id().starts_with(prefix))
     }
 
     /// Returns the feature level in force, which decides what the log may hold from here

@@ -64,4 +64,4 @@ pub use peers::{LocalIdentity, PROTOCOL_VERSION, Peers, Purpose};
 pub use proposal::{EntryResults, Proposal, ProposalError, Stopped};
 pub use snapshot::SnapshotDescription;
 pub use state_machine::{AppliedEntry, ApplyObserver, MachineRules, warn_of_cut_record};
-pub use types::{Ballot, MemberNode, retired_ids};
+pub use types::{Assignment, Ballot, MemberNode, retired_ids};

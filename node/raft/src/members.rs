@@ -41,6 +41,11 @@ impl Members {
         }
     }
 
+    /// Returns whether these are the members of partition 0 in a cluster with placement.
+    pub fn is_placed(&self) -> bool {
+        self.nodes.values().any(|node| node.assignment.is_some())
+    }
+
     /// Returns whether `id` was a member and no longer is.
     pub fn has_removed(&self, id: NodeId) -> bool {
         self.retired.contains(&id) && !self.nodes.contains_key(&id)
@@ -54,12 +59,16 @@ pub enum MembersChange {
     Add(NodeId, MemberNode),
     /// Makes a learner a voter.
     Promote(NodeId),
+    /// Makes a voter a learner.
+    Demote(NodeId),
+    /// Replaces what the entries of these members carry.
+    Update(BTreeMap<NodeId, MemberNode>),
     /// Removes a member.
     Remove {
         /// The member to remove.
         id: NodeId,
         /// The member whose [`MemberNode`] carries the list of retired ids from now on. The
-        /// list includes `id`.
+        /// list includes `id`. `None` if the member may be added again.
         keeper: Option<(NodeId, MemberNode)>,
     },
 }

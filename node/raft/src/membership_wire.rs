@@ -1,11 +1,12 @@
 //! The protobuf form of members and memberships, for the wire and the log.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use huntlog_proto::peer;
 
-use super::types::{MemberNode, Membership};
-use huntlog_ids::NodeId;
+use super::types::{Assignment, MemberNode, Membership};
+use huntlog_ids::{NodeId, PartitionId};
 
 /// The error of a membership that has an empty set of voters, or a voter that is not a
 /// member.
@@ -21,6 +22,15 @@ pub fn member_to_proto(node_id: NodeId, node: &MemberNode) -> peer::MemberNode {
         peer_address: node.peer_address.clone(),
         client_address: node.client_address.clone(),
         retired_node_ids: node.retired_ids.iter().map(|id| id.0).collect(),
+        assignment: node.assignment.as_ref().map(|row| peer::Assignment {
+            replicas: row.replicas,
+            heal_after_ms: u64::try_from(row.heal_after.as_millis()).unwrap_or(u64::MAX),
+            partitions: row.partitions.iter().map(|id| id.0).collect(),
+            zone: row.zone.clone(),
+            pools: row.pools.clone(),
+            leaving: row.leaving,
+        }),
+        founded_partitions: node.founded_partitions.iter().map(|id| id.0).collect(),
     }
 }
 
@@ -33,6 +43,19 @@ pub fn member_from_proto(member: peer::MemberNode) -> (NodeId, MemberNode) {
             peer_address: member.peer_address,
             client_address: member.client_address,
             retired_ids: member.retired_node_ids.into_iter().map(NodeId).collect(),
+            assignment: member.assignment.map(|row| Assignment {
+                replicas: row.replicas,
+                heal_after: Duration::from_millis(row.heal_after_ms),
+                partitions: row.partitions.into_iter().map(PartitionId).collect(),
+                zone: row.zone,
+                pools: row.pools,
+                leaving: row.leaving,
+            }),
+            founded_partitions: member
+                .founded_partitions
+                .into_iter()
+                .map(PartitionId)
+                .collect(),
         },
     )
 }

@@ -65,6 +65,7 @@ fn membership() -> Membership {
         peer_address: format!("127.0.0.1:{n}"),
         client_address: format!("127.0.0.1:{n}"),
         retired_ids: BTreeSet::from([7].map(NodeId)),
+        ..MemberNode::default()
     };
     Membership::new(
         vec![

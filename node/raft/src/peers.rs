@@ -64,6 +64,8 @@ pub struct Peers {
     beats: Mutex<BTreeMap<NodeId, BeatStream>>,
     /// Whether every peer's release is known to have the shared stream of heartbeats.
     all_take_beats: AtomicBool,
+    /// Whether the node has several partitions.
+    has_several: AtomicBool,
     /// The peers for which this node's latest request failed.
     lost: Mutex<BTreeMap<NodeId, Lost>>,
     pub(crate) inbound: InboundBudget,
@@ -87,6 +89,7 @@ impl Peers {
     pub fn new(identity: LocalIdentity, dialer: Arc<dyn Dial>) -> Self {
         Self {
             all_take_beats: AtomicBool::new(identity.partitions > 1),
+            has_several: AtomicBool::new(identity.partitions > 1),
             identity: RwLock::new(identity),
             dialer,
             beats: Mutex::default(),
@@ -161,7 +164,12 @@ impl Peers {
 
     /// Whether Raft's connections are [`crate::Corked`]. A single partition has nothing to combine.
     pub fn corks(&self) -> bool {
-        self.identity.read().partitions > 1
+        self.has_several.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the node has pools, so that new connections are corked.
+    pub fn note_pools(&self) {
+        self.has_several.store(true, Ordering::Relaxed);
     }
 
     /// Notes a feature level that is in force, and that every peer therefore reads.

@@ -109,6 +109,11 @@ pub(super) fn decode_meta(bytes: &Bytes) -> io::Result<SnapshotMeta> {
 pub struct SnapshotDescription(SnapshotMeta);
 
 impl SnapshotDescription {
+    /// Returns the members at the end of the state.
+    pub fn members(&self) -> crate::Members {
+        crate::Members::new(&self.0.last_membership)
+    }
+
     /// Decodes the description that a snapshot was stored with.
     ///
     /// # Errors

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
-use huntlog_ids::NodeId;
+use huntlog_ids::{NodeId, PartitionId};
 use openraft::vote::RaftLeaderId;
 
 /// A node as every member knows it: its identity and its addresses.
@@ -18,6 +19,42 @@ pub struct MemberNode {
     pub client_address: String,
     /// Ids of removed members; see [`retired_ids`].
     pub retired_ids: BTreeSet<NodeId>,
+    /// The member's row of the placement table; only in partition 0, once placement is on.
+    pub assignment: Option<Assignment>,
+    /// The new partitions whose first membership includes this member, until they have one; only
+    /// in partition 0.
+    pub founded_partitions: BTreeSet<PartitionId>,
+}
+
+impl MemberNode {
+    /// Returns the node as a partition adds it: without what its entry in another one carries.
+    #[must_use]
+    pub fn bare(&self) -> Self {
+        Self {
+            uuid: self.uuid.clone(),
+            peer_address: self.peer_address.clone(),
+            client_address: self.client_address.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+/// A member's row of the placement table. Every row repeats the cluster's settings, so that any
+/// member can be removed.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Assignment {
+    /// The number of replicas of each partition.
+    pub replicas: u32,
+    /// The silence after which a node's replicas are rebuilt elsewhere; zero for never.
+    pub heal_after: Duration,
+    /// The partitions in which the member should vote.
+    pub partitions: BTreeSet<PartitionId>,
+    /// The member's `node.zone`, as it last reported it.
+    pub zone: String,
+    /// The member's `node.pools`, as it last reported them.
+    pub pools: Vec<String>,
+    /// Whether the member is removed once it has no replicas.
+    pub leaving: bool,
 }
 
 /// Returns the ids of removed members, which are never reused. The list is a field in one

@@ -56,6 +56,11 @@ impl RequestBudgets {
         reserve(&self.forwarded_reads, Resource::ForwardedReads)
     }
 
+    /// Whether a subscription may take a permit of [`Self::reserve_forwarded_read`].
+    pub(crate) fn can_relay_subscription(&self) -> bool {
+        self.forwarded_reads.available_permits() > limits::FORWARDED_READS_SPARE
+    }
+
     pub(crate) fn reserve_backup_read(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         reserve(&self.backup_reads, Resource::BackupReads)
     }

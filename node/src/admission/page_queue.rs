@@ -17,6 +17,7 @@ use super::quota::SubscriptionPermit;
 use super::slots::Subscribed;
 use crate::limits;
 use crate::status::{ApiError, Operation};
+use crate::telemetry::OldConsumer;
 
 struct Message {
     page: Page,
@@ -74,6 +75,7 @@ pub(crate) fn page_queue(first_offset: u64) -> (PageQueue, PageStream) {
         next_offset: first_offset,
         ended: false,
         permits: (None, None),
+        consumer: None,
     };
     (PageQueue { shared }, stream)
 }
@@ -252,6 +254,8 @@ pub(crate) struct PageStream {
     next_offset: u64,
     ended: bool,
     permits: (Option<Arc<Subscribed>>, Option<SubscriptionPermit>),
+    /// Keeps a client that does not know pools listed.
+    pub(crate) consumer: Option<OldConsumer>,
 }
 
 impl PageStream {

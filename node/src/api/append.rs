@@ -1,6 +1,6 @@
 //! The conversion of a batch to its command, and of the command's result to the answer.
 
-use huntlog_machine::{BatchResult, CommandResult, RELEASE_0_3};
+use huntlog_machine::{BatchResult, CommandResult, RELEASE_0_3, Refusal};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
@@ -102,6 +102,7 @@ pub(super) fn received_result(
 
 /// Builds the answer to a batch that the state machine has applied or refused.
 pub(super) fn batch_answer(
+    context: &NodeContext,
     partition: PartitionId,
     session: String,
     sequence: u64,
@@ -114,6 +115,9 @@ pub(super) fn batch_answer(
         BatchResult::Applied(outcome) => (false, Some(outcome)),
         BatchResult::Duplicate(outcome) => (true, Some(outcome)),
         BatchResult::DuplicateDropped { .. } => (true, None),
+        BatchResult::Refused(Refusal::NotHere { hunt, .. }) => {
+            return Err(misplaced(context, partition, hunt));
+        }
         BatchResult::Refused(refusal) => return Err(refusal.into()),
     };
     Ok(append_response(
@@ -123,6 +127,26 @@ pub(super) fn batch_answer(
         duplicate,
         outcome.as_ref(),
     ))
+}
+
+/// Returns the refusal of a batch whose `hunt` is not in `asked`. The state machine cannot name the
+/// right partition, since it knows only some pools.
+fn misplaced(context: &NodeContext, asked: PartitionId, hunt: String) -> ApiError {
+    let layout = context.partitions().refresh_layout();
+    let (partition, partitions) = (layout.partition_of(&hunt), layout.original);
+    match partition == asked {
+        true => ApiError::PoolReserved {
+            hunt,
+            partition,
+            partitions,
+        },
+        false => Refusal::NotHere {
+            hunt,
+            partition,
+            partitions,
+        }
+        .into(),
+    }
 }
 
 /// Returns the fault of a request without a batch.

@@ -23,7 +23,7 @@ use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, LEADER, NodeContext, Route, add_header, forward_unary};
 use crate::status::{ApiError, Operation};
-use crate::telemetry::{AppendTrace, Method};
+use crate::telemetry::{AppendTrace, Method, OldConsumer};
 use crate::transport::ConnectionInfo;
 use crate::wire::{Visibility, level_needed, open_session_command, open_session_response};
 
@@ -48,6 +48,16 @@ impl EventApi {
         let partition = self.context.to_write(partition).map_err(refused)?;
         let route = Route::of(&partition, call.forwarded).map_err(refused)?;
         Ok((partition, route))
+    }
+
+    fn note_consumer(
+        &self,
+        call: &Call,
+        what: &str,
+        filter: Option<&v1::Filter>,
+    ) -> Option<OldConsumer> {
+        self.context
+            .note_consumer(call, what, filter.map_or(&[], |it| &it.hunts))
     }
 
     /// Returns the local stream, or forwards the request through `ask` to the node that has the
@@ -224,10 +234,14 @@ impl EventService for EventApi {
     ) -> Result<Response<Self::ReadStream>, Status> {
         let call = Call::of(&request);
         let max_events = request.get_ref().max_events;
+        let consumer = self.note_consumer(&call, "a reader", request.get_ref().filter.as_ref());
         let begun = start_read(&self.context, request.into_inner(), call.clone()).await;
         let ask = async |mut client: EventServiceClient<_>, request| client.read(request).await;
-        self.begun(begun, call, StreamKind::Read { max_events }, ask)
-            .await
+        let mut response = self
+            .begun(begun, call, StreamKind::Read { max_events }, ask)
+            .await?;
+        response.get_mut().consumer = consumer;
+        Ok(response)
     }
 
     type SubscribeStream = PageStream;
@@ -244,6 +258,7 @@ impl EventService for EventApi {
             .caller
             .count_subscription()
             .map_err(|error| error.into_status(Operation::Read))?;
+        let consumer = self.note_consumer(&call, "a subscriber", request.get_ref().filter.as_ref());
         let begun = start_subscribe(&self.context, request.into_inner(), call.clone()).await;
         let ask =
             async |mut client: EventServiceClient<_>, request| client.subscribe(request).await;
@@ -251,6 +266,7 @@ impl EventService for EventApi {
             .begun(begun, call, StreamKind::Subscription, ask)
             .await?;
         response.get_mut().hold_permits(subscribed, counted);
+        response.get_mut().consumer = consumer;
         Ok(response)
     }
 }
@@ -296,6 +312,7 @@ async fn append_here(
     let receiver = partition.submit_traced(named.command, Some(trace))?;
     let committed = committed(receiver, call).await?;
     batch_answer(
+        context,
         PartitionId(request.partition),
         named.session,
         named.sequence,

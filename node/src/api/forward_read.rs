@@ -14,12 +14,10 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::admission::{PageQueue, PageStream, Stopped, page_queue};
 use crate::limits;
 use crate::partition::{HistoryElsewhere, Partition, ReadEventsError, Replica};
-use crate::routing::{
-    Call, FORWARDED_PUBLIC, NodeContext, RemoteNode, add_header, describe, is_from_huntlog,
-};
+use crate::routing::{Call, FORWARDED_PUBLIC, NodeContext, RemoteNode, add_header, holder_failure};
 use crate::status::{ApiError, Operation};
 use crate::wire::Visibility;
-use huntlog_raft::Purpose;
+use huntlog_raft::{PartitionId, Purpose};
 
 /// The kind of a stream of events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,10 +28,26 @@ pub(super) enum StreamKind {
     Subscription,
 }
 
-/// A node that has the events of a partition, and this node's own replica of it.
-pub(super) struct Holder {
-    node: RemoteNode,
-    replica: Arc<Replica>,
+/// A node that has the events of a partition.
+pub(super) enum Holder {
+    /// It keeps more history than this node's own replica.
+    Older(RemoteNode, Arc<Replica>),
+    /// It serves the partition, and this node does not.
+    Host((PartitionId, RemoteNode)),
+}
+
+/// Finds a node to relay a stream to, if `error` says that the replica here is dormant. Without room
+/// for it, the error stands, and sends the client to that node.
+pub(super) fn host(
+    context: &NodeContext,
+    call: &Call,
+    kind: StreamKind,
+    error: ApiError,
+) -> Result<Holder, ApiError> {
+    match kind == StreamKind::Subscription && !context.budgets().can_relay_subscription() {
+        true => Err(error),
+        false => context.find_host(error, call).map(Holder::Host),
+    }
 }
 
 /// Finds another node to read from, if `error` says that this node no longer has the
@@ -55,10 +69,9 @@ pub(super) fn holder(
         return Err(error.into());
     };
     match partition.history_elsewhere(asked) {
-        HistoryElsewhere::At { id, node } if !call.forwarded && !own_copy => Ok(Holder {
-            node: RemoteNode { id, node },
-            replica: partition.replica().clone(),
-        }),
+        HistoryElsewhere::At { id, node } if call.may_seek_history() && !own_copy => Ok(
+            Holder::Older(RemoteNode { id, node }, partition.replica().clone()),
+        ),
         HistoryElsewhere::Nowhere { earliest: others } => Err(ReadEventsError::BeforeHistory {
             asked,
             earliest: others.map_or(earliest, |others| others.min(earliest)),
@@ -88,10 +101,8 @@ pub(super) async fn forward_read<Q, F>(
 where
     F: Future<Output = Result<Response<Streaming<Page>>, Status>>,
 {
-    let Holder {
-        node: holder,
-        replica,
-    } = holder;
+    let (Holder::Older(node, _) | Holder::Host((_, node))) = &holder;
+    let node = node.clone();
     let refused = |error: ApiError| error.into_status(Operation::Read);
     let place = context
         .budgets()
@@ -99,33 +110,48 @@ where
         .map_err(refused)?;
     // Reads and writes are forwarded on separate connections, so that a slow reader does
     // not fill the flow-control window that acknowledgements need.
-    let channel = holder
+    let channel = node
         .channel(context.peers(), Purpose::Read)
         .map_err(refused)?;
     let client = EventServiceClient::new(channel)
         .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX);
-    let mut request = holder.request(context.peers(), &call.caller, message);
-    // Otherwise the holder would send a page for each frozen event that the filter matches, and
-    // the time of that page would give the event away.
-    if Visibility::of(&call.caller.identity).is_public() {
-        add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
-    }
-    if call.deadline_named {
-        request.set_timeout(call.time_left());
-    }
-    let answered = timeout_at(call.deadline, send(client, request)).await;
-    let mut pages = match answered {
-        Ok(Ok(response)) => response.into_inner(),
-        Ok(Err(status)) => return Err(failure(&holder, status)),
-        Err(_) => return Err(refused(ApiError::Deadline)),
+    let (mut pages, replica) = match holder {
+        Holder::Host(host) => {
+            let relayed = context.relay(&host, &call, message, |request| send(client, request));
+            (relayed.await.map_err(refused)?, None)
+        }
+        Holder::Older(_, replica) => {
+            let mut request = node.request(context.peers(), &call.caller, message);
+            // Otherwise the holder would send a page for each frozen event that the filter matches,
+            // and the time of that page would give the event away.
+            if Visibility::of(&call.caller.identity).is_public() {
+                add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
+            }
+            if call.deadline_named {
+                request.set_timeout(call.time_left());
+            }
+            match timeout_at(call.deadline, send(client, request)).await {
+                Ok(Ok(response)) => (response.into_inner(), Some(replica)),
+                Ok(Err(status)) => return Err(holder_failure(&node, status)),
+                Err(_) => return Err(refused(ApiError::Deadline)),
+            }
+        }
     };
+
     let (page_queue, stream) = page_queue(from_offset);
     let watch = page_queue.watch();
     let context = context.clone();
     tokio::spawn(async move {
         let visibility = Visibility::of(&call.caller.identity);
+        let gone = async {
+            match replica.as_ref().map(|it| context.running(it.log().id())) {
+                Some(Ok(partition)) => context.until_gone(&partition).await,
+                _ => std::future::pending().await,
+            }
+        };
         let ended = tokio::select! {
-            ended = pass_on(&mut pages, &page_queue, visibility, &replica, kind) => ended.map_err(|status| failure(&holder, status)),
+            ended = pass_on(&mut pages, &page_queue, visibility, replica.as_deref(), kind) => ended.map_err(|status| holder_failure(&node, status)),
+            error = gone => Err(refused(error)),
             () = watch.abandoned() => return,
             () = context.drained(), if kind == StreamKind::Subscription => Err(refused(context.why_draining())),
         };
@@ -136,12 +162,13 @@ where
 }
 
 /// Relays the events of `pages` that `visibility` lets the caller see. The holder can send more:
-/// its access file can differ from this node's, and an earlier release has none.
+/// its access file can differ from this node's, and an earlier release has none. Without a
+/// `replica` here, the holder has applied the caller's rights.
 async fn pass_on(
     pages: &mut Streaming<Page>,
     page_queue: &PageQueue,
     visibility: Visibility<'_>,
-    replica: &Replica,
+    replica: Option<&Replica>,
     kind: StreamKind,
 ) -> Result<(), Status> {
     let mut wanted = match kind {
@@ -151,7 +178,7 @@ async fn pass_on(
     while wanted > 0
         && let Some(mut page) = pages.message().await?
     {
-        if !visibility.is_whole() {
+        if let Some(replica) = replica.filter(|_| !visibility.is_whole()) {
             // This node's own state has to tell whether the page's events are frozen or hidden.
             let mut view = None;
             if visibility.is_public() {
@@ -183,17 +210,4 @@ async fn pass_on(
         }
     }
     Ok(())
-}
-
-/// Returns the client's status for an error from `holder` or from the connection to it.
-pub(super) fn failure(holder: &RemoteNode, status: Status) -> Status {
-    if is_from_huntlog(&status) {
-        let details = status.details().to_vec().into();
-        return Status::with_details(status.code(), status.message(), details);
-    }
-    ApiError::HolderLost {
-        holder: holder.id,
-        cause: describe(&status),
-    }
-    .into_status(Operation::Read)
 }

@@ -1,13 +1,12 @@
-//! `GroupService`: changing groups in all partitions, and the answers about them.
+//! `GroupService`: its handlers, and the changes of groups in all partitions.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use huntlog_ids::partition_of;
+use huntlog_ids::Layout;
 use huntlog_machine::committed::Filter;
 use huntlog_machine::groups::{ConsumerGroup, Control, GroupChange, GroupCommand, Key, KeyOrder};
-use huntlog_machine::{CommandResult, RELEASE_0_5, View, encode_group_command};
+use huntlog_machine::{CommandResult, RELEASE_0_5, RELEASE_0_10, View, encode_group_command};
 use huntlog_proto::encoded::group_service_server::GroupService;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
 use huntlog_raft::PartitionId;
@@ -15,21 +14,21 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::append::committed;
+use super::group_queries::client;
 use super::reading::read_view;
 use super::work_stream::{WorkStream, start_work};
 use crate::consumer::{
-    Coordinators, differing_partitions, earliest_anywhere, earliest_for_parked, may_have_events,
-    measure_stats, offset_at_time,
+    Coordinators, earliest_anywhere, may_have_events, measure_stats, offset_at_time,
 };
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, NodeContext, Route, forward_unary};
 use crate::status::{ApiError, Operation, partly_done};
-use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position, page_size_within};
+use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position};
 
 /// The `GroupService` of a node.
 pub(crate) struct GroupApi {
-    context: Arc<NodeContext>,
+    pub(super) context: Arc<NodeContext>,
     coordinators: Arc<Coordinators>,
 }
 
@@ -48,7 +47,7 @@ impl GroupApi {
     async fn change<Q, F>(
         &self,
         request: Request<Q>,
-        check: fn(Q, u32) -> Result<GroupOrder, InvalidRequest>,
+        check: fn(Q, &Layout) -> Result<GroupOrder, InvalidRequest>,
         forward: impl Fn(GroupServiceClient<Channel>, Request<Q>, Vec<u32>) -> F,
     ) -> Result<Changes, Status>
     where
@@ -59,9 +58,9 @@ impl GroupApi {
         let refused = |error: ApiError| error.into_status(Operation::Write);
         let work = async {
             self.context.check_started().map_err(refused)?;
-            let order = check(asked.clone(), self.context.partitions().count());
+            let order = check(asked.clone(), &self.context.partitions().layout());
             let order = order.map_err(|error| refused(error.into()))?;
-            self.check_scope(&order, &call).await.map_err(refused)?;
+            let unchecked = self.check_scope(&order, &call).await.map_err(refused)?;
             let one = async |id: u32| {
                 let partition = self.context.to_write(PartitionId(id)).map_err(refused)?;
                 let Route::Forward(leader) =
@@ -72,7 +71,10 @@ impl GroupApi {
                 };
                 let understood = partition.check_leaders_level(leader.id, order.request.level());
                 understood.map_err(|error| refused(error.into()))?;
-                let send = async |channel, request| {
+                let send = async |channel, mut request| {
+                    if unchecked.contains(&id) {
+                        call.mark_relayed(&mut request);
+                    }
                     forward(GroupServiceClient::new(channel), request, vec![id])
                         .await
                         .map(Response::new)
@@ -89,18 +91,44 @@ impl GroupApi {
                 );
                 answer.await.map(Response::into_inner)
             };
-            let results = join_all(order.partitions.iter().map(|id| one(*id))).await;
-            partly_done(order.partitions.iter().copied().zip(results))
-                .map(|changes| changes.concat())
+            let mut ids = order.partitions.clone();
+            let mut results = join_all(ids.iter().map(|id| one(*id))).await;
+            if order.is_for_all && results[0].is_ok() {
+                // A pool that was added just before the change in partition 0 may have copied the old group.
+                let total = self.confirmed_total(&call).await.map_err(refused)?;
+                let added = Vec::from_iter((0..total).skip(ids.len()));
+                results.extend(join_all(added.iter().map(|id| one(*id))).await);
+                ids.extend(added);
+            }
+            partly_done(ids.into_iter().zip(results)).map(|changes| changes.concat())
         };
         call.caller.audit_call(format!("{asked:?}"), work).await
     }
 
+    /// Returns the number of partitions, as of the changes that partition 0 has acknowledged.
+    async fn confirmed_total(&self, call: &Call) -> Result<u32, ApiError> {
+        let first = self
+            .context
+            .partitions()
+            .get(PartitionId(0))
+            .map_err(|_| ApiError::Dropped)?;
+        while first.level() >= RELEASE_0_10
+            && first.linearizable(call.deadline.into_std()).await.is_err()
+        {
+            if call.time_left().is_zero() {
+                return Err(ApiError::Deadline);
+            }
+            tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER.min(call.time_left())).await;
+        }
+        Ok(self.context.partitions().refresh_layout().total())
+    }
+
     /// Checks that the caller's hunts include those of the group, as it is and as it is to be.
-    async fn check_scope(&self, order: &GroupOrder, call: &Call) -> Result<(), ApiError> {
-        let caller = &call.caller;
+    /// Returns the partitions that are not here, whose leaders have to check that.
+    async fn check_scope(&self, order: &GroupOrder, call: &Call) -> Result<Vec<u32>, ApiError> {
+        let (caller, mut unchecked) = (&call.caller, Vec::new());
         if caller.identity.hunts.is_everything() {
-            return Ok(());
+            return Ok(unchecked);
         }
         if let GroupRequest::Create(policy, _) | GroupRequest::Update(policy) = &order.request {
             caller.check_group(policy, "policy.filter")?;
@@ -113,11 +141,17 @@ impl GroupApi {
             .iter()
             .map(|id| self.view(PartitionId(*id), None, call));
         for read in join_all(views).await {
+            if let Err(ApiError::NotHosted { partition, .. }) = read
+                && !call.forwarded
+            {
+                unchecked.push(partition.0);
+                continue;
+            }
             if let Some(group) = read?.0.group(&order.group) {
                 caller.check_group(&group.policy, "group")?;
             }
         }
-        Ok(())
+        Ok(unchecked)
     }
 
     /// Refuses a control whose hunt, player or offsets do not exist. Otherwise a misspelt one could
@@ -140,8 +174,8 @@ impl GroupApi {
         {
             return Err(ApiError::BeyondEnd { asked, end });
         }
-        let is_here =
-            |(hunt, _): &(&str, &str)| partition_of(hunt, partition.count()) == partition.id();
+        let layout = self.context.partitions().layout();
+        let is_here = |(hunt, _): &(&str, &str)| layout.partition_of(hunt) == partition.id();
         let Some((hunt, player)) = order.request.target().filter(is_here) else {
             return Ok(());
         };
@@ -254,7 +288,7 @@ impl GroupApi {
     }
 
     /// Returns a view of a partition that is at the level of groups.
-    async fn view(
+    pub(super) async fn view(
         &self,
         id: PartitionId,
         consistency: Option<v1::Consistency>,
@@ -271,7 +305,7 @@ impl GroupApi {
         }
     }
 
-    async fn group_at(
+    pub(super) async fn group_at(
         &self,
         id: PartitionId,
         name: &str,
@@ -287,186 +321,6 @@ impl GroupApi {
         call.caller.check_group(&group.policy, "group")?;
         Ok((view, group))
     }
-
-    /// Reads every partition. Those that fail are left out, unless all do.
-    async fn all_views(
-        &self,
-        consistency: Option<v1::Consistency>,
-        call: &Call,
-    ) -> Result<(Vec<(View, v1::AsOf)>, Vec<(u32, ApiError)>), ApiError> {
-        let ids = 0..self.context.partitions().count();
-        let (mut views, mut failed) = (Vec::new(), Vec::new());
-        for (id, read) in
-            (0..).zip(join_all(ids.map(|id| self.view(PartitionId(id), consistency, call))).await)
-        {
-            match read {
-                Ok(view) => views.push(view),
-                Err(error) => failed.push((id, error)),
-            }
-        }
-        match failed.pop_if(|_| views.is_empty()) {
-            Some((_, error)) => Err(error),
-            None => Ok((views, failed)),
-        }
-    }
-
-    async fn group(
-        &self,
-        request: v1::GetGroupRequest,
-        call: Call,
-    ) -> Result<v1::GetGroupResponse, ApiError> {
-        wire::group_name(&request.group)?;
-        let (views, mut failed) = self.all_views(request.consistency, &call).await?;
-        let states: Vec<_> = views
-            .iter()
-            .filter_map(|(view, _)| Some((view.partition(), view.group(&request.group)?)))
-            .collect();
-        let Some((_, first)) = states.first() else {
-            return Err(failed.pop().map_or_else(
-                || ApiError::unknown_group(&request.group),
-                |(_, error)| error,
-            ));
-        };
-        for (_, group) in &states {
-            call.caller.check_group(&group.policy, "group")?;
-        }
-        let mut answer = v1::GetGroupResponse {
-            policy: Some(wire::policy_to_proto(&first.policy)),
-            differing_partitions: differing_partitions(&states),
-            ..Default::default()
-        };
-        for (view, as_of) in &views {
-            match view.group(&request.group) {
-                None => answer.missing_partitions.push(view.partition().0),
-                Some(group) => match self.group_in(view, *as_of, group).await {
-                    Ok(state) => answer.partitions.push(state),
-                    Err(error) => failed.push((view.partition().0, error)),
-                },
-            }
-        }
-        answer.unread_partitions = failed
-            .into_iter()
-            .map(|(id, error)| (id, error.to_string()))
-            .collect();
-        Ok(answer)
-    }
-
-    async fn group_in(
-        &self,
-        view: &View,
-        as_of: v1::AsOf,
-        group: &ConsumerGroup,
-    ) -> Result<v1::GroupPartition, ApiError> {
-        let partition = self.context.to_read(view.partition())?;
-        let _place = self.context.budgets().reserve_read()?;
-        let stats = measure_stats(&self.context, &partition, view, group).await?;
-        Ok(v1::GroupPartition {
-            as_of: Some(as_of),
-            lag: Some(v1::GroupLag {
-                events: stats.lag_events,
-                age: Some(wire::duration_to_proto(stats.lag_ms)),
-                estimated: stats.estimated,
-            }),
-            settled_offset: group.lowest_offset(),
-            paused: group.paused.as_deref().map(str::to_owned),
-            workers: wire::workers_to_proto(group),
-            retrying_keys: stats.retrying_keys,
-            held_keys: stats.held_keys,
-            parked_events: u32::try_from(group.parked_count()).unwrap_or(u32::MAX),
-            stalled: stats.stalled,
-            gap: stats.gap.map(wire::gap_to_proto),
-            loss: Some(stats.loss).filter(|loss| *loss != v1::GroupLoss::default()),
-            rejected_effects: group.rejected_effects,
-        })
-    }
-
-    async fn groups(
-        &self,
-        request: v1::ListGroupsRequest,
-        call: Call,
-    ) -> Result<v1::ListGroupsResponse, ApiError> {
-        let (views, _) = self.all_views(request.consistency, &call).await?;
-        let names: BTreeSet<_> = views
-            .iter()
-            .flat_map(|(view, _)| view.groups())
-            .filter(|group| call.caller.decide_group(&group.policy).is_ok())
-            .map(|group| group.name.to_string())
-            .collect();
-        Ok(v1::ListGroupsResponse {
-            groups: names.into_iter().collect(),
-        })
-    }
-
-    async fn keys(
-        &self,
-        request: v1::ListKeysRequest,
-        call: Call,
-    ) -> Result<v1::ListKeysResponse, ApiError> {
-        let size = page_size_within(request.page_size, limits::PAGE_ITEMS_MAX)?;
-        let after = match request.page_token.split_once('\n') {
-            Some((hunt, player)) => Some(Key::new(hunt, player)),
-            None if request.page_token.is_empty() => None,
-            None => return Err(foreign_token().into()),
-        };
-        let (_, group) = self
-            .group_at(
-                PartitionId(request.partition),
-                &request.group,
-                request.consistency,
-                &call,
-            )
-            .await?;
-        let mut listed = group
-            .keys(after)
-            .filter(|(_, state)| request.all || state.is_troubled());
-        let keys: Vec<_> = listed.by_ref().take(size).collect();
-        let last = listed.next().and(keys.last()).map(|(key, _)| key.ids());
-        Ok(v1::ListKeysResponse {
-            next_page_token: last
-                .map_or_else(String::new, |(hunt, player)| format!("{hunt}\n{player}")),
-            keys: keys.into_iter().map(wire::key_status_to_proto).collect(),
-        })
-    }
-
-    async fn parked(
-        &self,
-        request: v1::ListParkedRequest,
-        call: Call,
-    ) -> Result<v1::ListParkedResponse, ApiError> {
-        let size = page_size_within(request.page_size, limits::PAGE_ITEMS_MAX)?;
-        let from_offset = match request.page_token.as_str() {
-            "" => 0,
-            token => token.parse().map_err(|_| foreign_token())?,
-        };
-        let (_, group) = self
-            .group_at(
-                PartitionId(request.partition),
-                &request.group,
-                request.consistency,
-                &call,
-            )
-            .await?;
-        let partition = self.context.to_read(PartitionId(request.partition))?;
-        let earliest = earliest_for_parked(&partition, &group).await;
-        let mut parked = group.parked_from(from_offset);
-        Ok(v1::ListParkedResponse {
-            events: parked
-                .by_ref()
-                .take(size)
-                .map(|parked| wire::parked_to_proto(parked, earliest))
-                .collect(),
-            next_page_token: parked
-                .next()
-                .map_or_else(String::new, |(offset, _)| offset.to_string()),
-        })
-    }
-}
-
-fn foreign_token() -> InvalidRequest {
-    InvalidRequest::of_field(
-        "page_token",
-        "it is not the `next_page_token` of an earlier page",
-    )
 }
 
 fn answer<A>(result: Result<A, ApiError>) -> Result<Response<A>, Status> {
@@ -493,7 +347,9 @@ macro_rules! group_service {
 
             $(async fn $query(&self, request: Request<v1::$question>) -> Result<Response<v1::$answer>, Status> {
                 let call = Call::of(&request);
-                answer(self.$handler(request.into_inner(), call).await)
+                let served = self.$handler(request.get_ref().clone(), call.clone()).await;
+                let ask = async |channel, request| client(channel).$query(request).await;
+                answer(self.context.or_relay(served, &call, request.into_inner(), ask).await)
             })*
 
             type WorkStream = WorkStream;

@@ -2,23 +2,21 @@
 
 use std::sync::Arc;
 
-use futures::future::try_join_all;
-use huntlog_ids::partition_of;
 use huntlog_proto::v1;
 use huntlog_proto::v1::hunt_service_server::HuntService;
 use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
+use super::hunt_list::list_hunts;
 use super::past::{self, Queried, Seen};
-use super::reading::read_view;
+
 use super::scoreboard_history::{HistoryStream, start_history};
 use crate::limits;
 use crate::routing::{Call, NodeContext};
 use crate::status::{ApiError, Operation};
 use crate::wire::{
-    InvalidRequest, ReadLevel, Visibility, clue_stats_to_proto, consistency_from_proto, fill_page,
-    find_player, hunt_id, hunt_to_proto, merge_by_id, page, page_size_within, player_id,
-    player_to_proto, rows_to_proto, summary_to_proto,
+    Visibility, clue_stats_to_proto, fill_page, find_player, hunt_id, hunt_to_proto, page,
+    page_size_within, player_id, player_to_proto, rows_to_proto,
 };
 
 /// The `HuntService` of a node.
@@ -39,7 +37,7 @@ impl HuntApi {
         hunt_id(hunt)?;
         call.caller.check_hunt(hunt, "hunt")?;
         self.context.check_partition(PartitionId(named))?;
-        Ok(partition_of(hunt, self.context.partitions().count()))
+        Ok(self.context.partitions().layout().partition_of(hunt))
     }
 
     fn location(&self, hunt: &str, call: &Call) -> Result<v1::LocateHuntResponse, ApiError> {
@@ -47,10 +45,10 @@ impl HuntApi {
         call.caller.check_hunt(hunt, "hunt")?;
         // A node that has not joined its cluster may be configured with the wrong partition count.
         self.context.check_started()?;
-        let partition_count = self.context.partitions().count();
+        let layout = self.context.partitions().layout();
         Ok(v1::LocateHuntResponse {
-            partition: partition_of(hunt, partition_count).0,
-            partition_count,
+            partition: layout.partition_of(hunt).0,
+            partition_count: layout.original,
         })
     }
 
@@ -76,49 +74,6 @@ impl HuntApi {
         Ok(v1::GetHuntResponse {
             hunt: Some(answer),
             as_of: Some(as_of),
-        })
-    }
-
-    async fn hunts(
-        &self,
-        request: v1::ListHuntsRequest,
-        call: Call,
-    ) -> Result<v1::ListHuntsResponse, ApiError> {
-        let page = page(request.page_size, &request.page_token)?;
-        let count = self.context.partitions().count();
-        let partitions = match request.every_partition {
-            true => (0..count).collect(),
-            false => vec![request.partition],
-        };
-        let several = partitions.len() > 1;
-        let level = consistency_from_proto(request.consistency);
-        if several && matches!(level, ReadLevel::Stale { min_offset: 1.. }) {
-            let message = "an offset belongs to one partition, so it cannot be combined with `every_partition`";
-            return Err(InvalidRequest::of_field("consistency.stale.min_offset", message).into());
-        }
-        let view_of = |id| read_view(&self.context, PartitionId(id), request.consistency, &call);
-        let views = try_join_all(partitions.into_iter().map(view_of)).await?;
-        let (views, mut as_of_partitions): (Vec<_>, Vec<_>) = views.into_iter().unzip();
-
-        let identity = &call.caller.identity;
-        let lists = views.iter().map(|view| {
-            let hunts = identity.hunts.select_rows(
-                page.after.as_deref(),
-                |id| view.hunt(id),
-                |id| view.hunts(Some(id), usize::MAX),
-                |hunt| hunt.id(),
-            );
-            hunts
-                .filter(|hunt| identity.reaches_hunt(hunt.id()))
-                .map(|hunt| summary_to_proto(view.partition(), hunt))
-        });
-        let hunts = merge_by_id(lists, |hunt| &hunt.id);
-        let (hunts, next_page_token) = fill_page(hunts, page.size, |hunt| &hunt.id);
-        Ok(v1::ListHuntsResponse {
-            hunts,
-            next_page_token,
-            as_of: as_of_partitions.pop_if(|_| !several),
-            as_of_partitions,
         })
     }
 
@@ -299,7 +254,7 @@ impl HuntService for HuntApi {
         request: Request<v1::ListHuntsRequest>,
     ) -> Result<Response<v1::ListHuntsResponse>, Status> {
         let call = Call::of(&request);
-        answer(self.hunts(request.into_inner(), call).await)
+        answer(list_hunts(&self.context, request.into_inner(), call).await)
     }
 
     async fn locate_hunt(

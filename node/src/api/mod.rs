@@ -1,8 +1,8 @@
 //! The handlers of the public gRPC services.
 //!
-//! Any node takes any request. It answers a read itself, or forwards it if only another
-//! node still has the events. It forwards a write to the leader. Reads and appends are
-//! forwarded at most once.
+//! Any node takes any request. It forwards a write to the leader, at most once. It answers a read
+//! itself, or relays it if it has no replica. A node with a replica forwards a read if only another
+//! one still has the events.
 
 mod admin;
 mod append;
@@ -10,8 +10,10 @@ mod append_stream;
 mod debug_service;
 mod event_service;
 mod forward_read;
+mod group_queries;
 mod group_service;
 mod health_service;
+mod hunt_list;
 mod hunt_service;
 mod page_sender;
 mod past;

@@ -17,11 +17,10 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::forward_read::failure;
-use super::reading::read_view;
+use super::reading::{check_not_pooled, read_view};
 use crate::limits;
 use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
-use crate::routing::{Call, NodeContext, RemoteNode};
+use crate::routing::{Call, NodeContext, RemoteNode, holder_failure};
 use crate::status::{ApiError, Operation, Resource};
 use crate::wire::{
     At, InvalidRequest, ReadLevel, Visibility, as_of_point, at_from_proto, changed_definition,
@@ -89,6 +88,7 @@ pub(super) async fn see(
     }
 
     let (view, mut as_of) = read_view(context, partition, consistency, call).await?;
+    check_not_pooled(&view, id)?;
     let mut hunt = find_hunt(&view, id).ok_or_else(|| ApiError::HuntUnknown(id.to_owned()))?;
     as_of.frozen = hunt.frozen().is_some();
     let visibility = Visibility::of(&call.caller.identity).or_public(public_view);
@@ -213,6 +213,7 @@ impl Question {
         let (view, as_of) = read_view(context, id, consistency, call).await?;
         // The question may be passed on, and an earlier release would answer with the present.
         partition.check_level(RELEASE_0_6)?;
+        check_not_pooled(&view, hunt)?;
         let hunt = find_hunt(&view, hunt).ok_or_else(|| ApiError::HuntUnknown(hunt.to_owned()))?;
 
         // The log's time stands still between entries, so the clock tells what is in the future.
@@ -246,10 +247,12 @@ impl Question {
     ) -> Queried<(Past<LogArchive>, T)> {
         let folded = timeout_at(call.deadline, self.run(work, past, fold)).await;
         match folded.unwrap_or(Err(ApiError::Deadline)) {
-            Err(error @ ApiError::Past(PastError::NotKept { .. })) if !call.forwarded => Err(self
-                .find_holder()
-                .await?
-                .map_or(error.into(), QueryError::Elsewhere)),
+            Err(error @ ApiError::Past(PastError::NotKept { .. })) if call.may_seek_history() => {
+                Err(self
+                    .find_holder()
+                    .await?
+                    .map_or(error.into(), QueryError::Elsewhere))
+            }
             folded => Ok(folded?),
         }
     }
@@ -304,8 +307,8 @@ impl Question {
     }
 }
 
-/// The node that a question is passed to. It answers with all rights, so the caller's are
-/// applied here.
+/// The node that a question is passed to. Unless this node only relays, it answers with all rights,
+/// so the caller's are applied here.
 pub(super) struct Holder {
     pub(super) client: HuntServiceClient<Channel>,
     node: RemoteNode,
@@ -320,13 +323,13 @@ impl Holder {
     ) -> BoxStream<'static, Result<A, Status>> {
         let relay = move |status| {
             let holder = &self;
-            failure(&holder.node, status)
+            holder_failure(&holder.node, status)
         };
         stream.map_err(relay).boxed()
     }
 }
 
-/// Returns this node's answer, or that of the node which keeps the history.
+/// Returns this node's answer, or that of a node which has the replica or more history.
 pub(super) async fn respond_or_forward<Q, A, F>(
     context: &NodeContext,
     answered: Queried<A>,
@@ -338,10 +341,13 @@ where
     F: Future<Output = Result<Response<A>, Status>>,
 {
     let failed = |error: ApiError| error.into_status(Operation::Read);
-    let holder = match answered {
+    let (holder, host) = match answered {
         Ok(answer) => return Ok(Response::new(answer)),
-        Err(QueryError::Failed(error)) => return Err(failed(error)),
-        Err(QueryError::Elsewhere(holder)) => holder,
+        Err(QueryError::Failed(error)) => {
+            let host = context.find_host(error, call).map_err(failed)?;
+            (host.1.clone(), Some(host))
+        }
+        Err(QueryError::Elsewhere(holder)) => (holder, None),
     };
     let _place = context.budgets().reserve_forwarded_read().map_err(failed)?;
     let channel = holder
@@ -349,21 +355,25 @@ where
         .map_err(failed)?;
     let client =
         HuntServiceClient::new(channel).max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX);
+    let to = Holder {
+        client,
+        node: holder.clone(),
+        _place,
+    };
+    if let Some(host) = host {
+        let relayed = context.relay(&host, call, request.into_inner(), |request| {
+            ask(to, request)
+        });
+        return relayed.await.map(Response::new).map_err(failed);
+    }
     let mut request = holder.request(context.peers(), &call.caller, request.into_inner());
     if call.deadline_named {
         request.set_timeout(call.time_left());
     }
-    let asked = ask(
-        Holder {
-            client,
-            node: holder.clone(),
-            _place,
-        },
-        request,
-    );
+    let asked = ask(to, request);
     match timeout_at(call.deadline, asked).await {
         Ok(Ok(response)) => Ok(Response::new(response.into_inner())),
-        Ok(Err(status)) => Err(failure(&holder, status)),
+        Ok(Err(status)) => Err(holder_failure(&holder, status)),
         Err(_) => Err(failed(ApiError::Deadline)),
     }
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_ids::partition_of;
 use huntlog_machine::committed::Filter;
 use huntlog_machine::{RELEASE_0_5, View};
 use huntlog_proto::encoded::PageHead;
@@ -12,11 +11,11 @@ use huntlog_raft::PartitionId;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 
-use super::forward_read::{Holder, holder};
+use super::forward_read::{Holder, StreamKind, holder, host};
 use super::page_sender::{Interruption, PageSender};
 use crate::admission::{PageQueueWatch, PageStream, Stopped, page_queue};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
-use crate::routing::{Call, NodeContext};
+use crate::routing::{Call, NodeContext, not_hosted};
 use crate::status::{ApiError, Operation, Resource};
 use crate::telemetry::Metrics;
 use crate::wire::{
@@ -27,6 +26,19 @@ use crate::wire::{
 /// Waits until this node's state is recent enough for a read of `level`. Returns how much
 /// of the log the node has applied by then.
 pub(super) async fn read_mark(
+    partition: &Partition,
+    level: ReadLevel,
+    call: &Call,
+) -> Result<AppliedMark, ApiError> {
+    tokio::select! {
+        biased;
+        mark = wait_for_mark(partition, level, call) => mark,
+        // A replica that has left applies nothing more.
+        () = partition.until_dormant() => Err(not_hosted(partition)),
+    }
+}
+
+async fn wait_for_mark(
     partition: &Partition,
     level: ReadLevel,
     call: &Call,
@@ -112,10 +124,20 @@ pub(super) async fn start_read(
     call: Call,
 ) -> Result<Begun<v1::ReadRequest>, ApiError> {
     let asked = request.clone();
-    let partition = context.to_read(PartitionId(request.partition))?;
+    let partition = match context.to_read(PartitionId(request.partition)) {
+        Ok(partition) => partition,
+        Err(error) => {
+            let holder = host(context, &call, StreamKind::Read { max_events: 0 }, error)?;
+            return Ok(Begun::Elsewhere {
+                holder,
+                from_offset: request.from_offset,
+                request,
+            });
+        }
+    };
     let filter = filter_from_proto(request.filter)?;
     call.caller.check_filter(asked.filter.as_ref())?;
-    check_hunts_here(&filter, &partition)?;
+    check_hunts_here(context, &filter, &partition)?;
     let slot = OpenStream::new(context, context.budgets().reserve_read()?, Resource::Reads);
     let level = consistency_from_proto(request.consistency);
     let end = read_mark(&partition, level, &call).await?;
@@ -163,14 +185,12 @@ pub(super) async fn start_read(
         budget,
         head,
     );
-    let (context, id) = (context.clone(), partition.id());
+    let context = context.clone();
     tokio::spawn(async move {
         let ended = tokio::select! {
             ended = follower.read_to(end) => ended,
             () = watch.abandoned() => return,
-            () = context.partitions().until_quarantined(id) => {
-                Err(Interruption::Failed(ApiError::Quarantined(id)))
-            }
+            error = context.until_gone(&partition) => Err(Interruption::Failed(error)),
             // The stream times out only if the client has set a deadline. The default deadline
             // limits only the time to open the stream.
             () = tokio::time::sleep_until(call.deadline), if call.deadline_named => {
@@ -189,14 +209,31 @@ pub(super) async fn start_subscribe(
     call: Call,
 ) -> Result<Begun<v1::SubscribeRequest>, ApiError> {
     let asked = request.clone();
-    let partition = context.to_read(PartitionId(request.partition))?;
+    let partition = context.running(PartitionId(request.partition))?;
     if context.service().is_draining() {
         return Err(context.why_draining());
+    }
+    if partition.is_dormant() {
+        let holder = host(
+            context,
+            &call,
+            StreamKind::Subscription,
+            not_hosted(&partition),
+        )?;
+        let from_offset = match request.start {
+            Some(v1::subscribe_request::Start::FromOffset(offset)) => offset,
+            _ => 0,
+        };
+        return Ok(Begun::Elsewhere {
+            holder,
+            from_offset,
+            request,
+        });
     }
     let start = request.start.ok_or_else(missing_start)?;
     let filter = filter_from_proto(request.filter)?;
     call.caller.check_filter(asked.filter.as_ref())?;
-    check_hunts_here(&filter, &partition)?;
+    check_hunts_here(context, &filter, &partition)?;
     let slot = OpenStream::new(
         context,
         context.budgets().reserve_subscriber()?,
@@ -230,14 +267,12 @@ pub(super) async fn start_subscribe(
         budget,
         head,
     );
-    let (context, id) = (context.clone(), partition.id());
+    let context = context.clone();
     tokio::spawn(async move {
         let ended = tokio::select! {
             ended = follower.follow(&replica) => ended,
             () = watch.abandoned() => return,
-            () = context.partitions().until_quarantined(id) => {
-                Err(Interruption::Failed(ApiError::Quarantined(id)))
-            }
+            error = context.until_gone(&partition) => Err(Interruption::Failed(error)),
             () = context.drained() => Err(Interruption::Failed(context.why_draining())),
             () = tokio::time::sleep_until(call.deadline), if call.deadline_named => {
                 Err(Interruption::Failed(ApiError::Deadline))
@@ -249,14 +284,21 @@ pub(super) async fn start_subscribe(
 }
 
 /// Refuses a filter that names a hunt of another partition, whose events would be missing.
-fn check_hunts_here(filter: &Filter, partition: &Partition) -> Result<(), ApiError> {
-    let partitions = partition.count();
-    let is_here = |hunt: &String| partition_of(hunt, partitions) == partition.id();
-    match filter.hunts.iter().find(|hunt| !is_here(hunt)) {
+fn check_hunts_here(
+    context: &NodeContext,
+    filter: &Filter,
+    partition: &Partition,
+) -> Result<(), ApiError> {
+    let layout = context.partitions().layout();
+    match filter
+        .hunts
+        .iter()
+        .find(|hunt| layout.partition_of(hunt) != partition.id())
+    {
         Some(hunt) => Err(ApiError::NotHere {
             hunt: hunt.clone(),
-            partition: partition_of(hunt, partitions),
-            partitions,
+            partition: layout.partition_of(hunt),
+            partitions: layout.original,
         }),
         _ => Ok(()),
     }
@@ -271,7 +313,24 @@ fn look_up_ids(filter: Filter, partition: &Partition) -> Result<Filter, ApiError
     }
     // Clone the view and unlock the machine: apply must not wait for a large filter.
     let view = partition.replica().machine().view().clone();
+    filter
+        .hunts
+        .iter()
+        .try_for_each(|hunt| check_not_pooled(&view, hunt))?;
     Ok(settle_filter(filter, &view))
+}
+
+/// Refuses a hunt of a pool that `view` knows of, although this node has routed the request to an
+/// original partition. Otherwise the hunt would seem not to exist (I6).
+pub(super) fn check_not_pooled(view: &View, hunt: &str) -> Result<(), ApiError> {
+    let Some(pool) = huntlog_ids::pool_named_by(hunt) else {
+        return Ok(());
+    };
+    let is_listed = view.partition() == PartitionId(0) && view.layout().pool(pool).is_some();
+    match is_listed || view.reservation_of(hunt).is_some() {
+        true => Err(ApiError::PoolPending(pool.to_owned())),
+        false => Ok(()),
+    }
 }
 
 fn missing_start() -> InvalidRequest {

@@ -52,7 +52,7 @@ pub(super) async fn start_history(
     // Without a first moment, this node would begin wherever its own history does.
     if asked.from.is_none()
         && !past.is_whole()
-        && !call.forwarded
+        && call.may_seek_history()
         && let Ok(Some(holder)) = question.find_holder().await
     {
         return Err(QueryError::Elsewhere(holder));

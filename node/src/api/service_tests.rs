@@ -872,7 +872,13 @@ async fn watchers_of_the_cluster_lock_nobody_out() {
 async fn watchers_of_the_cluster_are_limited() {
     let cluster = Cluster::start().await;
     let watch = admin::ClusterWatch::default();
-    let open = || watch.open_stream(cluster.context.clone(), None);
+    let open = || {
+        watch.open_stream(
+            cluster.context.clone(),
+            &cluster.nodes.cluster_state(NodeId(1)),
+            None,
+        )
+    };
     let mut watchers =
         Vec::from_iter((0..limits::CLUSTER_WATCHERS_MAX).map(|_| open().expect("room")));
     assert_eq!(open().err().map(|error| error.reason()), Some("OVERLOADED"));

@@ -72,6 +72,8 @@ pub(super) async fn start_work(
         context.budgets().reserve_subscriber().map_err(failed)?,
         call.caller.count_subscription().map_err(failed)?,
     );
+    let what = format!("worker `{}` of group `{}`", attach.worker, attach.group);
+    let consumer = context.note_consumer(&call, &what, &[]);
     let partition = context
         .to_write(PartitionId(attach.partition))
         .map_err(failed)?;
@@ -106,7 +108,7 @@ pub(super) async fn start_work(
             () = pages.closed() => Ok(()),
             () = out_of_service.map(drop) => Err(failed(context.why_draining())),
         };
-        drop(permits);
+        drop((permits, consumer));
         if let Err(status) = ended {
             let _ = tokio::time::timeout(limits::READER_STALL_MAX, pages.send(Err(status))).await;
         }
@@ -128,9 +130,9 @@ async fn find_host(
     first: &v1::WorkRequest,
 ) -> Result<Upstream, Status> {
     let deadline = Instant::now() + limits::ATTACH_WAIT_MAX;
-    let mut group = partition.raft().watch();
+    let mut leaders = partition.watch_leader();
     loop {
-        let leader = group.state().leader;
+        let leader = leaders.leader();
         let attempt = async {
             match Route::of(partition, call.forwarded)? {
                 Route::Local => attach_here(context, coordinators, partition, call, first)
@@ -141,18 +143,16 @@ async fn find_host(
                 }
             }
         };
-        // Fused, since it is polled again after Raft has stopped.
-        let other_leader = group.wait_for(|state| state.leader.filter(|_| state.leader != leader));
-        let mut other_leader = std::pin::pin!(other_leader.fuse());
+        let mut other_leader = std::pin::pin!(leaders.other_than(leader));
         let error = tokio::select! {
             attached = attempt => match attached {
                 Err(error @ (ApiError::NoLeader | ApiError::Unreachable { .. })) => error,
                 attached => return attached.map_err(failed)?,
             },
-            Ok(_) = &mut other_leader => continue,
+            () = &mut other_leader => continue,
             () = tokio::time::sleep_until(call.deadline) => return Err(failed(ApiError::Deadline)),
         };
-        if !matches!(timeout_at(deadline, other_leader).await, Ok(Ok(_))) {
+        if timeout_at(deadline, other_leader).await.is_err() {
             return Err(failed(error));
         }
     }
@@ -212,7 +212,8 @@ async fn attach_there(
     first: &v1::WorkRequest,
 ) -> Result<Result<Upstream, Status>, ApiError> {
     partition.check_leaders_level(leader.id, RELEASE_0_5)?;
-    if !call.caller.identity.hunts.is_everything() {
+    let is_dormant = partition.is_dormant();
+    if !is_dormant && !call.caller.identity.hunts.is_everything() {
         check_group(
             context,
             partition,
@@ -225,10 +226,11 @@ async fn attach_there(
     let requests = stream::iter([first.clone()]).chain(ReceiverStream::new(later));
     let mut client = GroupServiceClient::new(leader.channel(context.peers(), Purpose::Read)?)
         .max_decoding_message_size(limits::WORK_MESSAGE_BYTES_MAX);
-    match client
-        .work(leader.request(context.peers(), &call.caller, requests))
-        .await
-    {
+    let mut request = leader.request(context.peers(), &call.caller, requests);
+    if is_dormant {
+        call.mark_relayed(&mut request);
+    }
+    match client.work(request).await {
         Ok(answer) => Ok(Ok(Upstream::Relayed(
             leader,
             upward,

@@ -27,7 +27,8 @@ use crate::telemetry::{Condition, Health, LineRate, SecurityMetrics};
 /// missing before it.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct AuditLine {
-    /// `start`, `call`, `result`, `append`, `refused`, `outsider`, `closed`, `reload` or `resumed`.
+    /// `start`, `call`, `result`, `append`, `refused`, `outsider`, `closed`, `reload`, `resumed` or
+    /// `placement`.
     pub(crate) event: &'static str,
     pub(crate) identity: Option<String>,
     pub(crate) remote: Option<SocketAddr>,

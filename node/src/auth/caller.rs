@@ -25,7 +25,7 @@ use crate::wire::{check_scopes, describe_organiser_events};
 pub(crate) struct Caller {
     pub(crate) security: Arc<Security>,
     /// The caller's identity and rights. A forwarded request has all rights, since the forwarding
-    /// node has enforced its own access file.
+    /// node has enforced its own access file, unless that node has no replica and only relays it.
     pub(crate) identity: Arc<Identity>,
     pub(crate) method: Method,
     pub(crate) remote: Option<SocketAddr>,
@@ -197,7 +197,7 @@ impl Caller {
     ) -> Result<(), ApiError> {
         let count_leaders = || {
             let all = partitions.all();
-            let leaders = all.values().filter_map(|it| it.raft().state().leader);
+            let leaders = all.values().filter_map(|it| it.leader_id());
             leaders.collect::<BTreeSet<_>>().len().max(1) as u64
         };
         let charged = self

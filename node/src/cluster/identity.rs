@@ -30,7 +30,7 @@ pub enum IdentityFault {
     },
     /// The directory's cluster has another number of partitions.
     #[error(
-        "this node's cluster was formed with cluster.partitions = {found}, the configuration says {configured}; the number cannot be changed: set it to {found}, or form a new cluster with {configured} in empty data directories and create new hunts there"
+        "this node's cluster was formed with cluster.partitions = {found}, the configuration says {configured}; the number cannot be changed: set it to {found}, and add partitions for new hunts with `huntctl pool add`"
     )]
     Partitions {
         /// The number in the directory.

@@ -70,10 +70,11 @@ pub(super) fn reported_levels(answer: &peer::HelloResponse) -> LevelRange {
     }
 }
 
-/// Whether the answering node runs `partition`. A node that has quarantined the partition still
-/// answers hellos.
+/// Whether the answering node serves `partition`. A node whose replica is quarantined or dormant
+/// still answers hellos.
 pub(super) fn runs_partition(answer: &peer::HelloResponse, partition: PartitionId) -> bool {
-    answer.partition_count <= 1 || answer.levels.iter().any(|it| it.partition == partition.0)
+    answer.partition_count <= 1 && answer.pools.is_empty()
+        || answer.levels.iter().any(|it| it.partition == partition.0)
 }
 
 /// Asks the member `id` for its identity, and accepts no other node's answer.

@@ -10,9 +10,37 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::identity::{NodeIdentity, UuidMismatch};
-use super::liveness::Liveness;
+use super::liveness::{Liveness, NodeReport};
 use super::peer_memory::PeerMemory;
 use crate::partition::{Absent, Partition, Partitions};
+use crate::telemetry::{Condition, Health, Metrics};
+
+/// What placement needs of this node, besides its identity.
+pub struct OwnNode {
+    /// Its `node.zone`.
+    pub zone: String,
+    /// Its `node.pools`.
+    pub pools: Vec<String>,
+    /// Its health.
+    pub health: Health,
+    /// Its metrics.
+    pub metrics: Arc<Metrics>,
+    /// Writes a decision and its reason to the audit log.
+    pub audit: Box<dyn Fn(String, String) + Send + Sync>,
+}
+
+impl OwnNode {
+    /// Returns what this node says of itself in a hello.
+    pub(crate) fn report(&self) -> NodeReport {
+        let health = self.health.state();
+        NodeReport {
+            zone: self.zone.clone(),
+            pools: self.pools.clone(),
+            is_fit: health.is_ready() && !health.warnings.contains_key(&Condition::DiskHangs),
+            disk_nearly_full: health.warnings.contains_key(&Condition::DiskNearlyFull),
+        }
+    }
+}
 
 /// A node's knowledge of itself and its cluster.
 pub struct ClusterState {
@@ -24,6 +52,7 @@ pub struct ClusterState {
     forming: tokio::sync::Mutex<()>,
     memory: Arc<PeerMemory>,
     liveness: Liveness,
+    own: OwnNode,
 }
 
 impl ClusterState {
@@ -33,8 +62,10 @@ impl ClusterState {
         identity: Arc<NodeIdentity>,
         peers: Arc<Peers>,
         partitions: Arc<Partitions>,
+        own: OwnNode,
     ) -> Self {
         Self {
+            own,
             identity,
             peers,
             partitions,
@@ -77,6 +108,11 @@ impl ClusterState {
         &self.forming
     }
 
+    /// Returns this node's own settings and state.
+    pub fn own(&self) -> &OwnNode {
+        &self.own
+    }
+
     /// Returns the node's identity.
     pub fn identity(&self) -> &Arc<NodeIdentity> {
         &self.identity
@@ -113,7 +149,11 @@ impl ClusterState {
         self.partitions.get(id).map_err(|absent| match absent {
             Absent::Starting => Status::unavailable("this node is starting; retry"),
             Absent::Quarantined => Status::aborted(format!("this node has stopped partition {id}")),
-            Absent::Unknown => {
+            // The peer may have learnt of a pool sooner than this node.
+            Absent::Joining | Absent::Unknown if id.0 < huntlog_ids::PARTITIONS_MAX => {
+                Status::aborted(format!("this node does not run partition {id} yet"))
+            }
+            Absent::Joining | Absent::Unknown => {
                 Status::failed_precondition(format!("this node has no partition {id}"))
             }
         })
@@ -127,6 +167,9 @@ impl ClusterState {
     ) -> Result<PeerRaft, Status> {
         let partition = self.partition(partition)?;
         self.check(header, &partition)?;
+        if planted!(DormantReplicaDeaf) && partition.is_dormant() && partition.is_founded() {
+            return Err(Status::aborted("the replica is dormant"));
+        }
         Ok(partition.raft().peer_raft().clone())
     }
 

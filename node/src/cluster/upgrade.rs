@@ -16,6 +16,7 @@ use huntlog_raft::{Members, NodeId, PartitionId, RaftStatus, Stopped};
 use super::membership::changer::{Change, MemberChanger};
 use super::membership::checks::active_level;
 use super::membership::error::MemberError;
+use super::pools::found_pool_partition;
 use super::probe::{probe_member, reported_levels};
 use crate::limits;
 use crate::partition::Partition;
@@ -108,7 +109,7 @@ impl MemberChanger {
     }
 
     /// Sends a hello to every other member, and returns the answers.
-    async fn greet_all(
+    pub(super) async fn greet_all(
         &self,
         members: &Members,
     ) -> Vec<(NodeId, Result<peer::HelloResponse, String>)> {
@@ -148,7 +149,7 @@ impl MemberChanger {
             if self
                 .state()
                 .partitions()
-                .all()
+                .serving()
                 .values()
                 .any(|own| own.level() < level)
             {
@@ -226,6 +227,10 @@ async fn wait_to_lead(partition: &Partition) -> Result<(), Stopped> {
 /// Raises the feature level to the cluster's founding level as soon as this node leads.
 /// Returns once that level is in force, or when Raft stops.
 pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc<Partition>) {
+    if partition.id().0 >= partition.count() {
+        found_pool_partition(changer.state(), &partition).await;
+        return follow_first_partition(&changer, &partition).await;
+    }
     if partition.count() > 1 {
         // No need to ask the members: a release without this level cannot join such a cluster.
         let founding = changer
@@ -233,7 +238,9 @@ pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc
             .identity()
             .founding_level()
             .unwrap_or(RELEASE_0_4);
-        partition.found_partition(founding.max(RELEASE_0_4)).await;
+        partition
+            .found_partition(founding.max(RELEASE_0_4), async || Vec::new())
+            .await;
         return follow_first_partition(&changer, &partition).await;
     }
     while wait_to_lead(&partition).await.is_ok() {

@@ -6,13 +6,14 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use huntlog_ids::{PARTITIONS_MAX, POOL_NAME_RULE, is_pool_name};
 use serde::Serialize;
 
 use super::fault::{Findings, Location};
 use super::log::{LogFormat, LogLevel};
 use super::members::{Member, members};
 use super::raw::{RawConfig, RawValue, boolean, number, parsed, text};
-use super::security::{ClientProof, TlsMode, host_names, is_set};
+use super::security::{ClientProof, TlsMode, host_names, is_set, names};
 use crate::limits::{RAFT_TIMER_MIN_MS, RETENTION_BYTES_MIN};
 
 /// The description of a key, without its value.
@@ -132,6 +133,14 @@ keys! {
         /// created if missing. Relative paths, in all keys, start at the working directory.
         data_dir: PathBuf = Err("choose a directory that only this node uses"),
             text("the path of a directory", data_dir);
+        /// The failure domain of this node, such as a rack or an availability zone: up to 64
+        /// letters, digits, '.', '_' or '-'. Placement spreads each partition over zones.
+        zone: String = Ok(String::new()),
+            text("up to 64 letters, digits, '.', '_' or '-', starting with a letter or digit", zone);
+        /// The pools to which placement dedicates this node; "default" stands for the partitions
+        /// that the cluster was formed with. Empty: the node takes partitions of any pool that has
+        /// too few dedicated nodes.
+        pools: Vec<String> = Ok(Vec::new()), pool_names;
     }
     /// The cluster that the node belongs to.
     cluster: ClusterConfig {
@@ -147,10 +156,10 @@ keys! {
         /// cluster init` or `huntctl member add`.
         initial_members: Vec<Member> = Ok(Vec::new()), members;
         /// The number of partitions, 1 to 64, each with its own leader. It must be the same on all
-        /// nodes, and cannot be changed once the cluster is formed. One is fastest for single
-        /// events and for nodes that share cores; several help with large batches over many hunts,
-        /// once the leader's CPU is the limit.
-        partitions: u64 = Ok(1), number(1, huntlog_ids::PARTITIONS_MAX.into());
+        /// nodes, and cannot be changed once the cluster is formed; `huntctl pool add` adds more.
+        /// One is fastest for single events and for nodes that share cores; several help with large
+        /// batches over many hunts, once the leader's CPU is the limit.
+        partitions: u64 = Ok(1), number(1, PARTITIONS_MAX.into());
         /// Leader balancing across partitions: the seconds that a node must be ready before it is
         /// given leaderships, and that a new leader keeps its partition. 0 disables balancing.
         balance_after_seconds: u64 = Ok(10), number(0, 24 * 3600);
@@ -232,7 +241,7 @@ keys! {
         /// their reports, and only to the index that they name. 0 checks all digests.
         ignore_digests_through: u64 = Ok(0), number(0, i64::MAX as u64);
         /// The partition to which `raft.ignore_digests_through` applies.
-        ignore_digests_partition: u64 = Ok(0), number(0, (huntlog_ids::PARTITIONS_MAX - 1).into());
+        ignore_digests_partition: u64 = Ok(0), number(0, (PARTITIONS_MAX - 1).into());
     }
     /// The triggers of a snapshot. A snapshot is taken when the first of them is reached.
     snapshot: SnapshotConfig {
@@ -341,6 +350,23 @@ fn cluster_name(name: &str) -> Option<String> {
         && name.bytes().all(allowed)
         && name.starts_with(|first: char| first.is_ascii_alphanumeric());
     sound.then(|| name.to_owned())
+}
+
+fn zone(name: &str) -> Option<String> {
+    name.is_empty()
+        .then(String::new)
+        .or_else(|| cluster_name(name))
+}
+
+fn pool_names(raw: &RawValue<'_>, findings: &mut Findings) -> Option<Vec<String>> {
+    let pools = names(raw, |name| is_pool_name(name).then(|| name.to_owned()));
+    let pools = pools.filter(|pools| pools.len() <= PARTITIONS_MAX as usize);
+    pools.or_else(|| {
+        raw.must_be(
+            &format!("a list of pools' names, each {POOL_NAME_RULE}"),
+            findings,
+        )
+    })
 }
 
 fn log_format(name: &str) -> Option<LogFormat> {

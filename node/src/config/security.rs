@@ -68,16 +68,22 @@ pub(crate) fn is_set(path: &Path) -> bool {
     !path.as_os_str().is_empty()
 }
 
-/// Reads a list of host names. A flag or a variable separates them by commas.
-pub(super) fn host_names(raw: &RawValue<'_>, findings: &mut Findings) -> Option<Vec<String>> {
-    let host = |name: &str| is_host_name(name).then(|| name.to_ascii_lowercase());
-    let hosts = match &raw.content {
-        DeValue::String(names) if raw.is_bare() => names.split_terminator(',').map(host).collect(),
+/// Reads a list of names that `check` accepts. A flag or a variable separates them by commas.
+pub(super) fn names(raw: &RawValue<'_>, check: fn(&str) -> Option<String>) -> Option<Vec<String>> {
+    match &raw.content {
+        DeValue::String(names) if raw.is_bare() => names.split_terminator(',').map(check).collect(),
         DeValue::Array(names) => names
             .iter()
-            .map(|name| host(name.get_ref().as_str()?))
+            .map(|name| check(name.get_ref().as_str()?))
             .collect(),
         _ => None,
-    };
+    }
+}
+
+/// Reads a list of host names.
+pub(super) fn host_names(raw: &RawValue<'_>, findings: &mut Findings) -> Option<Vec<String>> {
+    let hosts = names(raw, |name| {
+        is_host_name(name).then(|| name.to_ascii_lowercase())
+    });
     hosts.or_else(|| raw.must_be("a list of host names without ports or wildcards", findings))
 }

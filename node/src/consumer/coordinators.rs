@@ -160,7 +160,7 @@ impl Coordinators {
 
 /// Returns the partitions in which a group has another policy than in the first one given, or
 /// differs from that one in being paused.
-pub(crate) fn differing_partitions(states: &[(PartitionId, &Arc<ConsumerGroup>)]) -> Vec<u32> {
+fn differing_partitions(states: &[(PartitionId, &Arc<ConsumerGroup>)]) -> Vec<u32> {
     let differs = |(_, first): &(PartitionId, &Arc<ConsumerGroup>), other: &ConsumerGroup| {
         first.policy != other.policy || first.paused.is_some() != other.paused.is_some()
     };
@@ -177,9 +177,10 @@ pub(crate) async fn watch_groups(context: Arc<NodeContext>) {
     let mut suspected = BTreeSet::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let partitions = context.partitions().all();
+        let partitions = context.partitions().serving();
         let views: Vec<_> = partitions
             .values()
+            .filter(|it| it.is_founded())
             .map(|it| it.replica().machine().view().clone())
             .collect();
         let mut states: BTreeMap<&Arc<str>, Vec<_>> = BTreeMap::new();

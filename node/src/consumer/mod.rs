@@ -25,7 +25,7 @@ mod lag;
 mod source;
 
 pub(crate) use coordinator::Coordinator;
-pub(crate) use coordinators::{Coordinators, differing_partitions, watch_groups};
+pub(crate) use coordinators::{Coordinators, watch_groups};
 pub(crate) use dispatch::StreamHandle;
 pub(crate) use lag::{earliest_for_parked, measure_stats};
 pub(crate) use source::{earliest_anywhere, may_have_events, offset_at_time};

@@ -166,9 +166,8 @@ impl Source {
         let (peers, id) = (self.context.peers(), self.partition.id());
         // A node refuses a filter that names the hunts of other partitions.
         let mut narrow = filter_to_proto(filter);
-        narrow
-            .hunts
-            .retain(|hunt| huntlog_ids::partition_of(hunt, self.partition.count()) == id);
+        let layout = self.context.partitions().layout();
+        narrow.hunts.retain(|hunt| layout.partition_of(hunt) == id);
         if narrow.hunts.is_empty() && !filter.hunts.is_empty() {
             return Ok(Chunk {
                 end_offset: end,

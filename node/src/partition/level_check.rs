@@ -1,6 +1,6 @@
 //! Checks that the feature level allows a command, before the command is proposed.
 
-use huntlog_machine::FIRST_LEVEL;
+use huntlog_machine::{FIRST_LEVEL, RELEASE_0_10};
 use huntlog_raft::NodeId;
 
 use super::{Partition, WriteError};
@@ -45,10 +45,18 @@ impl Partition {
     /// [`WriteError::FeatureLevel`], when the leader does not support the level.
     /// [`WriteError::NoLeader`], when this node does not know the leader's levels yet.
     pub fn check_leaders_level(&self, id: NodeId, need: u32) -> Result<(), WriteError> {
-        let have = self.level();
+        let elsewhere = self.replica.elsewhere.borrow().as_ref().map(|it| it.level);
+        let have = elsewhere.unwrap_or_else(|| self.level());
         // Every leader supports the level in force.
         if need <= have {
             return Ok(());
+        }
+        if elsewhere.is_some() {
+            // With placement that level is at least 10, but a new partition may still report less.
+            return match need <= RELEASE_0_10 {
+                true => Ok(()),
+                false => Err(WriteError::FeatureLevel { have, need }),
+            };
         }
         let connection = self.group.peer_raft().leader_connection();
         let connection = connection.borrow();

@@ -3,6 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | `registry` | the partitions that run on this node |
+//! | `hosting` | whether a replica serves or is dormant |
 //! | `write` | proposing of commands, and the log's time |
 //! | `read` | reading of events, and read indexes |
 //! | `leadership` | leadership |
@@ -13,6 +14,7 @@ mod budgets;
 mod compaction;
 mod error;
 mod gauges;
+mod hosting;
 mod leadership;
 mod level_check;
 mod quorum_contact;
@@ -27,9 +29,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use huntlog_machine::{Digest, DigestCheck, EncodedCommand, encode_partitions, encode_raise_level};
-use huntlog_raft::{NodeId, PartitionId, RaftGroup, RaftStatus};
+use huntlog_raft::{NodeId, PartitionId, RaftGroup};
 use huntlog_storage::Storage;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -38,6 +39,7 @@ use tokio::task::JoinSet;
 pub(crate) use budgets::Budgets;
 pub(crate) use compaction::{Retention, SnapshotEvery, SnapshotTaken};
 pub(crate) use error::AdminError;
+pub(crate) use hosting::{Elsewhere, PartitionTotal};
 pub(crate) use leadership::{DigestMismatch, LeaderState, QuorumDisagrees, election_priority};
 pub(crate) use read::{
     AppliedMark, EventReader, Flow, Folds, HistoryElsewhere, LogArchive, LogCopy, LogPart,
@@ -82,26 +84,31 @@ impl Partition {
         self.id
     }
 
-    /// Returns the cluster's number of partitions.
+    /// Returns the number of partitions that the cluster was formed with.
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// Whether the machine knows the number of partitions. Until it does, it would accept hunts of
-    /// any partition, so no client command is proposed (I13).
+    /// Whether the machine knows the number of partitions, and its pool. Until it does, it would
+    /// accept hunts of any partition, so no client command is proposed (I13).
     pub fn is_founded(&self) -> bool {
         if self.founded.load(Ordering::Relaxed) {
             return true;
         }
-        let founded = self.replica.machine().view().partition_count() == self.count;
+        let machine = self.replica.machine();
+        let layout = machine.view().layout();
+        let founded = layout.original == self.count && self.id.0 < layout.total();
         self.founded.store(founded, Ordering::Relaxed);
         founded
     }
 
     /// Founds this partition, in a cluster with several. Whenever this node leads, it raises the
-    /// feature level to `level`, then proposes the number of partitions. Returns once that is
-    /// applied, or when Raft stops.
-    pub async fn found_partition(&self, level: u32) {
+    /// feature level to `level`, then proposes the number of partitions, then the commands of
+    /// `rest`. Returns once the partition is founded, or when Raft stops.
+    pub async fn found_partition<F>(&self, level: u32, rest: impl Fn() -> F)
+    where
+        F: Future<Output = Vec<EncodedCommand>>,
+    {
         let mut group = self.group.watch();
         while group
             .wait_for(|state| state.leads().then_some(()))
@@ -109,11 +116,21 @@ impl Partition {
             .is_ok()
             && !self.is_founded()
         {
-            let command = match self.level() < level {
-                true => encode_raise_level(level),
-                false => encode_partitions(self.count),
+            let count = self.replica.machine().view().partition_count();
+            let commands = if self.level() < level {
+                vec![encode_raise_level(level)]
+            } else if count != self.count {
+                vec![encode_partitions(self.count)]
+            } else {
+                rest().await
             };
-            let applied = async { self.proposer.submit(command, None).ok()?.await.ok()?.ok() };
+            let applied = async {
+                let mut last = None;
+                for command in commands {
+                    last = Some(self.proposer.submit(command, None).ok()?.await.ok()?.ok()?);
+                }
+                last
+            };
             if applied.await.is_none() {
                 tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
             }
@@ -275,23 +292,6 @@ impl Partition {
         let mut others = self.group.state().members().nodes;
         others.remove(&self.group.node_id());
         self.peer_history.lock().find_holder(offset, &others)
-    }
-
-    /// Waits until a node other than `leader` leads. Then waits another
-    /// [`limits::DEPOSED_ANSWER_GRACE`], so that the old leader's last answers can arrive.
-    pub fn deposed(&self, leader: NodeId) -> BoxFuture<'static, ()> {
-        let mut group = self.group.watch();
-        Box::pin(async move {
-            let next = |state: &RaftStatus| state.leader.filter(|next| *next != leader);
-            while group.wait_for(next).await.is_ok() {
-                tokio::time::sleep(limits::DEPOSED_ANSWER_GRACE).await;
-                // The old leader may have been elected again.
-                if next(&group.state()).is_some() {
-                    return;
-                }
-            }
-            std::future::pending().await
-        })
     }
 
     /// Waits until a quorum of voters reports digests that differ from this node's (I7).

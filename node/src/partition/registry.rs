@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use huntlog_machine::Cut;
-use huntlog_raft::{MemberNode, NodeId, PartitionId};
+use huntlog_machine::{Cut, Layout, Pool};
+use huntlog_raft::{MemberNode, Members, NodeId, PartitionId};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
 use crate::limits;
-use crate::partition::{Partition, PartitionParts, PartitionStartError};
+use crate::partition::{Partition, PartitionParts, PartitionStartError, PartitionTotal};
 
 /// A snapshot of the running partitions, by number.
 pub(crate) type Running = BTreeMap<PartitionId, Arc<Partition>>;
@@ -17,10 +17,12 @@ pub(crate) type Running = BTreeMap<PartitionId, Arc<Partition>>;
 /// The cut of each partition, by a restore.
 pub(crate) type Cuts = Vec<(PartitionId, Cut)>;
 
-/// The partitions of this node. All appear at once, when the last has started. A partition
-/// leaves the list when it is quarantined.
+/// The partitions of this node. The original ones appear at once, when the last has started, and so
+/// do those of a pool. A partition leaves the list when it is quarantined.
 pub struct Partitions {
     count: u32,
+    total: PartitionTotal,
+    layout: watch::Sender<Arc<Layout>>,
     list: watch::Sender<List>,
 }
 
@@ -37,6 +39,8 @@ struct List {
 pub enum Absent {
     /// The node has not started all partitions yet.
     Starting,
+    /// The partition is in a pool that the node is about to start.
+    Joining,
     /// The node has no partition of that number.
     Unknown,
     /// The node has stopped the partition, because its state differs from other nodes'.
@@ -48,13 +52,69 @@ impl Partitions {
     pub fn new(count: u32) -> Self {
         Self {
             count,
+            total: PartitionTotal::new(count),
+            layout: watch::Sender::new(Layout::new(count).into()),
             list: watch::Sender::default(),
         }
     }
 
-    /// Returns the cluster's number of partitions.
+    /// Returns the number of partitions that the cluster was formed with.
     pub fn count(&self) -> u32 {
         self.count
+    }
+
+    /// Returns the number of all partitions, those of pools included.
+    pub fn total(&self) -> u32 {
+        self.total.get()
+    }
+
+    /// Returns a handle that follows [`Self::total`].
+    pub fn share_total(&self) -> PartitionTotal {
+        self.total.clone()
+    }
+
+    /// Returns the partitions and pools that this node knows.
+    pub fn layout(&self) -> Arc<Layout> {
+        self.layout.borrow().clone()
+    }
+
+    /// Returns a watch of [`Self::layout`].
+    pub fn watch_layout(&self) -> watch::Receiver<Arc<Layout>> {
+        self.layout.subscribe()
+    }
+
+    /// Adopts a committed list of pools if it is longer than the known one. The list only grows.
+    pub fn note_pools(&self, pools: &[Pool]) {
+        self.layout.send_if_modified(|layout| {
+            let is_longer = pools.len() > layout.pools.len();
+            if is_longer {
+                pools.clone_into(&mut Arc::make_mut(layout).pools);
+                self.total.set(layout.total());
+            }
+            is_longer
+        });
+    }
+
+    /// Adopts the pools that partition 0 has applied here, and returns the layout.
+    pub fn refresh_layout(&self) -> Arc<Layout> {
+        if let Ok(first) = self.get(PartitionId(0)) {
+            let pools = first.replica().machine().view().layout().pools.clone();
+            self.note_pools(&pools);
+        }
+        self.layout()
+    }
+
+    /// Returns the number of partitions that have been started, quarantined ones included.
+    pub fn started_count(&self) -> u32 {
+        let list = self.list.borrow();
+        u32::try_from(list.running.len() + list.quarantined.len()).expect("at most 64")
+    }
+
+    /// Waits until more than `count` partitions have been started.
+    pub async fn until_more_than(&self, count: u32) {
+        let has_more = |list: &List| list.running.len() + list.quarantined.len() > count as usize;
+        // The sender is part of this, so the wait cannot fail.
+        let _ = self.list.subscribe().wait_for(has_more).await;
     }
 
     /// Starts a partition for each of `parts`. A partition that diverges while applying its log is
@@ -79,7 +139,8 @@ impl Partitions {
             let Some(joined) = starting.join_next().await else {
                 break;
             };
-            let is_last = list.quarantined.len() + 1 == self.count as usize;
+            let is_last =
+                self.all().is_empty() && list.quarantined.len() + 1 == self.count as usize;
             match joined.map_err(JoinError::try_into_panic) {
                 Ok((id, Ok(partition))) => {
                     Arc::make_mut(&mut list.running).insert(id, partition);
@@ -93,7 +154,10 @@ impl Partitions {
                 Err(Err(_)) => std::future::pending().await,
             }
         }
-        self.list.send_replace(list);
+        self.list.send_modify(|known| {
+            Arc::make_mut(&mut known.running).append(Arc::make_mut(&mut list.running));
+            known.quarantined.append(&mut list.quarantined);
+        });
         Ok(())
     }
 
@@ -133,6 +197,7 @@ impl Partitions {
             Some(partition) => Ok(partition.clone()),
             None if list.running.is_empty() => Err(Absent::Starting),
             None if list.quarantined.contains_key(&id) => Err(Absent::Quarantined),
+            None if id.0 < self.total() => Err(Absent::Joining),
             None => Err(Absent::Unknown),
         }
     }
@@ -142,9 +207,19 @@ impl Partitions {
         self.list.borrow().running.clone()
     }
 
+    /// Returns the partitions that run now, without the dormant ones.
+    pub fn serving(&self) -> Running {
+        let mut serving = Running::clone(&self.all());
+        serving.retain(|_, partition| !partition.is_dormant());
+        serving
+    }
+
     /// Returns the cuts if this cluster was restored from `cluster_id`, and otherwise an empty list;
     /// `None` while this node cannot tell.
     pub(crate) fn cuts_of(&self, cluster_id: &str) -> Option<Cuts> {
+        if self.started_count() < self.refresh_layout().total() {
+            return None;
+        }
         let (partitions, mut cuts) = (self.all(), Vec::new());
         for (id, partition) in partitions.iter() {
             let membership = partition.raft().state().committed_members().log_id;
@@ -154,6 +229,8 @@ impl Partitions {
                 Some(cut) => cuts.push((*id, cut)),
                 // Memberships follow the forks in the log.
                 None if membership.is_some_and(|id| Some(id.index) <= applied) => {}
+
+                None if partition.is_dormant() => {}
                 None => return None,
             }
         }
@@ -167,11 +244,21 @@ impl Partitions {
         list.expect("the sender is part of this").running.clone()
     }
 
-    /// Returns the members of all groups.
+    /// Returns the members of all groups, without the placement table. A dormant replica's members
+    /// are outdated, and do not count.
     pub fn members(&self) -> BTreeMap<NodeId, MemberNode> {
-        let all = self.all();
-        all.values()
+        let serving = self.serving().into_values();
+        serving
             .flat_map(|partition| partition.raft().state().members().nodes)
+            .map(|(id, node)| {
+                (
+                    id,
+                    MemberNode {
+                        retired_ids: node.retired_ids.clone(),
+                        ..node.bare()
+                    },
+                )
+            })
             .collect()
     }
 
@@ -179,18 +266,24 @@ impl Partitions {
     pub fn has_member(&self, node: NodeId) -> bool {
         let all = self.all();
         all.values()
-            .any(|partition| partition.raft().state().node(node).is_some())
+            .any(|it| !it.is_dormant() && it.raft().state().node(node).is_some())
     }
 
     /// Whether every group is known to have committed the removal of `node`. Until then a group may
-    /// need that node's vote.
+    /// need that node's vote. With placement, partition 0 is the last to remove it.
     pub fn have_removed(&self, node: NodeId) -> bool {
         let all = self.all();
+        let first = all
+            .get(&PartitionId(0))
+            .map(|it| it.raft().state().committed_members());
+        if let Some(members) = first.filter(Members::is_placed) {
+            return members.has_removed(node);
+        }
         let members = all
             .values()
             .map(|partition| partition.raft().state().committed_members());
         let removals = members.filter(|members| members.has_removed(node)).count();
-        removals == self.count as usize || planted!(GroupRemovalEndsNode) && removals > 0
+        removals == self.total() as usize || planted!(GroupRemovalEndsNode) && removals > 0
     }
 
     /// Shuts all partitions down gracefully.

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
 use super::budgets::Budgets;
+use super::hosting::Elsewhere;
 use super::read::{AppliedMark, Tail};
 use super::write::{LogClock, Stamp, TimeJump, time_in_words};
 use crate::limits;
@@ -42,10 +43,12 @@ pub struct Replica {
     subscribers: Mutex<Vec<Weak<AtomicU64>>>,
     /// The end offset after the last entry with an indexed topic.
     topics_end: watch::Sender<u64>,
-    /// Notified when an operator has changed a group.
+    /// Notified when an operator has changed a group or the pools.
     group_versions: watch::Sender<()>,
     /// Cloned by each backup that reads this log, so that retention can wait for it.
     pub(super) backups: Arc<()>,
+    /// The nodes that serve the partition while this replica is dormant.
+    pub(super) elsewhere: watch::Sender<Option<Elsewhere>>,
 }
 
 impl Replica {
@@ -80,6 +83,7 @@ impl Replica {
             topics_end: watch::Sender::new(0),
             group_versions: watch::Sender::new(()),
             backups: Arc::default(),
+            elsewhere: watch::Sender::default(),
         }
     }
 
@@ -95,6 +99,10 @@ impl Replica {
     /// use a [`huntlog_machine::View`] for long ones.
     pub fn machine(&self) -> RwLockReadGuard<'_, Machine> {
         self.machine.read()
+    }
+
+    pub(super) fn is_dormant(&self) -> bool {
+        self.elsewhere.borrow().is_some()
     }
 
     /// Replaces the state, to simulate memory corruption.
@@ -263,7 +271,8 @@ impl Replica {
         }
     }
 
-    /// Returns a watch that changes whenever an operator's change of a group is applied.
+    /// Returns a watch that changes whenever an operator's change of a group or of the pools is
+    /// applied.
     pub(crate) fn watch_group_versions(&self) -> watch::Receiver<()> {
         self.group_versions.subscribe()
     }

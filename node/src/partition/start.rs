@@ -18,7 +18,8 @@ use super::read::{Asker, ReadIndex};
 use super::replica::Replica;
 use super::write::{Proposer, ProposerParts};
 use super::{
-    AppendBudget, Budgets, LogClock, Partition, Retention, SnapshotEvery, compaction, gauges, write,
+    AppendBudget, Budgets, LogClock, Partition, PartitionTotal, Retention, SnapshotEvery,
+    compaction, gauges, write,
 };
 use crate::telemetry::{Job, Metrics};
 
@@ -26,8 +27,10 @@ use crate::telemetry::{Job, Metrics};
 pub struct PartitionParts {
     /// The partition's number.
     pub id: PartitionId,
-    /// The cluster's number of partitions.
+    /// The number of partitions that the cluster was formed with.
     pub count: u32,
+    /// The number of all partitions.
+    pub total: PartitionTotal,
     /// This node's id.
     pub node_id: NodeId,
     /// The cluster's name.
@@ -156,14 +159,14 @@ impl Partition {
         let time_ms = replica.machine().view().time_ms();
         parts.clock.note_applied(parts.id, time_ms);
 
-        let proposer = Proposer::new(parts.append_budget, parts.count, metrics.clone());
+        let proposer = Proposer::new(parts.append_budget, parts.total.clone(), metrics.clone());
         let quorum = QuorumContact::new(group.clone(), parts.timings);
         let partition = Arc::new(Self {
             id: parts.id,
             count: parts.count,
             founded: AtomicBool::new(false),
             lead: LeaderState::new(
-                parts.count > 1,
+                parts.total.clone(),
                 group.clone(),
                 replica.clone(),
                 proposer.clone(),
@@ -186,7 +189,8 @@ impl Partition {
             replica: partition.replica.clone(),
             snapshots,
             retention: parts.retention,
-            shares_segments: parts.count > 1,
+            total: parts.total,
+            storage: partition.storage.clone(),
             snapshot_every_bytes: parts.snapshot_every.bytes,
         };
         partition.spawn_tasks(

@@ -5,7 +5,7 @@ mod heartbeats;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
@@ -17,12 +17,12 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::auth::Caller;
 use crate::cluster::{
-    ClusterState, respond_to_comparison, respond_to_log_comparison, take_adoption,
+    ClusterState, reserve_pool, respond_to_comparison, respond_to_log_comparison, take_adoption,
 };
 use crate::limits;
 use crate::partition::{Partition, Partitions, ReadIndexError, Running, wall_clock_ms};
 use crate::status::{ApiError, Operation};
-use crate::telemetry::{Condition, Health};
+
 use crate::transport::ConnectionInfo;
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};
 
@@ -30,7 +30,7 @@ use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_pr
 #[derive(Clone)]
 pub(crate) struct PeerServer {
     state: Arc<ClusterState>,
-    health: Health,
+
     messages: Counter,
     stop: CancellationToken,
     started: Instant,
@@ -40,13 +40,12 @@ impl PeerServer {
     /// Creates the service for `state`. Its streams end once `stop` is cancelled.
     pub(crate) fn new(
         state: Arc<ClusterState>,
-        health: Health,
+
         messages: Counter,
         stop: CancellationToken,
     ) -> Self {
         Self {
             state,
-            health,
             messages,
             stop,
             started: Instant::now(),
@@ -89,6 +88,20 @@ impl PeerServer {
         unknown.filter(|_| !partitions.members().is_empty())
     }
 
+    /// Checks that a request is from a known member, and meant for this node.
+    fn admit_member(&self, caller: &Caller, header: &Option<peer::Header>) -> Result<(), Status> {
+        check_sender(caller, header, &None)?;
+        let first = self.state.partitions().all().keys().next().copied();
+        let first = self.state.partition(first.unwrap_or_default())?;
+        let sender = NodeId(self.state.check(header.as_ref(), &first)?.from_node_id);
+        match self.state.partitions().has_member(sender) {
+            true => Ok(()),
+            false => Err(Status::unavailable(format!(
+                "node {sender} is not a known member"
+            ))),
+        }
+    }
+
     /// Checks the sender of a request that changes nothing. Any node may send one, since this node
     /// may not know the newest members.
     fn admit_question(&self, caller: &Caller, sender: Option<u64>) -> Result<(), Status> {
@@ -107,7 +120,7 @@ async fn is_outsider(partitions: &Partitions, node: NodeId) -> bool {
     if partitions.has_member(node) {
         return false;
     }
-    let all = partitions.all();
+    let all = partitions.serving();
     let checks = all.values().map(|it| knows_members(it, node));
     let checks = FuturesUnordered::from_iter(checks);
     checks.any(std::future::ready).await && !partitions.has_member(node)
@@ -150,7 +163,7 @@ fn check_sender(
 fn replica_reports(partitions: &Running) -> Vec<peer::ReplicaReport> {
     let reports = partitions
         .values()
-        .filter(|it| it.count() > 1)
+        .filter(|_| partitions.len() > 1)
         .filter_map(|partition| {
             let applied = partition.replica().digest_check()?;
             Some(peer::ReplicaReport {
@@ -349,15 +362,22 @@ impl PeerService for PeerServer {
             false => Vec::new(),
         };
         let partitions = self.state.partitions().all();
-        let health = self.health.state();
-        let levels = partitions.values().map(|partition| peer::PartitionLevel {
-            partition: partition.id().0,
-            feature_level: partition.level(),
-        });
+        let (report, layout) = (self.state.own().report(), self.state.partitions().layout());
+        let levels = partitions
+            .values()
+            .filter(|it| !it.is_dormant())
+            .map(|partition| peer::PartitionLevel {
+                partition: partition.id().0,
+                feature_level: partition.level(),
+            });
         let mut histories = Vec::new();
         for partition in partitions.values() {
             // Events that cannot be read here are not offered to others.
-            if let Ok(earliest_offset) = partition.earliest_offset().await {
+            let earliest = match partition.is_dormant() {
+                true => Ok(u64::MAX),
+                false => partition.earliest_offset().await,
+            };
+            if let Ok(earliest_offset) = earliest {
                 let partition = partition.id();
                 histories.push(peer::History {
                     partition: partition.0,
@@ -376,7 +396,17 @@ impl PeerService for PeerServer {
             partition_count: own.partitions,
             replicas: replica_reports(&partitions),
             roster: self.state.liveness().membership_to_report(),
-            fit_to_lead: health.is_ready() && !health.warnings.contains_key(&Condition::DiskHangs),
+            fit_to_lead: report.is_fit,
+            zone: report.zone,
+            dedicated_pools: report.pools,
+            disk_nearly_full: report.disk_nearly_full,
+            leaders: self.state.liveness().reports_to_pass_on(),
+            pools: Vec::from_iter(layout.pools.iter().map(|pool| peer::Pool {
+                name: pool.name.clone(),
+                first_partition: pool.first,
+                partition_count: pool.count,
+            })),
+            old_consumers: self.state.own().health.old_consumers().list(Duration::ZERO),
             uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             draining: partitions
                 .values()
@@ -393,6 +423,29 @@ impl PeerService for PeerServer {
                 .map(|(id, node)| member_to_proto(*id, node))
                 .collect(),
         }))
+    }
+
+    async fn announce(
+        &self,
+        request: Request<peer::AnnounceRequest>,
+    ) -> Result<Response<peer::AnnounceResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        self.admit_member(&caller, &request.header)?;
+        self.state
+            .liveness()
+            .note_reports(request.report.as_slice());
+        Ok(Response::new(peer::AnnounceResponse {}))
+    }
+
+    async fn reserve_pool(
+        &self,
+        request: Request<peer::ReservePoolRequest>,
+    ) -> Result<Response<peer::ReservePoolResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        self.admit_member(&caller, &request.header)?;
+        let partition = self.state.partition(PartitionId(request.partition))?;
+        let reserved = reserve_pool(&partition, request).await;
+        reserved.map(Response::new).map_err(Status::unavailable)
     }
 
     async fn adopt(

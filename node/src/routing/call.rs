@@ -19,6 +19,9 @@ pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
 pub(crate) const GROUPS_READER: &str = "groups";
 /// The header that asks for only the public view in the answer to a forwarded read.
 pub(crate) const FORWARDED_PUBLIC: &str = "huntlog-public-view";
+/// The header by which a node without the replica asks another to apply the caller's rights. Its
+/// value says whether the caller is in the sender's access file.
+pub(crate) const RELAYED: &str = "huntlog-relayed";
 /// The header with the leader's client address, in the answer to a forwarded request.
 pub(crate) const LEADER: &str = "huntlog-leader";
 
@@ -40,6 +43,10 @@ pub(crate) struct Call {
     pub deadline_named: bool,
     /// Whether another node forwarded the request.
     pub forwarded: bool,
+    /// Whether that node has no replica, so that the request may still go on to one with more history.
+    pub relayed: bool,
+    /// Whether the client covers the partitions of pools.
+    pub knows_pools: bool,
 }
 
 impl Call {
@@ -62,7 +69,21 @@ impl Call {
             deadline: Instant::now() + time,
             deadline_named: named.is_some(),
             forwarded: is_forwarded(headers),
+            relayed: headers.contains_key(RELAYED),
+            knows_pools: headers.contains_key(huntlog_proto::POOLS_HEADER),
         }
+    }
+
+    /// Whether a read may be passed on to a node that keeps more history.
+    pub(crate) fn may_seek_history(&self) -> bool {
+        !self.forwarded || self.relayed
+    }
+
+    /// Asks the node that gets the forwarded `request` to apply the caller's rights.
+    pub(crate) fn mark_relayed<Q>(&self, request: &mut tonic::Request<Q>) {
+        let access = self.caller.security.policy().access;
+        let is_listed = access.identities().contains_key(&self.caller.identity.name);
+        add_header(request.metadata_mut(), RELAYED, &is_listed.to_string());
     }
 
     /// Returns the time left until the deadline.

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use huntlog_ids::pool_named_by;
 use huntlog_raft::Peers;
 use tokio::sync::watch;
 
+use super::call::Call;
 use crate::admission::RequestBudgets;
 use crate::partition::{Partition, Partitions};
 use crate::status::ApiError;
-use crate::telemetry::{Condition, Health, Metrics, UnreadyReason};
+use crate::telemetry::{Condition, Health, Metrics, OldConsumer, UnreadyReason};
 
 /// The service state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,6 +163,28 @@ impl NodeContext {
     /// The partitions of this node.
     pub(crate) fn partitions(&self) -> &Partitions {
         &self.partitions
+    }
+
+    /// Lists the client of a stream as one that would miss pools, unless it knows them, or reads only
+    /// `hunts` that no pool can have. It stays listed until the result is dropped.
+    pub(crate) fn note_consumer(
+        &self,
+        call: &Call,
+        what: &str,
+        hunts: &[String],
+    ) -> Option<OldConsumer> {
+        let is_affected = hunts.is_empty() || hunts.iter().any(|it| pool_named_by(it).is_some());
+        (is_affected && !call.knows_pools && !call.forwarded).then(|| {
+            let name = &call.caller.identity.name;
+            let from = call
+                .caller
+                .remote
+                .map(|it| format!(" from {}", it.ip()))
+                .unwrap_or_default();
+            self.health
+                .old_consumers()
+                .note_stream(format!("{what} with the identity `{name}`{from}"))
+        })
     }
 
     /// Checks that the node has started its partitions.

@@ -20,8 +20,25 @@ pub(crate) enum Route {
 impl NodeContext {
     /// Returns a partition to read from.
     pub(crate) fn to_read(&self, id: PartitionId) -> Result<Arc<Partition>, ApiError> {
+        let partition = self.running(id)?;
+        match partition.is_dormant() {
+            true => Err(not_hosted(&partition)),
+            false => Ok(partition),
+        }
+    }
+
+    /// Waits until this node no longer serves `partition`, and returns the error for its streams.
+    pub(crate) async fn until_gone(&self, partition: &Partition) -> ApiError {
+        tokio::select! {
+            () = self.partitions().until_quarantined(partition.id()) => ApiError::Quarantined(partition.id()),
+            () = partition.until_dormant(), if !planted!(SubscriptionOutlivesReplica) => not_hosted(partition),
+        }
+    }
+
+    /// Returns a partition, even if its replica here is dormant.
+    pub(crate) fn running(&self, id: PartitionId) -> Result<Arc<Partition>, ApiError> {
         self.partitions().get(id).map_err(|absent| match absent {
-            Absent::Starting => self.why_starting(),
+            Absent::Starting | Absent::Joining => self.why_starting(),
             Absent::Unknown => self.unknown_partition(id),
             Absent::Quarantined => ApiError::Quarantined(id),
         })
@@ -29,14 +46,14 @@ impl NodeContext {
 
     /// Checks that the cluster has the partition, whether it runs on this node or not.
     pub(crate) fn check_partition(&self, id: PartitionId) -> Result<(), ApiError> {
-        match id.0 < self.partitions().count() {
+        match id.0 < self.partitions().total() {
             true => Ok(()),
             false => Err(self.unknown_partition(id)),
         }
     }
 
     fn unknown_partition(&self, partition: PartitionId) -> ApiError {
-        let partitions = self.partitions().count();
+        let partitions = self.partitions().total();
         ApiError::UnknownPartition {
             partition,
             partitions,
@@ -47,10 +64,10 @@ impl NodeContext {
     /// because no other node could accept them.
     pub(crate) fn to_write(&self, id: PartitionId) -> Result<Arc<Partition>, ApiError> {
         match self.service() {
-            Service::Starting | Service::Serving => self.to_read(id),
+            Service::Starting | Service::Serving => self.running(id),
             Service::Stopping => Err(ApiError::Stopping),
             Service::Drained => {
-                let partition = self.to_read(id)?;
+                let partition = self.running(id)?;
                 match partition.raft().state().leads() {
                     true => Ok(partition),
                     false => Err(ApiError::Drained),
@@ -60,10 +77,26 @@ impl NodeContext {
     }
 }
 
+/// Returns the error of a request that the dormant replica of `partition` cannot serve.
+pub(crate) fn not_hosted(partition: &Partition) -> ApiError {
+    let reader = partition.elsewhere().and_then(|it| it.reader);
+    ApiError::NotHosted {
+        partition: partition.id(),
+        host: reader.map(|(id, node)| (id, node.client_address)),
+    }
+}
+
 impl Route {
     /// Finds the destination of a write to `partition`. A `forwarded` write is not
     /// forwarded again.
     pub(crate) fn of(partition: &Partition, forwarded: bool) -> Result<Self, ApiError> {
+        if let Some(elsewhere) = partition.elsewhere() {
+            return match elsewhere.leader {
+                Some((id, node)) if !forwarded => Ok(Self::Forward(RemoteNode { id, node })),
+                Some(_) => Err(not_hosted(partition)),
+                None => Err(ApiError::NoLeader),
+            };
+        }
         match partition.raft().leadership() {
             Leadership::Local => Ok(Self::Local),
             Leadership::Remote { .. } if partition.lead().is_silent() => Err(ApiError::NoLeader),

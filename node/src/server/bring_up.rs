@@ -1,9 +1,10 @@
 //! Bringing a node up: from an open data directory to serving partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use huntlog_raft::{MachineRules, MemberNode, NodeId, PartitionId, RaftTimings};
 use huntlog_storage::Storage;
 
@@ -17,9 +18,10 @@ use super::watchers::{
     watch_tasks, watch_writes,
 };
 use crate::cluster::{
-    MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_members, form,
-    pace_heartbeats, probe_members, raise_to_founding_level, reconcile_members,
-    refuse_stale_directory, remember_peers,
+    MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
+    follow_members, follow_pools, form, pace_heartbeats, probe_members, raise_to_founding_level,
+    reconcile_members, refuse_stale_directory, remember_peers, watch_placement,
+    write_first_members,
 };
 use crate::config::Config;
 use crate::consumer::{Coordinators, watch_groups};
@@ -45,24 +47,55 @@ impl BringUp {
         let was_formed = self.changer.state().identity().formed();
         self.join_cluster().await?;
         let clock = Arc::new(LogClock::new(NodeId(self.config.node.id)));
-        self.start_partitions(&clock).await?;
+        let budgets = Budgets::default();
+        let (cluster, partitions) = (self.changer.state(), self.context.partitions());
+        self.start_partitions(&clock, &budgets).await?;
+        // Partition 0 has applied its log by now, and lists the pools.
+        partitions.refresh_layout();
+        self.start_partitions(&clock, &budgets).await?;
+        self.begin_service();
+
         let mut tasks = Tasks::default();
-        let partitions = self.changer.state().partitions();
         for partition in partitions.all().values() {
             let mut own = Tasks::default();
-            self.attend(&mut own, partition);
-            tasks.spawn(supervise_partition(
+            let health = self.context.health().clone();
+            own.spawn(become_ready(
                 partition.clone(),
-                own,
-                self.context.clone(),
+                cluster.identity().clone(),
+                health,
             ));
+            self.attend(&mut tasks, own, partition);
         }
-        if partitions.count() > 1 {
-            let is_new = !was_formed && !self.changer.state().identity().was_added()?;
+        if partitions.total() > 1 {
+            let is_new = !was_formed && !cluster.identity().was_added()?;
+            tasks.spawn(await_partitions(self.context.health().clone()));
             self.attend_several(&mut tasks, is_new);
         }
-        self.watch_node(&mut tasks, clock);
-        Err(tasks.failed().await)
+        self.watch_node(&mut tasks, clock.clone());
+
+        // The partitions of a new pool have nothing to catch up with, so the node stays ready.
+        let mut layouts = partitions.watch_layout();
+        loop {
+            let started = partitions.started_count();
+            let has_grown = layouts
+                .wait_for(|layout| layout.total() > started)
+                .map(drop);
+            tokio::select! {
+                error = tasks.failed() => return Err(error),
+                () = has_grown => self.start_partitions(&clock, &budgets).await?,
+            }
+            for (_, partition) in partitions.all().range(PartitionId(started)..) {
+                if self.context.service().is_draining() {
+                    // It does not lead yet, so this only marks it.
+                    drop(partition.lead().drain(&BTreeSet::new()).await);
+                }
+                self.attend(&mut tasks, Tasks::default(), partition);
+            }
+            if started == 1 {
+                cluster.peers().note_pools();
+                self.attend_several(&mut tasks, false);
+            }
+        }
     }
 
     /// Waits until this node belongs to a cluster. A node that was already a member also asks
@@ -95,13 +128,27 @@ impl BringUp {
         Ok(())
     }
 
-    async fn start_partitions(&self, clock: &Arc<LogClock>) -> Result<(), NodeError> {
-        let budgets = Budgets::default();
-        let parts = (0..self.context.partitions().count())
-            .map(|id| self.partition_parts(PartitionId(id), clock.clone(), budgets.clone()));
+    /// Starts the partitions that this node knows and does not run yet.
+    async fn start_partitions(
+        &self,
+        clock: &Arc<LogClock>,
+        budgets: &Budgets,
+    ) -> Result<(), NodeError> {
         let partitions = self.changer.state().partitions();
+        let started = partitions.started_count();
+        let parts = (started..partitions.total())
+            .map(|id| self.partition_parts(PartitionId(id), clock.clone(), budgets.clone()));
         partitions.start(parts).await?;
-        let health = self.context.health();
+        self.context.health().set_partitions(partitions.all().len());
+        self.changer.state().restore_hosting();
+        for (id, reason) in partitions.quarantined().range(PartitionId(started)..) {
+            report_quarantine(&self.context, *id, reason);
+        }
+        Ok(())
+    }
+
+    fn begin_service(&self) {
+        let (health, partitions) = (self.context.health(), self.context.partitions());
         for id in partitions.all().keys() {
             health.report(
                 Condition::CatchingUp,
@@ -109,37 +156,35 @@ impl BringUp {
                 "entries committed before the start are still being applied",
             );
         }
-        health.set_partitions(partitions.all().len());
-        for (id, reason) in partitions.quarantined() {
-            report_quarantine(&self.context, id, &reason);
-        }
-        if partitions.count() > 1 {
+        if partitions.total() > 1 {
             health.report(Condition::CatchingUp, None, "not all partitions serve yet");
         }
         self.context.serve();
-        Ok(())
     }
 
-    /// Spawns the tasks that each partition needs.
-    fn attend(&self, tasks: &mut Tasks, partition: &Arc<Partition>) {
+    /// Adds the tasks that each partition needs to `tasks`, and supervises them among the node's.
+    fn attend(&self, node: &mut Tasks, mut tasks: Tasks, partition: &Arc<Partition>) {
         let partition = || partition.clone();
         let changer = || self.changer.clone();
         let cluster = self.changer.state();
         let peers = || cluster.peers().clone();
         let health = || self.context.health().clone();
-        tasks.spawn(become_ready(
-            partition(),
-            cluster.identity().clone(),
-            health(),
-        ));
         tasks.spawn(watch_raft(partition(), peers(), health()));
         tasks.spawn(watch_leader(partition(), health()));
         tasks.spawn(watch_digests(partition(), cluster.clone()));
         tasks.spawn(watch_tasks(partition()));
         tasks.spawn(remember_peers(partition(), cluster.memory().clone()));
         tasks.spawn(raise_to_founding_level(changer(), partition()));
+        tasks.spawn(follow_hosting(cluster.clone(), partition()));
+        if partition().id().0 >= partition().count() {
+            tasks.spawn(write_first_members(cluster.clone(), partition()));
+        }
         match partition().id() {
-            PartitionId(0) => tasks.spawn(changer().finish_changes(partition())),
+            PartitionId(0) => {
+                tasks.spawn(changer().finish_changes(partition()));
+                tasks.spawn(changer().drive_placement(partition()));
+                tasks.spawn(follow_pools(cluster.clone(), partition()));
+            }
             _ => tasks.spawn(reconcile_members(cluster.clone(), partition())),
         }
         tasks.spawn(
@@ -151,6 +196,11 @@ impl BringUp {
         tasks.spawn(async move { aside.lead().avoid_leadership().await });
         let successor = partition();
         tasks.spawn(async move { successor.lead().succeed_leaders().await });
+        node.spawn(supervise_partition(
+            partition(),
+            tasks,
+            self.context.clone(),
+        ));
     }
 
     /// Spawns the tasks that only a node with several partitions needs.
@@ -161,7 +211,6 @@ impl BringUp {
             self.context.health().clone(),
         ));
         tasks.spawn(watch_groups(self.context.clone()));
-        tasks.spawn(await_partitions(self.context.health().clone()));
         let cool_down = Duration::from_secs(self.config.cluster.balance_after_seconds);
         if !cool_down.is_zero() {
             tasks.spawn(balance_leaders(cluster.clone(), cool_down, is_new));
@@ -185,6 +234,7 @@ impl BringUp {
             clock.clone(),
             metrics().attempts(Job::Members),
         ));
+        tasks.spawn(watch_placement(cluster.clone()));
         tasks.spawn(watch_clock(clock, health()));
         let budget = self.context.budgets().append_budget().clone();
         tasks.spawn(sample(budget, health(), metrics()));
@@ -228,6 +278,7 @@ impl BringUp {
             node_id: NodeId(self.config.node.id),
             cluster_name: self.config.cluster.name.clone(),
             count: self.context.partitions().count(),
+            total: self.context.partitions().share_total(),
             timings: self.timings(),
             snapshot_every: SnapshotEvery {
                 bytes: self.config.snapshot.every_bytes,

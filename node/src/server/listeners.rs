@@ -53,11 +53,11 @@ pub(crate) struct GrpcServers {
 }
 
 impl GrpcServers {
-    /// Serves both ports until `stop` is cancelled.
+    /// Serves both ports until `stop` is cancelled. The peer port is sized for `partitions`.
     pub(crate) fn start(
         [client_port, peer_port]: [Box<dyn Listen>; 2],
         security: &Arc<Security>,
-        capacity: Capacity,
+        (capacity, partitions): (Capacity, u32),
         context: Arc<NodeContext>,
         (changer, coordinators): (Arc<MemberChanger>, Arc<Coordinators>),
         stop: CancellationToken,
@@ -114,7 +114,6 @@ impl GrpcServers {
         let peers = forwarded_routes(&context, &changer, &coordinators).add_service(
             PeerServiceServer::new(PeerServer::new(
                 changer.state().clone(),
-                context.health().clone(),
                 context.metrics().node.peer_messages.clone(),
                 stop.clone(),
             ))
@@ -122,7 +121,7 @@ impl GrpcServers {
             .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX),
         );
         let (stream_window_bytes, connection_window_bytes) =
-            limits::peer_port_window_bytes(context.peers().identity().partitions);
+            limits::peer_port_window_bytes(partitions);
         let peer_server = Server::builder()
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes)

@@ -9,8 +9,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::admin_http::AdminServer;
 use crate::admission::Capacity;
-use crate::auth::{Audit, Policy, Security};
-use crate::cluster::{ClusterState, MemberChanger, load_or_mint};
+use crate::auth::{Audit, AuditLine, Policy, Security};
+use crate::cluster::{ClusterState, MemberChanger, OwnNode, load_or_mint};
 use crate::config::{Config, TlsMode};
 use crate::consumer::Coordinators;
 use crate::limits;
@@ -152,13 +152,20 @@ impl Node {
             metrics,
             health.clone(),
         ));
-        let cluster = Arc::new(ClusterState::new(identity, peers, partitions));
+        // The ports open before partition 0 tells of its pools.
+        let stored = storage.partitions().into_iter().map(|id| id.0 + 1).max();
+        let expected = partitions.count().max(stored.unwrap_or(0));
+        if expected > 1 {
+            peers.note_pools();
+        }
+        let own = own_node(&config, &context, security.clone());
+        let cluster = Arc::new(ClusterState::new(identity, peers, partitions, own));
         let changer = Arc::new(MemberChanger::new(cluster.clone()));
         let coordinators = Arc::new(Coordinators::new(platform.look_ahead_bytes()));
         let servers = GrpcServers::start(
             [client_port, peer_port],
             &security,
-            capacity,
+            (capacity, expected),
             context.clone(),
             (changer.clone(), coordinators.clone()),
             stop.clone(),
@@ -232,6 +239,23 @@ impl Node {
             Ok(Err(error)) => tracing::error!(%error, "the storage did not close cleanly"),
             Err(error) => tracing::error!(%error, "closing the storage panicked"),
         }
+    }
+}
+
+fn own_node(config: &Config, context: &NodeContext, security: Arc<Security>) -> OwnNode {
+    OwnNode {
+        zone: config.node.zone.clone(),
+        pools: config.node.pools.clone(),
+        health: context.health().clone(),
+        metrics: context.metrics().clone(),
+        audit: Box::new(move |decision, reason| {
+            security.audit.note_line(&AuditLine {
+                event: "placement",
+                arguments: Some(decision),
+                reason: Some(reason),
+                ..AuditLine::default()
+            });
+        }),
     }
 }
 

@@ -26,6 +26,7 @@ mod levels;
 mod members;
 mod partitions;
 mod piggybacking;
+mod placement;
 mod replacement;
 mod retention;
 mod routing;

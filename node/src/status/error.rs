@@ -49,6 +49,26 @@ pub(crate) enum ApiError {
         partition: PartitionId,
         partitions: u32,
     },
+    /// This node's replica of the partition is dormant.
+    #[error("this node has no replica of partition {partition}")]
+    NotHosted {
+        partition: PartitionId,
+        /// A node that has one, and its client address.
+        host: Option<(NodeId, String)>,
+    },
+    /// The node that a request was relayed to has refused it.
+    #[error("{}", .0.message())]
+    Relayed(tonic::Status),
+    /// A query names a hunt of a pool that this node does not know yet.
+    #[error("the pool `{0}` is being added")]
+    PoolPending(String),
+    /// A batch has reached an original partition with a hunt of a pool that is being added.
+    #[error("`{hunt}` belongs to a pool that is being added")]
+    PoolReserved {
+        hunt: String,
+        partition: PartitionId,
+        partitions: u32,
+    },
     /// The request is not valid.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
@@ -273,6 +293,14 @@ pub(super) fn by_partition(cuts: &[(PartitionId, Cut)], number: fn(&Cut) -> u64)
 }
 
 impl ApiError {
+    /// Whether the caller lacks a right, here or on the node that the request was relayed to.
+    pub(crate) fn is_forbidden(&self) -> bool {
+        match self {
+            Self::Relayed(status) => status.code() == tonic::Code::PermissionDenied,
+            other => matches!(other, Self::Forbidden { .. }),
+        }
+    }
+
     pub(crate) fn unknown_group(group: &str) -> Self {
         Self::Group {
             group: group.to_owned(),

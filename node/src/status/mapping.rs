@@ -66,6 +66,19 @@ impl ErrorMapping {
                 partition,
                 partitions,
             } => Self::not_here(hunt, *partition, *partitions),
+            ApiError::NotHosted { partition, host } => table::NOT_HOSTED
+                .with("partition", partition)
+                .with_any("leader_id", host.as_ref().map(|it| it.0))
+                .with_any("leader_address", host.as_ref().map(|it| &it.1)),
+            ApiError::PoolPending(pool) => table::POOL_PENDING.with("pool", pool),
+            ApiError::PoolReserved {
+                hunt,
+                partition,
+                partitions,
+            } => Self {
+                row: table::POOL_RESERVED,
+                ..Self::not_here(hunt, *partition, *partitions)
+            },
             ApiError::Invalid(_) => table::INVALID.into(),
             ApiError::NoLeader => table::NO_LEADER.into(),
             ApiError::NotLeader { leader, address } => Self::leader(*leader, address.as_deref()),
@@ -153,7 +166,7 @@ impl ErrorMapping {
                 row: table::MOMENT_NOT_HERE,
                 ..Self::not_here(hunt, *partition, *partitions)
             },
-            ApiError::HolderLost { .. } => table::HOLDER_LOST.into(),
+            ApiError::HolderLost { .. } | ApiError::Relayed(_) => table::HOLDER_LOST.into(),
             ApiError::Deadline => table::DEADLINE.into(),
             ApiError::ReadIndex(error) => Self::read_index(error),
             ApiError::Behind { asked, end } => {
@@ -431,6 +444,18 @@ impl ErrorMapping {
             MemberError::QuorumLoss { loss, .. } => table::QUORUM_AT_RISK
                 .with("answering", loss.answering())
                 .with("needed", loss.needed),
+            MemberError::LevelTooLow { have, need } => {
+                Self::level(table::LEVEL_TOO_LOW, *have, *need)
+            }
+            MemberError::Unfit(_) | MemberError::TooManyPartitions { .. } => table::INVALID.into(),
+            MemberError::TooFewNodes { nodes, replicas } => table::TOO_FEW_NODES
+                .with("actual", nodes)
+                .with("expected", replicas),
+            MemberError::Leaving { id, .. } => table::LEAVING.with("node_id", id),
+            MemberError::PoolExists(pool) => table::POOL_EXISTS.with("pool", &pool.name),
+            MemberError::PrefixTaken(pool) => table::POOL_EXISTS.with("pool", pool),
+            MemberError::OldConsumers(_) => table::OLD_CONSUMERS.into(),
+            MemberError::PoolPending { pool, .. } => table::POOL_UNFINISHED.with("pool", pool),
             MemberError::Unfinished { .. } => table::UNFINISHED.into(),
         }
     }

@@ -32,6 +32,9 @@ pub(crate) enum Operation {
 impl ApiError {
     /// Converts the error to the status of a failed call.
     pub(crate) fn into_status(self, operation: Operation) -> Status {
+        if let Self::Relayed(status) = self {
+            return status;
+        }
         let ErrorMapping { row, mut metadata } = ErrorMapping::of(&self);
         let message = self.message(&row, operation);
         if operation == Operation::Write {

@@ -50,6 +50,10 @@ fn member_errors() -> Vec<MemberError> {
     vec![
         QuorumLoss { change: "removing node 2".into(), loss: loss.expect_err("2 is needed") },
         CatchingUp { id, matched: 10, last: 5_000 },
+        TooFewNodes { nodes: 2, replicas: 3 }, TooManyPartitions { total: 60, count: 8 },
+        Leaving { id, replicas: 4, obstacle: Some("partition 3: it has no quorum".into()) },
+        PrefixTaken("gps".into()), OldConsumers(vec!["on node 2, worker `w`".into()]),
+        PoolPending { pool: "gps".into(), cause: "partition 3: it has no leader".into() },
         Unfinished { after: Duration::from_secs(5), cause: String::new() },
         InProgress, IdRetired(id), NotAMember(id), LastVoter(id), Silent(id),
         IdTaken { id, known: (address(), address()), wanted: (address(), address()) },

@@ -158,6 +158,16 @@ table! {
     QUORUM_AT_RISK: QuorumAtRisk, FailedPrecondition, NOT, NEVER, "bring unreachable nodes back, or remove them first; force makes the change anyway, at the cost of the quorum";
     UNFINISHED: ChangeUnfinished, DeadlineExceeded, UNKNOWN, NEVER, "it continues once enough voters are reachable: check the member list or the active feature level before you retry";
 
+    // Placement and pools.
+    NOT_HOSTED: NotLeader, Unavailable, NOT, SOON, "retry, or use a node that has one";
+    TOO_FEW_NODES: TooFewNodes, FailedPrecondition, NOT, NEVER, "add or start a node first, or choose fewer replicas";
+    LEAVING: CatchingUp, Unavailable, UNKNOWN, LATER, "the removal goes on by itself; retry to wait for it";
+    POOL_EXISTS: PoolExists, AlreadyExists, NOT, NEVER, "choose another name";
+    OLD_CONSUMERS: OldConsumers, FailedPrecondition, NOT, NEVER, "upgrade or stop them, or use force to add the pool anyway";
+    POOL_UNFINISHED: PoolPending, Unavailable, UNKNOWN, LATER, "repeat the request to complete it";
+    POOL_PENDING: PoolPending, Unavailable, NOT, SOON, "retry; if `huntctl pool add` was interrupted, repeat that";
+    POOL_RESERVED: NotHere, FailedPrecondition, NOT, NEVER, "send the events to the pool once it is listed; if `huntctl pool add` was interrupted, repeat that";
+
     // Raising the feature level.
     NEWCOMER_LEVEL: FeatureLevel, FailedPrecondition, NOT, NEVER, "run a release on it that reads that level, then retry";
     LEVELS_DIFFER: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade these nodes, then retry";

@@ -11,6 +11,8 @@ use huntlog_conditions::{Condition, Readiness};
 use huntlog_raft::PartitionId;
 use tokio::sync::watch;
 
+use super::OldConsumers;
+
 /// A reason not to be ready, for one partition or for the whole node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnreadyReason {
@@ -31,9 +33,27 @@ pub struct HealthState {
     pub warnings: BTreeMap<Condition, String>,
     /// The number of partitions that run on the node.
     partitions: usize,
+    /// The dormant replicas, each with the reports that would count if it served.
+    dormant: BTreeMap<PartitionId, BTreeMap<UnreadyReason, String>>,
 }
 
 impl HealthState {
+    /// Returns the partitions whose replicas are dormant.
+    pub fn dormant(&self) -> impl Iterator<Item = PartitionId> {
+        self.dormant.keys().copied()
+    }
+
+    /// Returns the reports that `trouble` belongs to, and whether they count.
+    fn reports_of(
+        &mut self,
+        trouble: UnreadyReason,
+    ) -> (&mut BTreeMap<UnreadyReason, String>, bool) {
+        match trouble.partition.and_then(|id| self.dormant.get_mut(&id)) {
+            Some(muted) => (muted, false),
+            None => (&mut self.unready, true),
+        }
+    }
+
     /// Returns false once the node has failed for good: the process has to be restarted.
     pub fn is_live(&self) -> bool {
         self.failure.is_none()
@@ -68,7 +88,7 @@ impl HealthState {
     /// partition has a leader. Otherwise one stuck partition would take all nodes out of service.
     pub fn concerns_node(&self) -> impl Fn(Option<PartitionId>) -> bool {
         let leaderless = self.leaderless();
-        let none_is_led = leaderless.len() >= self.partitions;
+        let none_is_led = leaderless.len() + self.dormant.len() >= self.partitions;
         move |partition| none_is_led || partition.is_none_or(|id| !leaderless.contains(&id))
     }
 
@@ -83,6 +103,7 @@ impl HealthState {
 #[derive(Clone, Debug)]
 pub struct Health {
     state: Arc<watch::Sender<HealthState>>,
+    old_consumers: OldConsumers,
 }
 
 impl Health {
@@ -91,6 +112,7 @@ impl Health {
     pub fn starting() -> Self {
         let health = Self {
             state: Arc::new(watch::Sender::new(HealthState::default())),
+            old_consumers: OldConsumers::default(),
         };
         health.set_partitions(1);
         health.report(Condition::Starting, None, "the node is starting");
@@ -106,6 +128,7 @@ impl Health {
     /// unchanged until [`Self::set_partitions`] is called.
     pub fn forget_partition(&self, id: PartitionId) {
         self.change(|state| {
+            state.dormant.remove(&id);
             let before = state.unready.len();
             state.unready.retain(|it, _| it.partition != Some(id));
             state.unready.len() < before
@@ -122,13 +145,40 @@ impl Health {
         debug_assert_eq!(kind.row().readiness, Some(Readiness::Reason));
         let trouble = UnreadyReason { kind, partition };
         let message = message.into();
-        self.change(|state| state.unready.insert(trouble, message.clone()) != Some(message));
+        self.change(|state| {
+            let (reports, count) = state.reports_of(trouble);
+            reports.insert(trouble, message.clone()) != Some(message) && count
+        });
     }
 
     /// Withdraws trouble that is over.
     pub fn resolve(&self, kind: Condition, partition: Option<PartitionId>) {
         let trouble = UnreadyReason { kind, partition };
-        self.change(|state| state.unready.remove(&trouble).is_some());
+        self.change(|state| {
+            let (reports, count) = state.reports_of(trouble);
+            reports.remove(&trouble).is_some() && count
+        });
+    }
+
+    /// Sets whether a partition's replica is dormant. Its troubles do not count meanwhile.
+    pub fn set_dormant(&self, id: PartitionId, is_dormant: bool) {
+        self.change(|state| {
+            state
+                .unready
+                .extend(state.dormant.remove(&id).unwrap_or_default());
+            if is_dormant {
+                let own = state
+                    .unready
+                    .extract_if(.., |it, _| it.partition == Some(id));
+                state.dormant.insert(id, own.collect());
+            }
+            true
+        });
+    }
+
+    /// Returns the node's record of clients that do not know pools.
+    pub fn old_consumers(&self) -> &OldConsumers {
+        &self.old_consumers
     }
 
     /// Reports a warning, or changes its message.

@@ -54,6 +54,16 @@ metric_set! {
             "The highest feature level that this node's release reads";
         ready: Level = "ready",
             "1 while the node is ready to serve, else 0";
+        partitions: Level = "partitions",
+            "Partitions of the cluster, those of pools included";
+        replicas: Level = "replicas",
+            "Partitions that this node serves";
+        placement_replicas: Level = "placement_replicas",
+            "The number of replicas of each partition; 0 without placement";
+        placement_moves: Level = "placement_moves",
+            "Partitions whose replicas are being moved; 0 unless this node leads partition 0";
+        placement_decisions: Counters<1> = "placement_decisions",
+            "Changes of the placement table that this node has decided, by reason";
         log_warnings: Counter = "log_warnings",
             "Warnings logged";
         log_errors: Counter = "log_errors",
@@ -328,8 +338,21 @@ impl Metrics {
     pub async fn scrape(&self, health: &Health) -> String {
         let _turn = self.scraping.lock().await;
         tokio::task::yield_now().await;
-        self.set_health(&health.state());
-        self.encode()
+        let state = health.state();
+        self.set_health(&state);
+        let labels = Vec::from_iter(state.dormant().map(|id| format!("{{partition=\"{id}\"")));
+        let text = self.encode();
+        if labels.is_empty() {
+            return text;
+        }
+        // A dormant replica's figures stand still, and would look like a fault. It only forwards.
+        let is_dormant = |line: &str| {
+            let labelled = line.find('{').map_or("", |at| &line[at..]);
+            labels.iter().any(|it| labelled.starts_with(it)) && !line.starts_with("huntlog_forward")
+        };
+        text.split_inclusive('\n')
+            .filter(|line| !is_dormant(line))
+            .collect()
     }
 
     /// Returns the failure tracker and backoff for one task that runs `job`.

@@ -18,6 +18,7 @@ pub use self::{
     slow::{AppendTrace, SlowLog, Stage},
 };
 
+pub(crate) use old_consumers::{OldConsumer, OldConsumers};
 pub(crate) use warned::Warned;
 
 mod attempts;
@@ -30,6 +31,7 @@ mod logs;
 mod measures;
 mod metric_set;
 mod metrics;
+mod old_consumers;
 mod partition_metrics;
 mod process;
 mod recent;

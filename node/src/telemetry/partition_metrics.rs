@@ -187,6 +187,14 @@ impl PartitionMetrics {
         tolerance.set(reached as i64 - majority as i64);
     }
 
+    /// Removes the metric of [`Self::set_voters_reached`], on a node that does not vote.
+    pub fn clear_voters_reached(&self) {
+        let partition = self.partition.0;
+        self.labelled
+            .failure_tolerance
+            .remove(&PartitionLabel { partition });
+    }
+
     /// Sets the last entry that `peer` is known to have, while this node leads.
     pub fn set_matched_log_index(&self, peer: u64, index: u64) {
         let partition = self.partition;

@@ -17,8 +17,9 @@ use super::info::ConnectionInfo;
 use crate::auth::{AuditLine, Caller, ConnectionAuth, Security};
 use crate::routing::{
     FORWARDED_BY, FORWARDED_FOR, FORWARDED_PUBLIC, FORWARDED_TO, GROUPS_READER, NodeContext,
+    RELAYED,
 };
-use crate::status::{ApiError, Operation};
+use crate::status::{ApiError, Operation, Unauthenticated};
 use crate::telemetry::{Method, RpcPort};
 
 /// The layer that gives each request of a port its [`Caller`], or refuses it.
@@ -71,7 +72,7 @@ impl AccessLayer {
         method: Method,
         headers: &mut HeaderMap,
     ) -> Result<Caller, Status> {
-        for only_of_peers in [FORWARDED_BY, FORWARDED_FOR, FORWARDED_TO] {
+        for only_of_peers in [FORWARDED_BY, FORWARDED_FOR, FORWARDED_TO, RELAYED] {
             headers.remove(only_of_peers);
         }
         let identity = self.security.authenticate(auth, headers).map_err(|why| {
@@ -108,7 +109,7 @@ impl AccessLayer {
             identity.roles = [Role::Public].into();
         }
         let claimed = header(FORWARDED_BY).and_then(|id| id.parse().ok());
-        let caller = Caller {
+        let mut caller = Caller {
             via: auth.node().or(claimed.map(NodeId)),
             ..self.caller(auth, method, identity.into())
         };
@@ -127,6 +128,21 @@ impl AccessLayer {
         };
         if !is_of_node && let Err(why) = self.security.policy().find_forwarded(name) {
             return Err(refused(caller.refuse(why.into()), method));
+        }
+        if header(RELAYED) == Some("true") {
+            // Without the caller's rights here, nobody would apply them.
+            let Some(listed) = self
+                .security
+                .policy()
+                .access
+                .identities()
+                .get(name)
+                .cloned()
+            else {
+                let why = Unauthenticated::UnknownToLeader(name.to_owned());
+                return Err(refused(caller.refuse(why.into()), method));
+            };
+            caller.identity = listed;
         }
         auth.note_forwarding();
         Ok(caller)

@@ -40,7 +40,7 @@ impl ConnectionInfo {
             let resource = Resource::Responses;
             return Err(ApiError::TooMuch { resource });
         }
-        let several = context.partitions().count() > 1;
+        let several = context.partitions().total() > 1;
         share.count(several.then_some(partition), bytes).map(Some)
     }
 

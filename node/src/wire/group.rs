@@ -1,5 +1,6 @@
 //! The messages that manage groups: policies, controls, and the answers about them.
 
+use huntlog_ids::Layout;
 use huntlog_machine::committed::Filter;
 use huntlog_machine::groups::{
     Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, OnRejected, Parked,
@@ -78,6 +79,8 @@ impl GroupRequest {
 pub(crate) struct GroupOrder {
     pub(crate) group: String,
     pub(crate) partitions: Vec<u32>,
+    /// Whether the request has named no partition, and so means those of any new pool too.
+    pub(crate) is_for_all: bool,
     pub(crate) request: GroupRequest,
 }
 
@@ -219,15 +222,16 @@ fn position_from_proto(
     }
 }
 
-/// Completes the check of a change, in a cluster of `count` partitions.
+/// Completes the check of a change, in a cluster with this `layout`.
 fn order(
     group: String,
     mut partitions: Vec<u32>,
     request: GroupRequest,
-    count: u32,
+    layout: &Layout,
     mut faults: Faults,
 ) -> Result<GroupOrder, InvalidRequest> {
     faults.name(&group, limits::GROUP_NAME_BYTES_MAX, "group");
+    let count = layout.total();
     partitions.sort_unstable();
     partitions.dedup();
     if partitions.last().is_some_and(|last| *last >= count) {
@@ -241,13 +245,14 @@ fn order(
         _ => None,
     };
     if let Some(Control::Hold(key, _) | Control::Release(key) | Control::Skip(key, _)) = control {
-        let home = huntlog_ids::partition_of(key.ids().0, count).0;
+        let home = layout.partition_of(key.ids().0).0;
         if partitions.iter().any(|partition| *partition != home) {
             faults.add("partitions", format!("the key belongs to partition {home}"));
         }
         partitions = vec![home];
     }
-    if partitions.is_empty() {
+    let is_for_all = partitions.is_empty();
+    if is_for_all {
         partitions.extend(0..count);
     }
     let names_offset = match (&request, control) {
@@ -266,6 +271,7 @@ fn order(
     faults.finish(GroupOrder {
         group,
         partitions,
+        is_for_all,
         request,
     })
 }
@@ -273,7 +279,7 @@ fn order(
 /// Checks a `CreateGroupRequest`.
 pub(crate) fn create_order(
     asked: v1::CreateGroupRequest,
-    count: u32,
+    layout: &Layout,
 ) -> Result<GroupOrder, InvalidRequest> {
     let mut faults = Faults::default();
     let policy = policy_from_proto(asked.policy.unwrap_or_default(), &mut faults);
@@ -281,13 +287,13 @@ pub(crate) fn create_order(
         policy,
         position_from_proto(asked.start, "start", &mut faults),
     );
-    order(asked.group, asked.partitions, request, count, faults)
+    order(asked.group, asked.partitions, request, layout, faults)
 }
 
 /// Checks an `UpdateGroupRequest`.
 pub(crate) fn update_order(
     asked: v1::UpdateGroupRequest,
-    count: u32,
+    layout: &Layout,
 ) -> Result<GroupOrder, InvalidRequest> {
     let mut faults = Faults::default();
     let policy = policy_from_proto(asked.policy.unwrap_or_default(), &mut faults);
@@ -295,7 +301,7 @@ pub(crate) fn update_order(
         asked.group,
         asked.partitions,
         GroupRequest::Update(policy),
-        count,
+        layout,
         faults,
     )
 }
@@ -303,13 +309,13 @@ pub(crate) fn update_order(
 /// Checks a `DeleteGroupRequest`.
 pub(crate) fn delete_order(
     asked: v1::DeleteGroupRequest,
-    count: u32,
+    layout: &Layout,
 ) -> Result<GroupOrder, InvalidRequest> {
     order(
         asked.group,
         asked.partitions,
         GroupRequest::Delete,
-        count,
+        layout,
         Faults::default(),
     )
 }
@@ -317,7 +323,7 @@ pub(crate) fn delete_order(
 /// Checks a `ControlGroupRequest`.
 pub(crate) fn control_order(
     asked: v1::ControlGroupRequest,
-    count: u32,
+    layout: &Layout,
 ) -> Result<GroupOrder, InvalidRequest> {
     use v1::control_group_request::Action;
     let mut faults = Faults::default();
@@ -354,7 +360,7 @@ pub(crate) fn control_order(
                 to,
                 dry_run,
             };
-            return order(asked.group, asked.partitions, reset, count, faults);
+            return order(asked.group, asked.partitions, reset, layout, faults);
         }
         Some(Action::Pause(())) => Control::Pause(asked.reason),
         Some(Action::Resume(())) => Control::Resume,
@@ -385,7 +391,7 @@ pub(crate) fn control_order(
         }
         Some(Action::AcknowledgeLoss(())) => {
             let request = GroupRequest::AcknowledgeLoss { request };
-            return order(asked.group, asked.partitions, request, count, faults);
+            return order(asked.group, asked.partitions, request, layout, faults);
         }
         None => {
             faults.add("action", "one of the actions is needed");
@@ -393,7 +399,7 @@ pub(crate) fn control_order(
         }
     };
     let request = GroupRequest::Control { request, control };
-    order(asked.group, asked.partitions, request, count, faults)
+    order(asked.group, asked.partitions, request, layout, faults)
 }
 
 pub(crate) fn policy_to_proto(policy: &Policy) -> v1::GroupPolicy {

@@ -18,6 +18,7 @@ mod member;
 mod outcome;
 mod page;
 mod past;
+mod placement;
 mod rights;
 mod ruling;
 mod session;
@@ -41,10 +42,13 @@ pub(crate) use group::{
 pub use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_command};
 pub use member::{members_from_proto, node_from_proto};
 pub use outcome::{append_response, effect_to_proto};
-pub use page::{fill_page, merge_by_id, page, page_size_within};
+pub use page::{encode_token, fill_page, merge_by_id, page, page_size_within};
 pub(crate) use past::{
     At, Frames, HistoryRequest, as_of_point, at_from_proto, changed_definition, history_from_proto,
     what_if_to_proto,
+};
+pub(crate) use placement::{
+    DEFAULT_POOL, check_new_pool, placement_from_proto, pool_to_proto, pools_to_proto,
 };
 pub(crate) use rights::{Visibility, check_scopes, describe_organiser_events};
 pub use session::{open_session_command, open_session_response, session_id};

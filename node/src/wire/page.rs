@@ -89,7 +89,8 @@ pub fn fill_page<T: Message>(
     (page, String::new())
 }
 
-fn encode_token(after: &str) -> String {
+/// Returns the token of the page that follows the item `after`.
+pub fn encode_token(after: &str) -> String {
     format!("{TOKEN_PREFIX}{}", hex::encode(after))
 }
 

@@ -100,9 +100,15 @@ impl PartitionState {
             .collect()
     }
 
+    /// Whether the live log has the entry `id`, so that a frame with it only changes its location.
+    pub(crate) fn is_copy(&self, id: LogId) -> bool {
+        self.live().contains(&id.index) && self.id_at(id.index) == Some(id)
+    }
+
     /// Checks that `frame` fits this state; the error says why it does not.
     pub(crate) fn check(&self, frame: &FrameKind) -> Result<(), String> {
         match frame {
+            FrameKind::Entry { id, .. } if self.is_copy(*id) => Ok(()),
             FrameKind::Entry { id, .. } => match self.last {
                 Some(last) if id.index != last.index + 1 => {
                     Err(format!("entry {id} does not follow the last one, {last}"))
@@ -128,6 +134,7 @@ impl PartitionState {
     pub(crate) fn apply(&mut self, frame: &FrameKind) -> Range<u64> {
         let end_before = self.live().end;
         match frame {
+            FrameKind::Entry { id, .. } if self.is_copy(*id) => {}
             FrameKind::Entry { id, .. } => self.append(*id),
             FrameKind::Vote(vote) => self.vote = Some(*vote),
             FrameKind::Truncate { after } => return self.truncate(*after)..end_before,

@@ -1,7 +1,5 @@
 //! A batch: its session's checks, its expectations, and its events.
 
-use huntlog_ids::partition_of;
-
 use super::{ApplyContext, Scratch, VALIDATED};
 use crate::codec::batch::{BatchRef, Body};
 use crate::codec::definition::EncodedDefinition;
@@ -160,16 +158,17 @@ impl<'e> ApplyContext<'_, 'e> {
     /// Returns the position of the command's first hunt that belongs to another partition.
     /// A hunt that exists here was checked when it was created, and is not hashed again.
     fn foreign_hunt(&self, command: &EncodedCommandRef<'_>) -> Option<u32> {
-        let mut count = self.view.partition_count;
+        let pools = &self.view.pools;
+        let mut count = pools.layout.total();
         planted!(slot_not_checked(&mut count));
-        if count == 1 {
+        if count == 1 && !pools.has_reservations() {
             return None;
         }
         let mut indexes = command.hunts;
         let hunts = std::iter::from_fn(|| indexes.next().expect(VALIDATED));
         (0..).zip(hunts).find_map(|(position, index)| {
             let is_foreign = self.hunts[index].slot.is_none()
-                && partition_of(self.entry.hunts()[index], count) != self.view.partition;
+                && !pools.admits(self.view.partition, self.entry.hunts()[index]);
             is_foreign.then_some(position)
         })
     }
@@ -177,11 +176,11 @@ impl<'e> ApplyContext<'_, 'e> {
     fn not_here(&self, batch: &BatchRef<'_>, position: u32) -> Refusal {
         let body = Body::decode(batch.body).expect(VALIDATED);
         let hunt = body.hunts.name(position as usize);
-        let partitions = self.view.partition_count;
+
         Refusal::NotHere {
             hunt: hunt.to_owned(),
-            partition: partition_of(hunt, partitions),
-            partitions,
+            partition: self.view.layout().partition_of(hunt),
+            partitions: self.view.partition_count(),
         }
     }
 

@@ -1,9 +1,12 @@
 //! The commands that open sessions, and those that concern the whole partition.
 
+use std::sync::Arc;
+
 use super::ApplyContext;
 use crate::level::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_8};
+use crate::pools::Pools;
 use crate::sessions::{Opened, Opening};
-use crate::{CommandResult, Fork, Forked, SessionRefusal};
+use crate::{CommandResult, Fork, Forked, PoolCommand, SessionRefusal};
 
 impl<'e> ApplyContext<'_, 'e> {
     pub(super) fn open_session(&mut self, opening: &Opening<'_>) -> CommandResult {
@@ -48,11 +51,21 @@ impl<'e> ApplyContext<'_, 'e> {
 
     /// Sets the number of partitions, only once: changing it would move hunts between partitions.
     pub(super) fn set_partition_count(&mut self, count: u32) -> CommandResult {
-        if self.view.partition_count == 1 {
-            self.view.partition_count = count;
+        let layout = &mut Arc::make_mut(&mut self.view.pools).layout;
+        if layout.total() == 1 {
+            layout.original = count;
         }
-        self.scratch.record.partitions(self.view.partition_count);
-        CommandResult::Partitions(self.view.partition_count)
+        self.scratch.record.partitions(layout.original);
+        CommandResult::Partitions(layout.original)
+    }
+
+    pub(super) fn change_pools(&mut self, command: &PoolCommand) -> CommandResult {
+        let changed = Pools::after(self.view, command).map(|pools| self.view.pools = pools.into());
+        let mut state = Vec::new();
+        self.view.pools.put(&mut state);
+        self.scratch.record.pools(changed, &state);
+        self.scratch.controlled_group = true;
+        CommandResult::Pool(changed)
     }
 
     /// Returns the refusal for `epoch`, if it was issued before a restore.

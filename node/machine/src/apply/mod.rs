@@ -38,7 +38,7 @@ pub(crate) struct Scratch {
     pub(crate) rejected: Vec<RejectReason>,
     /// The topics of the entry's accepted events.
     pub(crate) topics: TopicSet,
-    /// Whether the entry has an operator's change of a group.
+    /// Whether the entry has an operator's change of a group or of the pools.
     pub(crate) controlled_group: bool,
 }
 
@@ -236,6 +236,7 @@ impl<'e> ApplyContext<'_, 'e> {
             CommandRef::RaiseLevel { level, .. } => self.raise_level(level),
             CommandRef::Partitions { count } => self.set_partition_count(count),
             CommandRef::Fork(fork) => self.fork(fork),
+            CommandRef::Pool(command) => self.change_pools(&command),
             CommandRef::BackupTime { is_forgotten } => self.set_backup_time(is_forgotten),
             CommandRef::Group(bytes) => {
                 self.change_group(GroupCommand::decode(bytes).expect(VALIDATED))

@@ -11,6 +11,7 @@
 //!                                                           a batch with acknowledgements
 //!              | 8 cluster-id:str log-index offset floor    a fork
 //!              | 9 is-forgotten:u8                          setting the time of the last backup
+//!              | 10 pool-command                           see `pools`
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision | 2 state-revision
 //! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
@@ -28,8 +29,10 @@ use super::event::{EventRef, put_event};
 use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
-use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_9, release_of};
-use crate::{Batch, ExpectedRevision, Fork};
+use crate::level::{
+    FIRST_LEVEL, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_9, RELEASE_0_10, release_of,
+};
+use crate::{Batch, ExpectedRevision, Fork, PoolCommand};
 
 const BATCH: u8 = 1;
 const OPEN_SESSION: u8 = 2;
@@ -40,6 +43,7 @@ const GROUP: u8 = 6;
 const BATCH_WITH_ACKS: u8 = 7;
 const FORK: u8 = 8;
 const BACKUP_TIME: u8 = 9;
+const POOL: u8 = 10;
 
 /// A command as it is written to the log. It is encoded where the request arrives, so
 /// that the proposer only copies bytes.
@@ -107,6 +111,7 @@ impl EncodedCommand {
             CommandRef::OpenSession { .. } | CommandRef::RaiseLevel { .. } => (0, FIRST_LEVEL),
             CommandRef::Partitions { .. } => (0, RELEASE_0_4),
             CommandRef::Fork(_) | CommandRef::BackupTime { .. } => (0, RELEASE_0_9),
+            CommandRef::Pool(_) => (0, RELEASE_0_10),
             CommandRef::Group(bytes) => GroupCommand::decode(bytes).map(|it| (0, it.level()))?,
             CommandRef::Batch(batch) => {
                 batch.acks()?;
@@ -296,6 +301,18 @@ pub fn encode_backup_time(is_forgotten: bool) -> EncodedCommand {
     }
 }
 
+/// Encodes a change of the pools.
+#[must_use]
+pub fn encode_pool_command(command: &PoolCommand) -> EncodedCommand {
+    let mut out = vec![POOL];
+    command.put(&mut out);
+    EncodedCommand {
+        bytes: out.into(),
+        events: 0,
+        level: RELEASE_0_10,
+    }
+}
+
 /// Reads a number of partitions.
 pub(crate) fn read_partition_count(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
     let what = "number of partitions";
@@ -336,6 +353,8 @@ pub enum CommandRef<'a> {
     Group(&'a [u8]),
     /// Starts the history of a restored cluster.
     Fork(Fork),
+    /// Changes the pools.
+    Pool(PoolCommand),
     /// Sets the time of the last backup.
     BackupTime {
         /// Whether to clear it instead.
@@ -416,6 +435,11 @@ impl<'a> CommandRef<'a> {
                 let fork = Fork::read(&mut reader)?;
                 reader.finish("command")?;
                 Ok(Self::Fork(fork))
+            }
+            POOL => {
+                let command = PoolCommand::read(&mut reader)?;
+                reader.finish("command")?;
+                Ok(Self::Pool(command))
             }
             BACKUP_TIME => {
                 let is_forgotten = reader.flag("backup time")?;

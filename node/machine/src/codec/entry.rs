@@ -17,7 +17,7 @@ use super::batch::{Body, CommandRef, EncodedCommand};
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
-use crate::level::{FIRST_LEVEL, RELEASE_0_4, RELEASE_0_9};
+use crate::level::{FIRST_LEVEL, RELEASE_0_4, RELEASE_0_9, RELEASE_0_10};
 use crate::{Digest, DigestCheck};
 
 const VERSION: u8 = 1;
@@ -71,6 +71,7 @@ impl EntryBuilder {
             CommandRef::OpenSession { .. }
             | CommandRef::RaiseLevel { .. }
             | CommandRef::Group(_)
+            | CommandRef::Pool(_)
             | CommandRef::Fork(_)
             | CommandRef::BackupTime { .. }
             | CommandRef::Partitions { .. } => {
@@ -257,6 +258,9 @@ impl<'a> EntryRef<'a> {
             }
             if let CommandRef::Fork(_) | CommandRef::BackupTime { .. } = command {
                 needs.level = needs.level.max(RELEASE_0_9);
+            }
+            if let CommandRef::Pool(_) = command {
+                needs.level = needs.level.max(RELEASE_0_10);
             }
             if let CommandRef::Group(bytes) = command {
                 needs.level = needs.level.max(GroupCommand::decode(bytes)?.level());

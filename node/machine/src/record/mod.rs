@@ -52,6 +52,7 @@ const ACK_STALE: u8 = 15;
 const FORK: u8 = 16;
 const FORKED: u8 = 17;
 const BACKUP_TIME: u8 = 18;
+const POOL: u8 = 19;
 
 /// The head of a record, which readers need before they decode the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

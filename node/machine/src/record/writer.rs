@@ -7,8 +7,9 @@ use super::changes::{Judged, put_change};
 use super::cut::{copy_results, leave_names_out};
 use super::{
     ACK_STALE, APPLIED, BACKUP_TIME, DUPLICATE, DUPLICATE_DROPPED, FENCED, FORK, FORKED, GROUP,
-    LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, REVISION_MISMATCH, RecordHeader, SEQUENCE_GAP,
-    SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL, VERSION_WITH_CHANGES,
+    LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL, REVISION_MISMATCH, RecordHeader,
+    SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL,
+    VERSION_WITH_CHANGES,
 };
 use crate::codec::Put;
 use crate::codec::runs::RunWriter;
@@ -215,6 +216,15 @@ impl RecordWriter {
         self.current.put_u8(FORK);
         self.fold();
         self.payloads.put_raw(&xxh3_64(changed).to_le_bytes());
+    }
+
+    /// Records a change of the pools. The digest also covers their `state` after it.
+    pub(crate) fn pools(&mut self, changed: Result<(), crate::PoolRefusal>, state: &[u8]) {
+        self.current.put_u8(POOL);
+        self.current
+            .put_varint(changed.err().map_or(0, |it| it as u64));
+        self.fold();
+        self.payloads.put_raw(&xxh3_64(state).to_le_bytes());
     }
 
     pub(crate) fn backup_time(&mut self, is_forgotten: bool) {

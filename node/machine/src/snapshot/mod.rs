@@ -11,7 +11,8 @@
 //! there are several. From level 5 on it always has that number, and then the first indexed entry.
 //! From level 6 on the first counted entry follows, and the frames of hunts and players are longer:
 //! see `extension`. From level 8 on its first entry follows too, and those frames grow again.
-//! From level 9 on the head frame ends with the time of the last backup, and the forks.
+//! From level 9 on the head frame ends with the time of the last backup, and the forks. From level 10
+//! on the pools and the reserved names follow.
 //!
 //! Frames come in the order of their kinds, except that a hunt is followed by the rest of its
 //! winners and by its players, and that topics and groups come before the digests. The last frame

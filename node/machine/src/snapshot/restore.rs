@@ -21,7 +21,7 @@ use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
 use crate::level::{
     FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_8,
-    RELEASE_0_9, release_of,
+    RELEASE_0_9, RELEASE_0_10, release_of,
 };
 use crate::sessions::{Queued, ResultQueue, Session, Sessions};
 use crate::view::{Digests, Hunts};
@@ -156,7 +156,8 @@ impl Parts {
             stage: Frame::Head,
         };
         if level >= RELEASE_0_4 && !reader.is_empty() {
-            parts.view.partition_count = read_partition_count(&mut reader)?;
+            Arc::make_mut(&mut parts.view.pools).layout.original =
+                read_partition_count(&mut reader)?;
         }
         if level >= RELEASE_0_5 {
             parts.view.topics.first_index = Some(reader.varint("first indexed entry")?);
@@ -171,6 +172,9 @@ impl Parts {
             let what = "backup time";
             parts.view.backup_time_ms = reader.option(what, |reader| reader.varint(what))?;
             parts.view.forks.0 = reader.list("forks", Fork::read)?;
+        }
+        if level >= RELEASE_0_10 {
+            Arc::make_mut(&mut parts.view.pools).read_rest(&mut reader)?;
         }
         reader.finish("head")?;
         Ok(parts)

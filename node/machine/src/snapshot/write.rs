@@ -12,7 +12,7 @@ use crate::codec::Put;
 use crate::codec::definition::put_definition;
 use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
-use crate::level::{LEVELS, RELEASE_0_3, RELEASE_0_9, release_of};
+use crate::level::{LEVELS, RELEASE_0_3, RELEASE_0_9, RELEASE_0_10, release_of};
 use crate::limits::WINNERS_PER_FRAME_MAX;
 use crate::sessions::Session;
 use crate::{Digest, View};
@@ -122,8 +122,8 @@ impl View {
         out.put_varint(self.sessions.idle_clock_ms());
         out.put_varint(self.sessions.uses());
         out.put_varint(self.sessions.results().first());
-        if self.partition_count > 1 || self.topics.first_index.is_some() {
-            out.put_varint(self.partition_count.into());
+        if self.partition_count() > 1 || self.topics.first_index.is_some() {
+            out.put_varint(self.partition_count().into());
         }
         if let Some(first_index) = self.topics.first_index {
             out.put_varint(first_index);
@@ -139,6 +139,9 @@ impl View {
                 .iter()
                 .filter(|_| !planted!(SnapshotWithoutForks));
             out.put_list(&Vec::from_iter(forks), |out, fork| fork.put(out));
+        }
+        if self.level >= RELEASE_0_10 {
+            self.pools.put(out);
         }
     }
 }

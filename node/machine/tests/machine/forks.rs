@@ -23,7 +23,7 @@ pub(crate) fn fork(replica: &mut Replica, parent: &str, token_floor: u64) -> Cut
     cut
 }
 
-fn through_a_snapshot(replica: &mut Replica) {
+pub(crate) fn through_a_snapshot(replica: &mut Replica) {
     let mut snapshot = Vec::new();
     replica.machine.view().write_to(&mut snapshot).unwrap();
     replica.machine = Machine::restore(snapshot.as_slice(), Limits::default()).unwrap();

@@ -9,13 +9,13 @@ use huntlog_ids::{NodeId, PartitionId};
 
 use crate::past::plays;
 use crate::support::{Replica, announce, batch, create, custom, small_definition};
-use crate::{forks, groups, model};
+use crate::{forks, groups, model, pools};
 use bytes::Bytes;
 use huntlog_machine::groups::GroupCommand;
 use huntlog_machine::{
     ApplyError, CommandRef, CommandResult, EncodedCommand, EntryRef, FIRST_LEVEL, LATEST_LEVEL,
     LevelRange, Limits, LogId, Machine, RestoreError, encode_backup_time, encode_batch,
-    encode_fork, encode_group_command, encode_partitions, encode_raise_level,
+    encode_fork, encode_group_command, encode_partitions, encode_pool_command, encode_raise_level,
     encode_reopen_session, release_of,
 };
 use proptest::strategy::{Strategy as _, ValueTree as _};
@@ -89,6 +89,7 @@ fn write_the_fixture() {
         forks::fork(&mut replica, "parent", 1 << 50);
         replica.open(0, "restored", "nonce");
         replica.append(0, &batch("restored", 1, 1, vec![custom("h", b"x")]));
+        pools::use_every_command(&mut replica);
         replica.blank();
         let tick = replica.entry(10_000_000, &[]);
         replica.apply_entry(tick).expect("sound");
@@ -119,6 +120,7 @@ fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
             encode_group_command(&GroupCommand::decode(bytes).expect("sound"))
         }
         CommandRef::OpenSession { name, nonce, epoch } => encode_reopen_session(name, nonce, epoch),
+        CommandRef::Pool(ref command) => encode_pool_command(command),
         CommandRef::Fork(ref fork) => encode_fork(fork),
         CommandRef::BackupTime { is_forgotten } => encode_backup_time(is_forgotten),
         CommandRef::Partitions { count } => encode_partitions(count),

@@ -20,6 +20,7 @@ mod levels;
 mod model;
 mod partitions;
 mod past;
+mod pools;
 mod real_hunt;
 mod sessions;
 mod support;

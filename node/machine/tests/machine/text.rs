@@ -64,6 +64,7 @@ pub(crate) fn result(result: &CommandResult) -> Vec<String> {
         CommandResult::SessionRefused(refusal) => vec![format!("refused {refusal:?}")],
         CommandResult::Group(Ok(changed)) => vec![format!("changed {changed}")],
         CommandResult::Group(Err(refusal)) => vec![format!("refused {refusal:?}")],
+        CommandResult::Pool(changed) => vec![format!("pools {changed:?}")],
         CommandResult::Recorded => vec!["recorded".into()],
         CommandResult::Level(level) => vec![format!("level {level}")],
         CommandResult::Partitions(count) => vec![format!("partitions {count}")],

@@ -45,9 +45,12 @@ impl RaftGroup {
         based_on: Option<LogId>,
     ) -> Result<(), ProposeError> {
         let votes = |id| self.state().voters().contains(&id);
+        let retains = matches!(change, MembersChange::Demote(_));
         let change = match change {
             MembersChange::Add(id, node) => ChangeMembers::AddNodes([(id, node)].into()),
             MembersChange::Promote(id) => ChangeMembers::AddVoterIds([id].into()),
+            MembersChange::Demote(id) => ChangeMembers::RemoveVoters([id].into()),
+            MembersChange::Update(nodes) => ChangeMembers::SetNodes(nodes),
             MembersChange::Remove { id, keeper } => {
                 let removal = match votes(id) {
                     true => ChangeMembers::RemoveVoters([id].into()),
@@ -62,7 +65,7 @@ impl RaftGroup {
                 }
             }
         };
-        self.change(change, based_on).await
+        self.change(change, retains, based_on).await
     }
 
     /// Takes the second step of a membership change. `based_on` is the log id of the first
@@ -72,12 +75,16 @@ impl RaftGroup {
     /// As [`Self::change_members`].
     pub async fn finish_members_change(&self, based_on: Option<LogId>) -> Result<(), ProposeError> {
         let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
-        self.change(nobody, based_on).await
+        // With placement, partition 0 only ever demotes a voter, and must not lose that member.
+        let retains = self.state().members().is_placed();
+        self.change(nobody, retains, based_on).await
     }
 
+    /// With `retains`, a node that stops being a voter stays a learner.
     async fn change(
         &self,
         change: ChangeMembers<NodeId, MemberNode>,
+        retains: bool,
         based_on: Option<LogId>,
     ) -> Result<(), ProposeError> {
         let unchanged = Precondition::LastMembershipLogId {
@@ -85,7 +92,7 @@ impl RaftGroup {
         };
         let failed = match self
             .raft
-            .change_membership_if(change, false, [unchanged])
+            .change_membership_if(change, retains, [unchanged])
             .await
         {
             Ok(_) => return Ok(()),

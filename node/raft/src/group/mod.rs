@@ -292,6 +292,11 @@ impl RaftGroup {
             .set_wanted(!leads && !self.peer_raft.took_beat_within(lease / 2));
     }
 
+    /// Stops this group's timers until the next [`Self::pace_timers`].
+    pub fn pause_timers(&self) {
+        self.ticks.set_wanted(false);
+    }
+
     /// Starts an election now.
     ///
     /// # Errors

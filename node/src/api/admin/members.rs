@@ -92,7 +92,7 @@ impl AdminApi {
             partitions = self.context.partitions().started() => partitions,
             () = self.context.drained() => return Err(ApiError::Starting),
         };
-        for partition in partitions.values() {
+        for partition in partitions.values().filter(|it| !it.is_dormant()) {
             let formed = |state: &RaftStatus| {
                 let committed = !state.committed_members().nodes.is_empty();
                 (committed && state.leader.is_some()).then_some(())
@@ -115,7 +115,7 @@ impl AdminApi {
         let refused = |error: ApiError| error.into_status(Operation::Read);
         let partition = self
             .context
-            .to_read(PartitionId(request.partition))
+            .running(PartitionId(request.partition))
             .map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
             let send = async |channel, request| {

@@ -4,6 +4,7 @@ mod backup;
 mod cluster_watch;
 mod members;
 mod node;
+mod placement;
 mod status;
 mod upgrade;
 
@@ -11,6 +12,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use huntlog_proto::v1;
+use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::admin_service_server::AdminService;
 use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
@@ -19,6 +21,7 @@ use crate::cluster::MemberChanger;
 use crate::routing::{Call, NodeContext};
 use crate::status::{ApiError, Operation};
 use crate::transport::ConnectionInfo;
+use crate::wire::pools_to_proto;
 use cluster_watch::ClusterReports;
 pub(super) use cluster_watch::ClusterWatch;
 use status::partition_status;
@@ -64,7 +67,8 @@ impl AdminService for AdminApi {
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
         let identity = self.context.peers().identity();
         let health = self.context.health().state();
-        let all = self.context.partitions().all();
+        let layout = self.context.partitions().refresh_layout();
+        let all = self.context.partitions().serving();
         let asked = all
             .values()
             .map(|partition| partition_status(partition, &health));
@@ -91,6 +95,8 @@ impl AdminService for AdminApi {
             feature_level_max: identity.levels.max,
             partition_count: self.context.partitions().count(),
             quarantined: quarantined.collect(),
+            pools: pools_to_proto(&layout),
+            placement_replicas: self.changer.state().liveness().placement_replicas(),
         }))
     }
 
@@ -104,6 +110,7 @@ impl AdminService for AdminApi {
         self.watch
             .open_stream(
                 self.context.clone(),
+                self.changer.state(),
                 connection.and_then(|it| it.share.as_ref()),
             )
             .map(Response::new)
@@ -147,7 +154,14 @@ impl AdminService for AdminApi {
         request: Request<v1::ListSessionsRequest>,
     ) -> Result<Response<v1::ListSessionsResponse>, Status> {
         let call = Call::of(&request);
-        self.sessions(request.into_inner(), call)
+        let served = self.sessions(request.get_ref().clone(), call.clone()).await;
+        let ask = async |channel, request| {
+            AdminServiceClient::new(channel)
+                .list_sessions(request)
+                .await
+        };
+        self.context
+            .or_relay(served, &call, request.into_inner(), ask)
             .await
             .map(Response::new)
             .map_err(|error| error.into_status(Operation::Read))
@@ -237,6 +251,30 @@ impl AdminService for AdminApi {
         request: Request<v1::RecordBackupRequest>,
     ) -> Result<Response<v1::RecordBackupResponse>, Status> {
         audited(request, |request, call| self.set_backup_time(request, call)).await
+    }
+
+    async fn set_placement(
+        &self,
+        request: Request<v1::SetPlacementRequest>,
+    ) -> Result<Response<v1::SetPlacementResponse>, Status> {
+        audited(request, |request, call| self.place(request, call)).await
+    }
+
+    async fn get_placement(
+        &self,
+        request: Request<v1::GetPlacementRequest>,
+    ) -> Result<Response<v1::GetPlacementResponse>, Status> {
+        let described = self.describe_placement(Call::of(&request)).await;
+        described
+            .map(Response::new)
+            .map_err(|error| error.into_status(Operation::Read))
+    }
+
+    async fn add_pool(
+        &self,
+        request: Request<v1::AddPoolRequest>,
+    ) -> Result<Response<v1::AddPoolResponse>, Status> {
+        audited(request, |request, call| self.grow(request, call)).await
     }
 
     async fn remove_member(

@@ -10,7 +10,7 @@ use tonic::{Response, Status};
 use super::AdminApi;
 use crate::api::reading::read_mark;
 use crate::cluster::{drain_partitions, transfer_leader};
-use crate::routing::{Call, NodeContext, Route, forward_unary};
+use crate::routing::{Call, NodeContext, Route, forward_unary, not_hosted};
 use crate::status::{ApiError, Operation};
 use crate::wire::{consistency_from_proto, fill_page, page, session_to_proto};
 
@@ -98,6 +98,9 @@ impl AdminApi {
             .context
             .to_write(PartitionId(request.partition))
             .map_err(refused)?;
+        if partition.is_dormant() {
+            return Err(refused(not_hosted(&partition)));
+        }
         let taken = partition
             .take_snapshot(call.time_left())
             .await

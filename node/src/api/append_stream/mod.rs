@@ -131,7 +131,7 @@ where
     ) -> Self {
         let service = WatchStream::new(context.watch_service());
         // A node forwards each partition on a stream of its own.
-        let queues = match context.partitions().count() {
+        let queues = match context.partitions().total() {
             count if count > 1 && !forwarded => count + 1,
             _ => 1,
         };
@@ -166,6 +166,16 @@ where
         (partition.0 as usize).min(self.queues.len() - 1)
     }
 
+    /// Gives the partitions of new pools their own queues. That waits until the last queue is empty,
+    /// since their earlier batches are there.
+    fn add_queues(&mut self) {
+        let total = self.context.partitions().total() as usize;
+        let is_last_empty = self.queues.last().is_some_and(VecDeque::is_empty);
+        if total > 1 && total >= self.queues.len() && !self.forwarded && is_last_empty {
+            self.queues.resize_with(total + 1, VecDeque::new);
+        }
+    }
+
     fn take_requests(&mut self, cx: &mut Context<'_>) -> Taking {
         for _ in 0..REQUESTS_IN_A_ROW_MAX {
             let has_room = self.in_flight < limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX
@@ -194,6 +204,7 @@ where
             &request,
             self.forwarded,
         );
+        self.add_queues();
         let batch = request.batch;
         let received = Instant::now();
         let mut taken = InFlight {
@@ -332,7 +343,13 @@ where
                 let session = std::mem::take(session);
                 received_result(received)
                     .and_then(|committed| {
-                        batch_answer(oldest.partition, session, oldest.sequence, committed)
+                        batch_answer(
+                            &self.context,
+                            oldest.partition,
+                            session,
+                            oldest.sequence,
+                            committed,
+                        )
                     })
                     .map_or_else(|error| Wire::Failure(error.into_failure()), Wire::Appended)
             }

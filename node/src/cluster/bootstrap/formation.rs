@@ -22,7 +22,9 @@ use std::time::Duration;
 
 use huntlog_machine::{FIRST_LEVEL, LevelRange};
 use huntlog_proto::peer;
-use huntlog_raft::{LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, Peers, restored};
+use huntlog_raft::{
+    LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, PartitionId, Peers, restored,
+};
 use huntlog_storage::Storage;
 use tokio::sync::watch;
 
@@ -272,7 +274,8 @@ pub async fn finish_forming(
         return Ok(());
     }
     let mut waiting: Vec<Arc<Partition>> = Vec::new();
-    for partition in partitions.all().values() {
+    // The partitions of pools have founders of their own.
+    for (_, partition) in partitions.all().range(..PartitionId(own.partitions)) {
         if !matches!(partition.raft().is_initialized().await, Ok(true)) {
             waiting.push(partition.clone());
         }

@@ -114,7 +114,8 @@ pub async fn refuse_stale_directory(
             // peer may not list it yet.
             Err(FormationError::NotAMember { .. }) if was_added => {}
             // A partition that the peer has quarantined may still need this node.
-            Err(FormationError::NotAMember { .. }) if own.partitions > 1 => {}
+            Err(FormationError::NotAMember { .. })
+                if own.partitions > 1 || !answer.pools.is_empty() => {}
             // This node is a founding member, so if the peer does not list it, it was removed.
             // `asker_removed` can still be unset: a peer that has just started does not know
             // yet that the removal is committed.

@@ -48,6 +48,9 @@ pub async fn compare_digests(
         .rounds(limits::DIGEST_COMPARISON_INTERVAL);
     loop {
         rounds.tick().await;
+        if partition.is_dormant() {
+            continue;
+        }
         // The leader's hello carries the digests of all partitions, so skip the call if the digests
         // agree. Still call each new leader once, so that it forgets any earlier mismatch with this
         // node.

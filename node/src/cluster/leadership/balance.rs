@@ -1,6 +1,6 @@
 //! Leader balancing: each node should lead about the same number of partitions.
 //!
-//! Every node is a member of every group, and so knows all leaders. Each computes the same plan,
+//! Every node knows all leaders, from its groups or from their reports. Each computes the same plan,
 //! and hands over only its own leaderships. A node receives no leadership until it has been ready
 //! for a cool-down period, and a new leader keeps its partition for the same period. So a flapping
 //! node causes no storm of transfers.
@@ -13,6 +13,8 @@ use std::time::Duration;
 use huntlog_raft::{Ballot, NodeId, PartitionId};
 use tokio::time::Instant;
 
+use super::spread::{Seat, spread_leaders};
+use crate::cluster::placement::table::Table;
 use crate::cluster::probe::{probe_member, runs_partition};
 use crate::cluster::state::ClusterState;
 use crate::limits;
@@ -32,7 +34,11 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
         let Some(committed) = cluster.liveness().committed() else {
             continue;
         };
-        let voters = committed.members.voters;
+        let table = Table::of(&committed.members);
+        let voters = match &table {
+            Some(table) => table.rows.keys().copied().collect(),
+            None => committed.members.voters,
+        };
         let can_lead =
             |id: &&NodeId| is_new || **id == own || cluster.liveness().is_fit_for(**id, cool_down);
         let mut counts: BTreeMap<_, _> =
@@ -40,14 +46,17 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
 
         // Count the leaders, and find the partitions that this node could give away.
         let all = cluster.partitions().all();
-        if all.len() < cluster.partitions().count() as usize {
+        if all.len() < cluster.partitions().total() as usize {
             // A plan that omits quarantined partitions would undo the other nodes' moves.
             continue;
         }
         let mut movable = Vec::new();
         for (id, partition) in all.iter() {
             let state = partition.raft().state();
-            if let Some(count) = state.leader.and_then(|leader| counts.get_mut(&leader)) {
+            if let Some(count) = partition
+                .leader_id()
+                .and_then(|leader| counts.get_mut(&leader))
+            {
                 *count += 1;
             }
             let (vote, since) = elected.entry(*id).or_insert((state.vote, Instant::now()));
@@ -60,6 +69,37 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
         }
         let all_are_led = counts.values().sum::<usize>() == all.len();
         if is_new && !all_are_led {
+            continue;
+        }
+        let layout = cluster.partitions().layout();
+        if table.is_some() || !layout.pools.is_empty() {
+            let seats = all.values().filter_map(|partition| {
+                let leader = partition.leader_id().filter(|id| counts.contains_key(id))?;
+                let mut options = match &table {
+                    Some(table) => {
+                        &table.hosts(partition.id())
+                            & &cluster.liveness().report_of(partition.id())?.voters
+                    }
+                    None => voters.clone(),
+                };
+                options.retain(|id| counts.contains_key(id));
+                let pool = layout.pool_of(partition.id()).map_or(0, |it| it.first);
+                Some((
+                    partition.id(),
+                    Seat {
+                        leader,
+                        options,
+                        pool,
+                    },
+                ))
+            });
+            let wanted = spread_leaders(seats.collect());
+            let transfers = movable.iter().filter_map(|partition| {
+                let to = *wanted.get(&partition.id())?;
+                (to != own && can_take(partition, to))
+                    .then(|| hand_over(&cluster, partition, to, is_new))
+            });
+            futures::future::join_all(Vec::from_iter(transfers.take(limits::TRANSFERS_MAX))).await;
             continue;
         }
         let moves = plan_moves(counts);

@@ -2,7 +2,7 @@
 //! whether they can lead. Without this check it could step down in favour of a node that is
 //! down, leaving the cluster without a leader until the next election.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use huntlog_proto::peer;
 use huntlog_raft::{NodeId, Peers};
@@ -19,14 +19,16 @@ struct Others {
     silent: BTreeSet<NodeId>,
 }
 
-/// Sends a hello to the other voters of `partition`, and returns the answers that arrive.
-async fn ask_voters(partition: &Partition, peers: &Peers) -> Vec<peer::HelloResponse> {
+/// Sends a hello to the other voters of `partitions`, and returns the answers that arrive.
+async fn ask_voters(partitions: &[&Partition], peers: &Peers) -> Vec<peer::HelloResponse> {
     let own = peers.identity();
-    let members = partition.raft().state().members();
-    let questions = members
-        .nodes
+    let mut voters = BTreeMap::new();
+    for members in partitions.iter().map(|it| it.raft().state().members()) {
+        let votes = |(id, _): &(NodeId, _)| *id != own.node_id && members.voters.contains(id);
+        voters.extend(members.nodes.clone().into_iter().filter(votes));
+    }
+    let questions = voters
         .iter()
-        .filter(|(id, _)| **id != own.node_id && members.voters.contains(id))
         .map(|(id, node)| probe_member(&own, peers, *id, node));
     futures::future::join_all(questions)
         .await
@@ -100,7 +102,7 @@ pub async fn transfer_leader(
             return Err(AdminError::NoVoter(to));
         }
     }
-    let others = Others::group_voters(partition, &ask_voters(partition, peers).await);
+    let others = Others::group_voters(partition, &ask_voters(&[partition], peers).await);
     let successors = match to {
         Some(to) if others.drained.contains(&to) => return Err(AdminError::Drained(to)),
         Some(to) if others.in_service.contains(&to) => BTreeSet::from([to]),
@@ -124,10 +126,11 @@ pub async fn transfer_leader(
 /// its leaderships. The node then stays in service in all partitions.
 pub async fn drain_partitions(partitions: &Partitions, peers: &Peers) -> Result<(), AdminError> {
     let all: Vec<_> = partitions.all().values().cloned().collect();
-    let Some(first) = all.iter().find(|partition| !partition.lead().is_drained()) else {
+    if all.iter().all(|partition| partition.lead().is_drained()) {
         return Ok(());
-    };
-    let answers = ask_voters(first, peers).await;
+    }
+    let serving = all.iter().filter(|it| !it.is_dormant()).map(|it| &**it);
+    let answers = ask_voters(&Vec::from_iter(serving), peers).await;
     let mut successors = Vec::new();
     for partition in &all {
         let others = Others::group_voters(partition, &answers);
@@ -136,7 +139,7 @@ pub async fn drain_partitions(partitions: &Partitions, peers: &Peers) -> Result<
             .state()
             .voters()
             .contains(&peers.identity().node_id);
-        if votes && others.in_service.is_empty() {
+        if votes && !partition.is_dormant() && others.in_service.is_empty() {
             return Err(AdminError::LastInService(others.unfit()));
         }
         successors.push((partition.lead(), others.in_service));

@@ -21,7 +21,10 @@ pub async fn pace_heartbeats(partitions: Arc<Partitions>, peers: Arc<Peers>, tim
         rounds.tick().await;
         for partition in partitions.all().values() {
             peers.note_level(partition.level());
-            if !(may_skip && is_odd && partition.is_idle()) {
+            // A deposed leader learns of that only from the answers to its heartbeats.
+            if partition.is_dormant() && !partition.raft().state().leads() {
+                partition.raft().pause_timers();
+            } else if !(may_skip && is_odd && partition.is_idle()) {
                 partition.raft().pace_timers(lease);
             }
         }

@@ -6,4 +6,4 @@ mod view;
 
 pub use heartbeats::pace_heartbeats;
 pub use probes::probe_members;
-pub(crate) use view::Liveness;
+pub(crate) use view::{Liveness, NodeReport};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::{FutureExt as _, future};
+use huntlog_ids::Pool;
 use huntlog_raft::{NodeId, PartitionId, RaftStatus};
 
 use crate::cluster::identity::RemovedFromCluster;
@@ -50,6 +51,12 @@ pub async fn probe_members(
                     let asked = Instant::now();
                     let answer = probe_member(&own, peers, *id, node).await.ok()?;
                     cluster.liveness().note_hello(&answer);
+                    let pools = answer.pools.iter().map(|it| Pool {
+                        name: it.name.clone(),
+                        first: it.first_partition,
+                        count: it.partition_count,
+                    });
+                    partitions.note_pools(&Vec::from_iter(pools));
                     clock.observe(*id, answer.clock_unix_ms, asked.elapsed());
                     metrics
                         .peer(*id)
@@ -74,7 +81,16 @@ pub async fn probe_members(
             .flatten()
             .map(|answer| NodeId(answer.node_id));
         let reached: BTreeSet<NodeId> = answered.chain([own.node_id]).collect();
-        cluster.liveness().keep_only(&reached);
+        let voters = all
+            .values()
+            .next()
+            .map(|first| first.raft().state().voters())
+            .unwrap_or_default();
+        let has_quorum = 2 * voters.intersection(&reached).count() > voters.len();
+        let silent = members.keys().filter(|id| !reached.contains(id)).copied();
+        cluster
+            .liveness()
+            .end_round(&silent.collect(), &reached, has_quorum);
         for partition in all.values() {
             let voters = partition.raft().state().voters();
             let running = answers
@@ -88,6 +104,8 @@ pub async fn probe_members(
             // reach voters that cannot reach each other.
             if voters.contains(&own.node_id) {
                 partition.metrics().set_voters_reached(up, voters.len());
+            } else {
+                partition.metrics().clear_voters_reached();
             }
         }
         let others = members.into_keys().filter(|id| *id != own.node_id);

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use huntlog_machine::{Digest, DigestCheck};
 use huntlog_proto::peer;
-use huntlog_raft::{NodeId, PartitionId};
+use huntlog_raft::{Members, NodeId, PartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cluster::membership::committed::CommittedMembership;
+use crate::cluster::placement::reports::LeaderReport;
+use crate::cluster::placement::table::Table;
+use crate::limits;
 
 /// The nodes that have answered the last hello, and the newest committed membership that any node
 /// knows.
@@ -20,6 +23,22 @@ pub(crate) struct Liveness {
     /// The newest known committed membership. A node that is being removed no longer receives the
     /// log of partition 0, so it learns of its removal only through hellos.
     committed: watch::Sender<Option<CommittedMembership>>,
+    /// The hello rounds in a row that each silent node has missed.
+    missed: Mutex<BTreeMap<NodeId, u32>>,
+    /// With placement, the newest report of each partition's leader.
+    leaders: Mutex<BTreeMap<PartitionId, LeaderReport>>,
+    /// Notified when the members, a report, or the nodes that answer have changed.
+    news: watch::Sender<()>,
+}
+
+/// What a node says of itself for placement.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NodeReport {
+    pub zone: String,
+    pub pools: Vec<String>,
+    /// Whether it is ready, and its disk works.
+    pub is_fit: bool,
+    pub disk_nearly_full: bool,
 }
 
 #[derive(Default)]
@@ -27,11 +46,13 @@ struct Report {
     /// The time since which every answer has said that the node is fit to lead.
     fit_since: Option<Instant>,
     replicas: Vec<peer::ReplicaReport>,
+    node: NodeReport,
 }
 
 impl Liveness {
     pub(super) fn note_hello(&self, answer: &peer::HelloResponse) {
         self.note_membership(answer.roster.clone().map(CommittedMembership::from_proto));
+        self.note_reports(&answer.leaders);
         let mut answering = self.answering.lock();
         let report = answering.entry(NodeId(answer.node_id)).or_default();
         let uptime = Duration::from_millis(answer.uptime_ms);
@@ -40,10 +61,109 @@ impl Liveness {
             .fit_to_lead
             .then(|| since.unwrap_or_else(Instant::now));
         report.replicas.clone_from(&answer.replicas);
+        report.node = NodeReport {
+            zone: answer.zone.clone(),
+            pools: answer.dedicated_pools.clone(),
+            is_fit: answer.fit_to_lead,
+            disk_nearly_full: answer.disk_nearly_full,
+        };
     }
 
-    pub(super) fn keep_only(&self, reached: &BTreeSet<NodeId>) {
+    /// Ends a round of hellos, which the `silent` members have missed. Only rounds that reach a quorum
+    /// count: a node that is cut off or paused itself must not take the others for dead (I30).
+    pub(super) fn end_round(
+        &self,
+        silent: &BTreeSet<NodeId>,
+        reached: &BTreeSet<NodeId>,
+        has_quorum: bool,
+    ) {
         self.answering.lock().retain(|id, _| reached.contains(id));
+        let mut missed = self.missed.lock();
+        let rounds = |id| {
+            missed
+                .get(id)
+                .filter(|_| has_quorum)
+                .map_or(0, |it| it.saturating_add(1))
+        };
+        *missed = silent.iter().map(|id| (*id, rounds(id))).collect();
+        self.news.send_replace(());
+    }
+
+    /// Returns for how long `node` has been silent at least; `None` if it has answered the last round.
+    pub(in crate::cluster) fn silence_of(&self, node: NodeId) -> Option<Duration> {
+        let rounds = self.missed.lock().get(&node).copied();
+        rounds.map(|rounds| limits::CLOCK_EXCHANGE_INTERVAL * rounds)
+    }
+
+    pub(in crate::cluster) fn is_answering(&self, node: NodeId) -> bool {
+        self.answering.lock().contains_key(&node)
+    }
+
+    pub(in crate::cluster) fn node_report(&self, node: NodeId) -> Option<NodeReport> {
+        Some(self.answering.lock().get(&node)?.node.clone())
+    }
+
+    /// Keeps `report` if it is newer than the known one, and returns whether it is.
+    pub(in crate::cluster) fn note_report(
+        &self,
+        partition: PartitionId,
+        report: LeaderReport,
+    ) -> bool {
+        let mut leaders = self.leaders.lock();
+        let is_newer = Some(&report) > leaders.get(&partition);
+        if is_newer {
+            leaders.insert(partition, report);
+            self.news.send_replace(());
+        }
+        is_newer
+    }
+
+    pub(crate) fn note_reports(&self, reports: &[peer::LeaderReport]) {
+        for (partition, report) in reports.iter().filter_map(LeaderReport::from_proto) {
+            self.note_report(partition, report);
+        }
+    }
+
+    pub(crate) fn report_of(&self, partition: PartitionId) -> Option<LeaderReport> {
+        self.leaders.lock().get(&partition).cloned()
+    }
+
+    /// Returns the leaders' reports for the answer to a hello.
+    pub(crate) fn reports_to_pass_on(&self) -> Vec<peer::LeaderReport> {
+        self.leaders
+            .lock()
+            .iter()
+            .map(|(id, report)| report.to_proto(*id))
+            .collect()
+    }
+
+    pub(crate) fn watch_news(&self) -> watch::Receiver<()> {
+        self.news.subscribe()
+    }
+
+    /// Returns the newest committed members of partition 0, if placement is on.
+    pub(in crate::cluster) fn placed_members(&self) -> Option<Members> {
+        let committed = self.committed.borrow();
+        committed
+            .as_ref()
+            .map(|it| &it.members)
+            .filter(|it| it.is_placed())
+            .cloned()
+    }
+
+    /// Returns the number of replicas of each partition; 0 without placement.
+    pub(crate) fn placement_replicas(&self) -> u32 {
+        self.placed_members()
+            .as_ref()
+            .and_then(Table::of)
+            .map_or(0, |it| it.replicas)
+    }
+
+    pub(in crate::cluster) async fn until_placed(&self) {
+        let is_placed =
+            |it: &Option<CommittedMembership>| it.as_ref().is_some_and(|it| it.members.is_placed());
+        // The sender is part of this, so the wait cannot fail.
+        let _ = self.committed.subscribe().wait_for(is_placed).await;
     }
 
     /// Whether `node` has been fit to lead for at least `time`.
@@ -79,6 +199,7 @@ impl Liveness {
             let is_newer = index(&committed) > index(known);
             if is_newer {
                 *known = committed;
+                self.news.send_replace(());
             }
             is_newer
         });
@@ -118,5 +239,20 @@ mod tests {
             assert_eq!(liveness.is_fit_for(NodeId(2), second), is_fit);
             tokio::time::advance(second).await;
         }
+    }
+
+    /// I30.
+    #[test]
+    fn silence_counts_only_while_this_node_reaches_a_quorum() {
+        let (liveness, silent) = (Liveness::default(), BTreeSet::from([NodeId(2)]));
+        let after = |rounds, has_quorum| {
+            (0..rounds).for_each(|_| liveness.end_round(&silent, &BTreeSet::new(), has_quorum));
+            liveness.silence_of(NodeId(2)).map(|it| it.as_secs())
+        };
+        assert_eq!(after(4, true), Some(3));
+        assert_eq!(after(600, false), Some(0));
+        assert_eq!(after(1, true), Some(1));
+        liveness.end_round(&BTreeSet::new(), &silent, true);
+        assert_eq!(liveness.silence_of(NodeId(2)), None);
     }
 }

@@ -23,6 +23,7 @@ use super::committed::{Stage, removal};
 use super::error::MemberError;
 use crate::cluster::bootstrap::adoption::give_cluster;
 use crate::cluster::client_port::{ClientPort, ask_client_port, nobody_at};
+use crate::cluster::placement::table::update;
 use crate::cluster::probe::{Recipient, probe_member, probe_peer, reported_levels, runs_partition};
 use crate::cluster::state::ClusterState;
 use crate::limits;
@@ -135,7 +136,7 @@ impl MemberChanger {
             .nodes
             .iter()
             .chain([(&id, &node)])
-            .map(|(id, node)| member_to_proto(*id, node))
+            .map(|(id, node)| member_to_proto(*id, &node.bare()))
             .collect();
         let adoption = peer::AdoptRequest {
             protocol_version: PROTOCOL_VERSION,
@@ -189,6 +190,19 @@ impl MemberChanger {
         }
     }
 
+    /// Checks that the feature level `need` is in force. This node has then applied everything that
+    /// earlier leaders committed.
+    pub(in crate::cluster) async fn require_level(
+        &self,
+        partition: &Partition,
+        need: u32,
+    ) -> Result<(), MemberError> {
+        match active_level(partition, need).await? {
+            have if have < need => Err(MemberError::LevelTooLow { have, need }),
+            _ => Ok(()),
+        }
+    }
+
     /// Handles a request to add an id that is already a member. The request counts as a repeat
     /// unless the addresses or the data directory differ from those of `known`.
     async fn added_before(
@@ -236,7 +250,8 @@ impl MemberChanger {
                 false => MemberError::NotAMember(id),
             });
         }
-        if members.voters.contains(&id) {
+        // With placement, the table chooses the voters.
+        if members.voters.contains(&id) || members.is_placed() {
             drop(permit);
             self.state.wait_for_stage(id, Stage::Voter).await?;
             return Ok(Change::AlreadyMade);
@@ -271,7 +286,7 @@ impl MemberChanger {
     /// lead most of them, so the learner itself is asked.
     async fn check_replicas(&self, id: NodeId, node: &MemberNode) -> Result<(), MemberError> {
         let own = self.state.identity().local();
-        if own.partitions == 1 {
+        if self.state.partitions().total() == 1 {
             return Ok(());
         }
         let answer = probe_member(&own, self.state.peers(), id, node).await;
@@ -312,6 +327,17 @@ impl MemberChanger {
         }
         if !members.nodes.contains_key(&id) {
             return Err(MemberError::NotAMember(id));
+        }
+        if members.is_placed() {
+            return self.leave(permit, partition, &members, id).await;
+        }
+        let mut after = members.clone();
+        if !self.forget_founders(&mut after) {
+            return Err(MemberError::InProgress);
+        }
+        if let Some(change) = update(&members, after) {
+            self.propose(permit, partition, change, &members).await?;
+            return Box::pin(self.remove(partition, id, force)).await;
         }
         if members.voters.contains(&id) {
             let mut voters = members.voters.clone();
@@ -398,7 +424,7 @@ impl MemberChanger {
 
     /// Proposes `change` on a task of its own, which finishes it even if the caller goes
     /// away. Other changes wait until it is finished.
-    async fn propose(
+    pub(in crate::cluster) async fn propose(
         &self,
         permit: OwnedMutexGuard<()>,
         partition: &Arc<Partition>,

@@ -110,11 +110,7 @@ impl CommittedMembership {
         for id in staying {
             if !group.nodes.contains_key(&id) {
                 // Each group keeps its own list of removed ids.
-                let node = MemberNode {
-                    retired_ids: BTreeSet::new(),
-                    ..self.members.nodes[&id].clone()
-                };
-                return Some(MembersChange::Add(id, node));
+                return Some(MembersChange::Add(id, self.members.nodes[&id].bare()));
             }
             if answering.contains(&id) && has_caught_up(id) && can_toggle_vote(id) {
                 return Some(MembersChange::Promote(id));
@@ -193,6 +189,7 @@ mod tests {
             Some(MembersChange::Add(id, _)) => format!("add {id}"),
             Some(MembersChange::Promote(id)) => format!("promote {id}"),
             Some(MembersChange::Remove { id, .. }) => format!("remove {id}"),
+            Some(other) => panic!("only placement makes {other:?}"),
             None => "wait".to_owned(),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use huntlog_ids::{PARTITIONS_MAX, Pool};
 use huntlog_machine::LevelRange;
 use huntlog_raft::{MemberNode, NodeId, PartitionId};
 
@@ -189,6 +190,64 @@ pub enum MemberError {
         matched: u64,
         /// The leader's last index.
         last: u64,
+    },
+    /// The request needs a higher feature level.
+    #[error("this needs feature level {need}, and level {have} is active")]
+    LevelTooLow {
+        /// The level in force.
+        have: u32,
+        /// The level needed.
+        need: u32,
+    },
+    /// The request does not fit the cluster's state.
+    #[error("{0}")]
+    Unfit(&'static str),
+    /// Too few nodes would be left for the replicas.
+    #[error(
+        "{replicas} replicas need as many nodes, and the cluster would have {nodes} that are neither leaving nor down"
+    )]
+    TooFewNodes {
+        /// The nodes that can have replicas.
+        nodes: usize,
+        /// The number of replicas.
+        replicas: u32,
+    },
+    /// The member is marked as leaving, and is removed once its replicas have moved.
+    #[error("node {id} is leaving, and still has {replicas} replicas{}", .obstacle.as_ref().map(|it| format!(" ({it})")).unwrap_or_default())]
+    Leaving {
+        /// The member.
+        id: NodeId,
+        /// The replicas that have yet to move.
+        replicas: usize,
+        /// What blocks a move, if anything does.
+        obstacle: Option<String>,
+    },
+    /// The pool exists with another size.
+    #[error("the pool `{}` exists, with {} partitions, and cannot be resized", .0.name, .0.count)]
+    PoolExists(Pool),
+    /// A hunt's id starts with the prefix of the pool of this name.
+    #[error("a hunt's id already starts with `@{0}/`, and no hunt can move into a pool")]
+    PrefixTaken(String),
+    /// The pool would exceed the limit of partitions.
+    #[error(
+        "the cluster has {total} partitions, and {count} more would exceed the limit of {PARTITIONS_MAX}"
+    )]
+    TooManyPartitions {
+        /// The partitions that the cluster has.
+        total: u32,
+        /// The partitions asked for.
+        count: u32,
+    },
+    /// These clients would miss the pool's events.
+    #[error("clients that do not know pools would miss the pool's events: {}", .0.join("; "))]
+    OldConsumers(Vec<String>),
+    /// The pool is partly added.
+    #[error("the pool `{pool}` is not ready: {cause}")]
+    PoolPending {
+        /// Its name.
+        pool: String,
+        /// The cause.
+        cause: String,
     },
     /// The change would lose the quorum.
     #[error("{change} would lose quorum: {loss}")]

@@ -39,12 +39,17 @@ pub async fn follow_members(
 ) -> Result<(), FollowMembersError> {
     let (identity, partitions) = (cluster.identity(), cluster.partitions());
     let own = identity.local();
-    let all = partitions.all();
     // The memberships already handled, by partition.
     let mut seen: BTreeMap<PartitionId, MembershipIds> = BTreeMap::new();
     let mut known: BTreeMap<NodeId, String> = BTreeMap::new();
     loop {
-        let Some((partition, now)) = next_membership(&all, &seen).await else {
+        let (started, all) = (partitions.started_count(), partitions.all());
+        let next = tokio::select! {
+            biased;
+            next = next_membership(&all, &seen) => next,
+            () = partitions.until_more_than(started) => continue,
+        };
+        let Some((partition, now)) = next else {
             return Ok(());
         };
         seen.insert(partition.id(), now);
@@ -52,7 +57,7 @@ pub async fn follow_members(
             return Err(RemovedFromCluster::of(identity).into());
         }
         let state = partition.raft().state();
-        if partition.id() == PartitionId(0) && own.partitions > 1 {
+        if partition.id() == PartitionId(0) {
             cluster
                 .liveness()
                 .note_membership(CommittedMembership::of(state.committed_members()));
@@ -80,8 +85,10 @@ pub async fn follow_members(
                 .map(|(id, node)| (*id, node.peer_address.clone())),
         );
         // The stored members also give a group its first membership (`finish_forming`), so they
-        // stay as they are until every group has one.
-        if all.values().any(|it| it.raft().state().voters().is_empty()) {
+        // stay as they are until every original group has one. On a node that was added they give
+        // none, and with placement it may never get all groups.
+        let mut original = all.range(..PartitionId(own.partitions));
+        if original.any(|(_, it)| it.raft().state().voters().is_empty()) && !identity.was_added()? {
             continue;
         }
         let identity = identity.clone();

@@ -12,11 +12,14 @@ use tokio::time::Instant;
 use super::checks::check_caught_up;
 use super::committed::{CommittedMembership, Stage};
 use super::error::MemberError;
+use crate::cluster::placement::moves::is_in_place;
+use crate::cluster::placement::table::Table;
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
 
-/// Keeps the members of `partition` in line with the cluster's, while this node leads it.
+/// Keeps the members of `partition` in line with the cluster's, or with the placement table, while
+/// this node leads it.
 pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
     let mut group = partition.raft().watch();
     let mut rosters = cluster.liveness().watch_roster();
@@ -26,15 +29,23 @@ pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partit
     };
     while let Ok(members) = group.wait_for(can_change).await {
         let committed = rosters.borrow_and_update().clone();
-        let stepped =
-            match committed.filter(|committed| !committed.nodes_behind(&members).is_empty()) {
-                _ if members.joint => partition.lead().finish_members_change().await,
-                Some(committed) => take_step(&partition, &committed, &members).await,
-                None => tokio::select! {
-                    _ = rosters.changed() => continue,
-                    changed = group.changed() => if changed.is_ok() { continue } else { return },
-                },
-            };
+        let is_behind = |committed: &CommittedMembership| match Table::of(&committed.members) {
+            Some(table) => !is_in_place(partition.id(), &members, &table),
+            None => !committed.nodes_behind(&members).is_empty(),
+        };
+        let stepped = match committed.filter(is_behind) {
+            _ if members.joint => partition.lead().finish_members_change().await,
+            Some(committed) if committed.members.is_placed() => {
+                cluster
+                    .follow_table(&partition, &members, &committed.members)
+                    .await
+            }
+            Some(committed) => take_step(&partition, &committed, &members).await,
+            None => tokio::select! {
+                _ = rosters.changed() => continue,
+                changed = group.changed() => if changed.is_ok() { continue } else { return },
+            },
+        };
         if let Err(error) = stepped {
             tracing::debug!(partition = partition.id().0, %error, "the membership change is not applied to this partition yet");
         }
@@ -91,7 +102,11 @@ impl ClusterState {
     /// Returns the partitions that have yet to add, promote or remove a node, by node.
     pub fn partitions_behind(&self) -> BTreeMap<NodeId, Vec<PartitionId>> {
         let mut behind = BTreeMap::<_, Vec<_>>::new();
-        let Some(committed) = self.liveness().committed() else {
+        let Some(committed) = self
+            .liveness()
+            .committed()
+            .filter(|it| !it.members.is_placed())
+        else {
             return behind;
         };
         for (id, partition) in self.partitions().all().range(PartitionId(1)..) {
@@ -108,6 +123,10 @@ impl ClusterState {
         node: NodeId,
         stage: Stage,
     ) -> Result<(), MemberError> {
+        let first = self.partitions().get(PartitionId(0));
+        if first.is_ok_and(|first| first.raft().state().members().is_placed()) {
+            return Ok(());
+        }
         let started = Instant::now();
         let deadline = started + limits::PARTITIONS_FOLLOW_TIMEOUT;
         let reached = |state: &RaftStatus| {

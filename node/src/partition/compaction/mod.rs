@@ -1,6 +1,7 @@
 //! Upkeep of the data on disk: takes snapshots, deletes the history that they cover, and
 //! rebuilds missing records from the log at a start.
 
+mod dormant_tail;
 mod rebuild_records;
 mod rebuild_snapshot;
 mod retention;

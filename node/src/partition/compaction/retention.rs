@@ -20,13 +20,15 @@ use std::time::Duration;
 
 use huntlog_machine::{EntryRef, RecordHeader};
 use huntlog_raft::{RaftGroup, entry_data};
-use huntlog_storage::{ClosedSegment, PartitionLog, SnapshotInfo, SnapshotStore};
+use huntlog_storage::{ClosedSegment, PartitionLog, SnapshotInfo, SnapshotStore, Storage};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::dormant_tail::copy_dormant_tail;
 use super::rebuild_records;
 use super::snapshots::snapshot_through;
 use crate::limits;
+use crate::partition::PartitionTotal;
 use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
 use crate::telemetry::Attempts;
@@ -91,8 +93,9 @@ pub(in crate::partition) struct RetentionTask {
     pub(in crate::partition) replica: Arc<Replica>,
     pub(in crate::partition) snapshots: SnapshotStore,
     pub(in crate::partition) retention: Retention,
-    /// Whether other partitions write to the same segments.
-    pub(in crate::partition) shares_segments: bool,
+    /// The number of partitions, which all write to the same segments.
+    pub(in crate::partition) total: PartitionTotal,
+    pub(in crate::partition) storage: Storage,
     /// The number of bytes by which shared segments may grow before a snapshot must cover this
     /// partition's new entries.
     pub(in crate::partition) snapshot_every_bytes: u64,
@@ -136,14 +139,17 @@ impl RetentionTask {
             return Ok(());
         };
         let (segments, last) = self.survey_segments(kept_start).await?;
-        if self.shares_segments && self.lacks_snapshot(&segments) {
+        if self.replica.is_dormant() && !planted!(DormantTailPins) {
+            copy_dormant_tail(&self.storage, &self.replica, &segments).await;
+        }
+        if self.total.is_several() && self.lacks_snapshot(&segments) {
             self.take_snapshot().await?;
         }
         // A segment's last index may belong to an entry that has since been truncated.
         let Some(last) = last.min(log.last().map(|id| id.index)) else {
             return Ok(());
         };
-        if self.shares_segments && (kept_start..log.history_start()).contains(&last) {
+        if self.total.is_several() && (kept_start..log.history_start()).contains(&last) {
             // These entries precede the gap that a peer's snapshot has left. No state can be
             // derived from them, so they need no base.
             return self.give_up(last).await;
@@ -164,7 +170,7 @@ impl RetentionTask {
                 }
                 Ok(())
             }
-            Base::Alone if self.shares_segments => self.duplicate_newest().await,
+            Base::Alone if self.total.is_several() => self.duplicate_newest().await,
             // No snapshot is usable yet; one of the next rounds may find one.
             Base::Alone | Base::Later => Ok(()),
             Base::Missing => self.take_snapshot().await,
@@ -240,7 +246,7 @@ impl RetentionTask {
         kept_start: u64,
     ) -> Result<(Vec<ClosedSegment>, Option<u64>), RoundError> {
         let replica = self.replica.clone();
-        let (retention, shared) = (self.retention, self.shares_segments);
+        let (retention, shared) = (self.retention, self.total.is_several());
         let found = huntlog_raft::blocking::spawn_blocking(move || {
             let log = replica.log();
             let (segments, open_bytes) = log.segments();
@@ -385,6 +391,8 @@ fn log_time_at(replica: &Replica, index: u64) -> Option<u64> {
         None if index < log.history_start() && log.last() == log.last_purged() => {
             Some(replica.tail().mark().time_ms)
         }
+        // A dormant replica never applies the end of its log. Only applied entries are deleted.
+        None if replica.is_dormant() => Some(replica.tail().mark().time_ms),
         None => None,
     }
 }

@@ -18,7 +18,7 @@ impl LeaderState {
     /// When no node takes leadership over. This node then stays in service.
     pub async fn drain(&self, successors: &BTreeSet<NodeId>) -> Result<(), AdminError> {
         self.set_drained(true);
-        if self.is_one_of_several && self.quorum.is_lost() {
+        if self.total.is_several() && self.quorum.is_lost() {
             // One stuck partition must not keep the node in service. Its leadership is handed over
             // later.
             return Ok(());

@@ -94,7 +94,7 @@ impl LeaderState {
         let timings = SuccessionTimings::from(self.timings);
         let broke = Instant::now();
         let mut begun = false;
-        while self.follows(&lost) && !self.is_drained() {
+        while self.follows(&lost) && !self.is_drained() && !self.replica.is_dormant() {
             let candidates = self.candidates(&lost);
             let due = timings.due(
                 candidates

@@ -8,6 +8,7 @@ use huntlog_raft::{NodeId, PartitionId, RaftGroup, RaftTimings};
 
 use super::drained::DrainedNodes;
 use super::leader_contact::LeaderContact;
+use crate::partition::PartitionTotal;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
 use crate::partition::write::{HeldAppends, Proposer};
@@ -17,8 +18,7 @@ use crate::telemetry::PartitionMetrics;
 pub struct LeaderState {
     pub(super) partition: PartitionId,
     pub(super) node_id: NodeId,
-    /// Whether the cluster has further partitions.
-    pub(super) is_one_of_several: bool,
+    pub(super) total: PartitionTotal,
     pub(super) group: RaftGroup,
     pub(super) replica: Arc<Replica>,
     /// The proposer, which holds appends back while leadership moves.
@@ -33,7 +33,7 @@ pub struct LeaderState {
 impl LeaderState {
     /// Creates the state, with no drained nodes known yet.
     pub(in crate::partition) fn new(
-        is_one_of_several: bool,
+        total: PartitionTotal,
         group: RaftGroup,
         replica: Arc<Replica>,
         proposer: Proposer,
@@ -44,7 +44,7 @@ impl LeaderState {
         Self {
             partition: replica.log().id(),
             node_id: group.node_id(),
-            is_one_of_several,
+            total,
             group,
             replica,
             proposer,

@@ -104,7 +104,7 @@ impl LeaderState {
         };
         let voters = self.group.state().voters();
         let turn = |id| {
-            (self.is_one_of_several && self.keeps_up(id))
+            (self.total.is_several() && self.keeps_up(id))
                 .then(|| Reverse(election_priority(self.partition, &voters, id)))
         };
         members

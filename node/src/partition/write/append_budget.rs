@@ -6,6 +6,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::error::WriteError;
 use crate::limits;
+use crate::partition::PartitionTotal;
 
 /// A node's budget for appends in flight: [`limits::IN_FLIGHT_BYTES_MAX`]. It covers all
 /// partitions, and forwarded appends too. Clones share the same budget.
@@ -44,8 +45,9 @@ const SHARE_UNITS_MAX: usize =
 /// much of the budget as remains free. A single append is exempt from that rule.
 pub(super) struct PartitionAppends {
     node: AppendBudget,
-    /// `None` for a node's only partition.
-    units: Option<Arc<Semaphore>>,
+    /// A node's only partition has no share.
+    partitions: PartitionTotal,
+    units: Arc<Semaphore>,
 }
 
 /// The room reserved for one append in the node's budget and in its partition's share.
@@ -53,15 +55,23 @@ pub(crate) type AppendRoom = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>
 
 impl PartitionAppends {
     /// Creates the share of one out of `partitions` partitions.
-    pub(super) fn new(node: AppendBudget, partitions: u32) -> Self {
-        let units = (partitions > 1).then(|| Arc::new(Semaphore::new(SHARE_UNITS_MAX)));
-        Self { node, units }
+    pub(super) fn new(node: AppendBudget, partitions: PartitionTotal) -> Self {
+        let units = Arc::new(Semaphore::new(SHARE_UNITS_MAX));
+        Self {
+            node,
+            partitions,
+            units,
+        }
     }
 
     /// Reserves room for an append of `bytes`. The error names the limit that was reached.
     pub(super) fn reserve(&self, bytes: usize) -> Result<AppendRoom, WriteError> {
         let reserve = |units| reserve_units(units, bytes).ok_or(WriteError::PartitionOverloaded);
-        let share = self.units.as_ref().map(reserve).transpose()?;
+        let share = self
+            .partitions
+            .is_several()
+            .then(|| reserve(&self.units))
+            .transpose()?;
         let node = self.node.reserve(bytes).ok_or(WriteError::Overloaded {
             in_flight_bytes: limits::IN_FLIGHT_BYTES_MAX,
         })?;
@@ -102,7 +112,7 @@ mod tests {
             AppendBudget::default(),
             limits::IN_FLIGHT_BYTES_MAX / 16 - 1,
         );
-        let shares = [(); 3].map(|()| PartitionAppends::new(node.clone(), 3));
+        let shares = [(); 3].map(|()| PartitionAppends::new(node.clone(), PartitionTotal::new(3)));
         let held = shares.map(|it| Vec::from_iter(std::iter::from_fn(|| it.reserve(bytes).ok())));
         assert_eq!(held.map(|appends| appends.len()), [8, 4, 2]);
     }
@@ -111,8 +121,13 @@ mod tests {
     fn one_of_several_partitions_takes_half_at_most() {
         let node = AppendBudget::default();
         let all = limits::IN_FLIGHT_BYTES_MAX - 1;
-        assert!(PartitionAppends::new(node.clone(), 1).reserve(all).is_ok());
-        let [first, second, third] = [(); 3].map(|()| PartitionAppends::new(node.clone(), 3));
+        assert!(
+            PartitionAppends::new(node.clone(), PartitionTotal::new(1))
+                .reserve(all)
+                .is_ok()
+        );
+        let [first, second, third] =
+            [(); 3].map(|()| PartitionAppends::new(node.clone(), PartitionTotal::new(3)));
         let _first = first.reserve(all / 2).expect("its half");
         assert!(matches!(
             first.reserve(0),

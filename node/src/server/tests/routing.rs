@@ -35,7 +35,10 @@ fn hunt_in(partition: u32) -> String {
 
 /// Opens the session `s`, and returns a function that builds its batches. Each batch creates a
 /// hunt.
-async fn open_session(channel: Channel, partition: u32) -> impl Fn(u64, &str) -> v1::AppendRequest {
+pub(super) async fn open_session(
+    channel: Channel,
+    partition: u32,
+) -> impl Fn(u64, &str) -> v1::AppendRequest {
     let request = v1::OpenSessionRequest {
         partition,
         session: "s".to_owned(),
@@ -72,7 +75,7 @@ async fn open_session(channel: Channel, partition: u32) -> impl Fn(u64, &str) ->
     }
 }
 
-fn subscription(partition: u32, hunts: Vec<String>) -> v1::SubscribeRequest {
+pub(super) fn subscription(partition: u32, hunts: Vec<String>) -> v1::SubscribeRequest {
     v1::SubscribeRequest {
         partition,
         start: Some(v1::subscribe_request::Start::FromOffset(0)),
@@ -84,13 +87,13 @@ fn subscription(partition: u32, hunts: Vec<String>) -> v1::SubscribeRequest {
 }
 
 #[track_caller]
-fn reason_of<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
+pub(super) fn reason_of<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
     let info = answer.expect_err("refused").get_details_error_info();
     info.expect("details").reason
 }
 
 /// Waits for the first `wanted` message, or for the stream's error.
-async fn find_message<T>(
+pub(super) async fn find_message<T>(
     stream: &mut Streaming<T>,
     wanted: impl Fn(&T) -> bool,
 ) -> Result<T, Status> {

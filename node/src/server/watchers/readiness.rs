@@ -17,6 +17,20 @@ pub(in crate::server) async fn become_ready(
     identity: Arc<NodeIdentity>,
     health: Health,
 ) -> Result<(), NodeError> {
+    tokio::select! {
+        ready = catch_up(&partition, &identity, &health) => ready?,
+        // It serves again only after it has caught up as a learner.
+        () = partition.until_dormant() => {}
+    }
+    health.resolve(Condition::CatchingUp, Some(partition.id()));
+    Ok(())
+}
+
+async fn catch_up(
+    partition: &Partition,
+    identity: &NodeIdentity,
+    health: &Health,
+) -> Result<(), NodeError> {
     loop {
         let deadline = Instant::now() + limits::READ_INDEX_TIMEOUT;
         match partition.linearizable(deadline).await {
@@ -37,7 +51,6 @@ pub(in crate::server) async fn become_ready(
                     end_offset = mark.end_offset,
                     "ready"
                 );
-                health.resolve(Condition::CatchingUp, Some(partition.id()));
                 return Ok(());
             }
             Err(error) => {

@@ -15,6 +15,7 @@ use crate::tail::{Arrival, TailEntry, bytes_of};
 use crate::writer::{Done, Room};
 use bytes::Bytes;
 use huntlog_ids::{LogId, PartitionId};
+use parking_lot::RwLockWriteGuard;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -68,7 +69,7 @@ impl PartitionLog {
     /// never waits for the disk: for backpressure, callers wait for [`Self::when_room`]
     /// first.
     pub fn append(&self, entries: Vec<LogEntry>, mut done: Done) {
-        let mut live = self.partition.live.write();
+        let live = self.partition.live.write();
         if let Err(reason) = check_entries(&live.state, &entries) {
             drop(live);
             return done(Err(WriteError::Refused { reason }));
@@ -76,6 +77,15 @@ impl PartitionLog {
         if planted!(AcknowledgeBeforeSync) {
             std::mem::replace(&mut done, Box::new(drop))(Ok(()));
         }
+        self.queue_entries(live, entries, done);
+    }
+
+    fn queue_entries(
+        &self,
+        mut live: RwLockWriteGuard<'_, Live>,
+        entries: Vec<LogEntry>,
+        done: Done,
+    ) {
         let groups = split(entries);
         let frames = groups
             .iter()
@@ -94,6 +104,28 @@ impl PartitionLog {
                 done(Err(self.refusal()));
             }
         }
+    }
+
+    /// Writes `entries`, which end the live log and are durable, once more, so that they no longer
+    /// keep their segments. Refused if the log has changed since they were read. Releases before
+    /// 0.10.0 take the copies for damage, so the caller raises the data version first.
+    pub fn copy_forward(&self, mut entries: Vec<LogEntry>, done: Done) {
+        let mut live = self.partition.live.write();
+        let last = entries.last().map(|entry| entry.id);
+        let fits = last == live.state.last
+            && live.durable == last.map(|id| id.index)
+            && entries.iter().all(|entry| live.state.is_copy(entry.id));
+        if !fits {
+            drop(live);
+            let reason = "the entries to copy are not the durable end of the log".to_owned();
+            return done(Err(WriteError::Refused { reason }));
+        }
+        // A segment's first index supersedes all higher ones in earlier segments. So the highest
+        // goes first, or a crash half way would release entries that have no copy.
+        entries.reverse();
+        // A reader may be about to use an old location.
+        live.generation += 1;
+        self.queue_entries(live, entries, done);
     }
 
     /// Calls `room` when the write queue holds at most [`crate::limits::QUEUE_BYTES_MAX`]
@@ -135,7 +167,9 @@ impl PartitionLog {
                 },
                 bytes_of(&entry),
             );
-            live.tail.insert(index, TailEntry { entry, stamp });
+            if let Some(copied) = live.tail.insert(index, TailEntry { entry, stamp }) {
+                budget.left(bytes_of(&copied.entry));
+            }
         }
     }
 

@@ -327,6 +327,65 @@ fn released_history_gives_its_segments_back() {
 }
 
 #[test]
+fn entries_that_are_copied_forward_give_their_segment_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open(dir.path());
+    identify(&storage);
+    let (busy, dormant) = (
+        storage.partition(PartitionId(0)),
+        storage.partition(PartitionId(1)),
+    );
+    append(&storage, &dormant, entries(1, 0..5));
+    for index in 0..300 {
+        append(&storage, &busy, vec![entry(1, index, 100)]);
+    }
+    for (log, last) in [(&busy, 249), (&dormant, 1)] {
+        wait(&storage, |done| log.purge(id(1, last), done)).unwrap();
+        wait(&storage, |done| log.release_history(last + 1, done)).unwrap();
+    }
+    let oldest = || {
+        // The writer deletes segments after it has acknowledged a write.
+        for _ in 0..2 {
+            wait(&storage, |done| busy.save_vote(vote(1), done)).unwrap();
+        }
+        busy.segments().0[0].number
+    };
+    let pinned = oldest();
+    for wrong in [entries(1, 2..4), entries(2, 2..5), entries(1, 1..5)] {
+        let copied = wait(&storage, |done| dormant.copy_forward(wrong, done));
+        assert!(matches!(copied, Err(WriteError::Refused { .. })));
+    }
+    wait(&storage, |done| {
+        dormant.copy_forward(entries(1, 2..5), done)
+    })
+    .unwrap();
+    assert!(oldest() > pinned);
+    assert_eq!(read_all(&dormant), entries(1, 2..5));
+    storage.close().unwrap();
+
+    for rebuilds_index in [false, true] {
+        let found = huntlog_storage::inspect(
+            dir.path(),
+            &huntlog_storage::InspectOptions {
+                verify: true,
+                ..Default::default()
+            },
+        );
+        assert_eq!(found.unwrap().findings, []);
+        if rebuilds_index {
+            std::fs::remove_dir_all(dir.path().join("index")).unwrap();
+        }
+        let storage = open(dir.path());
+        let dormant = storage.partition(PartitionId(1));
+        assert_eq!(
+            (dormant.last(), read_all(&dormant)),
+            (Some(id(1, 4)), entries(1, 2..5))
+        );
+        storage.close().unwrap();
+    }
+}
+
+#[test]
 fn committed_is_the_lower_of_what_was_saved_and_what_is_durable() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());

@@ -94,12 +94,14 @@ fn kind_of(result: &CommandResult) -> ProposalResult {
         | CommandResult::Level(_)
         | CommandResult::Recorded
         | CommandResult::Group(Ok(_))
+        | CommandResult::Pool(Ok(()))
         | CommandResult::Partitions(_) => ProposalResult::Applied,
         CommandResult::Batch(BatchResult::Duplicate(_) | BatchResult::DuplicateDropped { .. }) => {
             ProposalResult::Duplicate
         }
         CommandResult::Batch(BatchResult::Refused(_))
         | CommandResult::SessionRefused(_)
+        | CommandResult::Pool(Err(_))
         | CommandResult::Group(Err(_)) => ProposalResult::Refused,
     }
 }

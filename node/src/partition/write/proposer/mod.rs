@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::append_budget::{AppendBudget, AppendRoom, PartitionAppends};
 use super::error::WriteError;
 use crate::limits;
+use crate::partition::PartitionTotal;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
 use crate::telemetry::{AppendTrace, PartitionMetrics, ProposalResult, Stage};
@@ -136,7 +137,7 @@ impl Proposer {
     /// Creates a proposer. Commands are only queued until [`Self::run`] proposes them.
     pub(in crate::partition) fn new(
         budget: AppendBudget,
-        partitions: u32,
+        partitions: PartitionTotal,
         metrics: PartitionMetrics,
     ) -> Self {
         Self {

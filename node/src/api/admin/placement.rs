@@ -1,0 +1,99 @@
+//! The calls about placement and pools.
+
+use huntlog_machine::RELEASE_0_10;
+use huntlog_proto::v1;
+use huntlog_proto::v1::admin_service_client::AdminServiceClient;
+use huntlog_raft::PartitionId;
+use tonic::Response;
+
+use super::AdminApi;
+use super::members::{RpcResult, refused, within};
+use crate::cluster::Change;
+use crate::limits;
+use crate::routing::{Call, Route};
+use crate::status::ApiError;
+use crate::wire::{check_new_pool, placement_from_proto, pool_to_proto};
+
+impl AdminApi {
+    pub(super) async fn place(
+        &self,
+        request: v1::SetPlacementRequest,
+        call: Call,
+    ) -> RpcResult<v1::SetPlacementResponse> {
+        let (replicas, heal_after) = placement_from_proto(&request).map_err(refused)?;
+        let first = self.partition_of_members(0).map_err(refused)?;
+        if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
+            first
+                .check_leaders_level(leader.id, RELEASE_0_10)
+                .map_err(refused)?;
+            let send = async |channel, request| {
+                AdminServiceClient::new(channel)
+                    .set_placement(request)
+                    .await
+            };
+            return self.forward(&first, &leader, &call, request, send).await;
+        }
+        let placed = within(
+            &call,
+            self.changer.set_placement(&first, replicas, heal_after),
+        )
+        .await?;
+        Ok(Response::new(v1::SetPlacementResponse {
+            replicas: placed.replicas,
+            heal_after: placed.heal_after.try_into().ok(),
+            already_done: placed.change == Change::AlreadyMade,
+            warnings: placed.warnings,
+        }))
+    }
+
+    pub(super) async fn describe_placement(
+        &self,
+        call: Call,
+    ) -> Result<v1::GetPlacementResponse, ApiError> {
+        self.context.check_started()?;
+        // With a quorum, the answer includes every change that was acknowledged.
+        if self
+            .context
+            .to_read(PartitionId(0))
+            .is_ok_and(|it| !it.lead().is_silent())
+        {
+            let deadline = call
+                .deadline
+                .min(tokio::time::Instant::now() + limits::HELLO_TIMEOUT);
+            drop(tokio::time::timeout_at(deadline, self.changer.state().confirmed_members()).await);
+        }
+        Ok(self.changer.state().describe_placement())
+    }
+
+    pub(super) async fn grow(
+        &self,
+        request: v1::AddPoolRequest,
+        call: Call,
+    ) -> RpcResult<v1::AddPoolResponse> {
+        check_new_pool(&request).map_err(refused)?;
+        let first = self.partition_of_members(0).map_err(refused)?;
+        if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
+            first
+                .check_leaders_level(leader.id, RELEASE_0_10)
+                .map_err(refused)?;
+            let send =
+                async |channel, request| AdminServiceClient::new(channel).add_pool(request).await;
+            return self.forward(&first, &leader, &call, request, send).await;
+        }
+        // On a task of its own, so that a cancelled call cannot end it between two steps.
+        let adding =
+            self.changer
+                .clone()
+                .add_pool(first, request.name, request.partitions, request.force);
+        let added = tokio::time::timeout_at(call.deadline, tokio::spawn(adding)).await;
+        let added = added.map_err(|_| refused(ApiError::Deadline))?;
+        let added = added
+            .map_err(|_| refused(ApiError::Dropped))?
+            .map_err(refused)?;
+        Ok(Response::new(v1::AddPoolResponse {
+            pool: Some(pool_to_proto(&added.pool)),
+            already_done: added.change == Change::AlreadyMade,
+            warnings: added.warnings,
+        }))
+    }
+}

@@ -1,0 +1,147 @@
+//! Whether a replica serves, and where its partition is if it does not.
+//!
+//! Every node runs Raft for every partition. With placement, a replica in which the node does not
+//! vote is dormant: it serves no client and starts no election. It keeps its log and answers its
+//! peers, so a return is an ordinary catch-up, and a voter that is still needed always votes (I26).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use futures::future::BoxFuture;
+use huntlog_raft::{MemberNode, NodeId, RaftWatch};
+use tokio::sync::watch;
+
+use super::Partition;
+use crate::limits;
+
+/// The nodes that serve a partition whose replica here is dormant.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Elsewhere {
+    /// The leader, as last reported.
+    pub leader: Option<(NodeId, MemberNode)>,
+    /// The voter to read from: the leader, unless only others are reachable.
+    pub reader: Option<(NodeId, MemberNode)>,
+    /// The feature level in force there.
+    pub level: u32,
+}
+
+/// The number of a node's partitions, which grows with each pool. Clones share it.
+#[derive(Debug, Clone)]
+pub struct PartitionTotal(Arc<AtomicU32>);
+
+impl PartitionTotal {
+    pub(super) fn new(total: u32) -> Self {
+        Self(Arc::new(total.into()))
+    }
+
+    pub(super) fn get(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set(&self, total: u32) {
+        self.0.store(total, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_several(&self) -> bool {
+        self.get() > 1
+    }
+}
+
+impl Partition {
+    /// Returns whether this replica is dormant.
+    pub fn is_dormant(&self) -> bool {
+        self.replica.is_dormant()
+    }
+
+    /// Returns the nodes that serve the partition, if this replica is dormant.
+    pub fn elsewhere(&self) -> Option<Elsewhere> {
+        self.replica.elsewhere.borrow().clone()
+    }
+
+    /// Makes the replica dormant, or with `None` lets it serve. Returns whether that is a change.
+    pub fn set_elsewhere(&self, elsewhere: Option<Elsewhere>) -> bool {
+        let has_changed = self.is_dormant() != elsewhere.is_some();
+        if planted!(DormantReplicaErased) && has_changed && elsewhere.is_some() {
+            let log = self.replica.log();
+            let erased = log
+                .vote()
+                .map(|vote| huntlog_storage::Vote { term: 0, ..vote });
+            erased.inspect(|vote| log.save_vote(*vote, Box::new(drop)));
+        }
+        self.replica.elsewhere.send_if_modified(|known| {
+            let differs = *known != elsewhere;
+            *known = elsewhere;
+            differs
+        });
+        has_changed
+    }
+
+    /// Returns a watch that changes with [`Self::elsewhere`].
+    pub fn watch_hosting(&self) -> watch::Receiver<Option<Elsewhere>> {
+        self.replica.elsewhere.subscribe()
+    }
+
+    /// Waits until this replica is dormant.
+    pub async fn until_dormant(&self) {
+        // The sender is part of this partition, so the wait cannot fail.
+        let _ = self.watch_hosting().wait_for(Option::is_some).await;
+    }
+
+    /// Returns the leader, as this node knows it from Raft or from reports.
+    pub fn leader_id(&self) -> Option<NodeId> {
+        self.watch_leader().leader()
+    }
+
+    /// Returns a watch of [`Self::leader_id`].
+    pub fn watch_leader(&self) -> LeaderWatch {
+        LeaderWatch {
+            group: self.group.watch(),
+            hosting: self.watch_hosting(),
+        }
+    }
+
+    /// Waits until a node other than `leader` leads. Then waits another
+    /// [`limits::DEPOSED_ANSWER_GRACE`], so that the old leader's last answers can arrive.
+    pub fn deposed(&self, leader: NodeId) -> BoxFuture<'static, ()> {
+        let mut leaders = self.watch_leader();
+        Box::pin(async move {
+            loop {
+                leaders.other_than(Some(leader)).await;
+                tokio::time::sleep(limits::DEPOSED_ANSWER_GRACE).await;
+                // The old leader may have been elected again.
+                if leaders.leader().is_some_and(|next| next != leader) {
+                    return;
+                }
+            }
+        })
+    }
+}
+
+/// A watch of a partition's leader, whether the replica here serves or not.
+pub struct LeaderWatch {
+    group: RaftWatch,
+    hosting: watch::Receiver<Option<Elsewhere>>,
+}
+
+impl LeaderWatch {
+    /// Returns the leader.
+    pub fn leader(&self) -> Option<NodeId> {
+        match &*self.hosting.borrow() {
+            Some(elsewhere) => elsewhere.leader.as_ref().map(|(id, _)| *id),
+            None => self.group.state().leader,
+        }
+    }
+
+    /// Waits until a node other than `known` leads. Never returns once Raft has stopped.
+    pub async fn other_than(&mut self, known: Option<NodeId>) {
+        while self.leader().is_none_or(|id| Some(id) == known) {
+            let is_running = tokio::select! {
+                changed = self.group.changed() => changed.is_ok(),
+                changed = self.hosting.changed() => changed.is_ok(),
+            };
+            if !is_running {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}

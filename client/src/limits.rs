@@ -154,5 +154,8 @@ pub const REASON_BYTES: usize = 200;
 /// The most distinct times of a [`Timeline`](crate::Timeline). A node folds no more changes either.
 pub const TIMELINE_TIMES: usize = 2_000_000;
 
+/// The most partitions of a cluster, those of pools included.
+pub const PARTITIONS: u32 = huntlog_ids::PARTITIONS_MAX;
+
 /// The most shards of a [`Track`](crate::Track). No pool has more partitions.
-pub const TRACK_SHARDS: u32 = huntlog_ids::PARTITIONS_MAX;
+pub const TRACK_SHARDS: u32 = PARTITIONS;

@@ -21,7 +21,7 @@ impl Client {
         mut request: v1::GetScoreboardHistoryRequest,
     ) -> Result<Vec<v1::ScoreboardFrame>, CallError> {
         self.fill_consistency(&mut request.consistency);
-        self.at(self.locate(&request.hunt).await?)
+        self.at(self.likely_partition(&request.hunt).await?)
             .ask(Repeat::Idempotent, request, |attempt, request| async move {
                 let (headers, mut messages, extensions) = attempt
                     .hunts()
@@ -50,7 +50,7 @@ impl Client {
             request.feature_level = EVENTS_LEVEL;
         }
         self.fill_consistency(&mut request.consistency);
-        self.at(self.locate(&request.hunt).await?)
+        self.at(self.likely_partition(&request.hunt).await?)
             .ask(Repeat::Idempotent, request, rpc!(hunts.what_if))
             .await
     }

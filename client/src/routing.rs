@@ -62,14 +62,13 @@ pub(crate) fn pool_of(pool: &v1::Pool) -> Pool {
 pub(crate) async fn common_partition(
     cluster: &Cluster,
     mut hunts: Vec<&String>,
-    partitions: u32,
     advice: &str,
 ) -> Result<u32, Arc<Refusal>> {
     let mut found = BTreeMap::new();
     // Most batches have one hunt, which is then located once.
     hunts.dedup();
     for hunt in hunts {
-        let partition = cluster.locate(hunt, partitions).await;
+        let partition = cluster.locate(hunt).await;
         found.entry(partition).or_insert(hunt);
     }
     if found.len() <= 1 {

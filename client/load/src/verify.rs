@@ -150,7 +150,7 @@ impl Findings {
     }
 }
 
-/// Compares every node of the cluster with the ledger at `path`.
+/// Compares every replica of the ledger's partition with the ledger at `path`.
 pub async fn run(
     client: &Client,
     options: &ClientOptions,
@@ -160,6 +160,7 @@ pub async fn run(
     let ledger = Ledger::read(path)?;
     let reports = survey(client, options).await?;
     check_admitted(&reports)?;
+    let reports = replicas_of(reports, ledger.partition);
     for report in &reports {
         if let Err(error) = &report.status {
             return Err(LoadError::Unavailable(format!(
@@ -190,6 +191,29 @@ pub async fn run(
         digests,
         nodes,
     })
+}
+
+/// Leaves out the nodes that placement has given no replica of `partition`: they would relay
+/// another node's copy. Nobody is left out if no replica answers, so that the outage is reported.
+fn replicas_of(mut reports: Vec<NodeReport>, partition: u32) -> Vec<NodeReport> {
+    let mut statuses = reports.iter().flat_map(|report| &report.status);
+    let is_placed = statuses.any(|status| status.placement_replicas > 0);
+    let views = reports
+        .iter()
+        .filter_map(|report| report.partition(partition));
+    if let Some(newest) = views
+        .max_by_key(|view| view.digest_log_index)
+        .filter(|_| is_placed)
+    {
+        let voters = Vec::from_iter(newest.members.iter().filter(|it| it.voter).cloned());
+        reports.retain(|report| {
+            voters.iter().any(|voter| match &report.status {
+                Ok(status) => status.node_id == voter.node_id,
+                Err(_) => report.address == voter.client_address,
+            })
+        });
+    }
+    reports
 }
 
 /// Returns the end of the log, below which every node must have every event.
@@ -344,7 +368,7 @@ async fn compare_digests(
     let deadline = Instant::now() + options.timeout;
     let mut observed: BTreeMap<u64, BTreeMap<u64, String>> = BTreeMap::new();
     loop {
-        let reports = survey(client, options).await?;
+        let reports = replicas_of(survey(client, options).await?, partition);
         for report in &reports {
             if let Some((node, index, digest)) = digest_of(report, partition) {
                 observed.entry(index).or_default().insert(node, digest);

@@ -1,5 +1,7 @@
 //! The durable group of each endpoint.
 
+use std::collections::BTreeMap;
+
 use huntlog_client::proto::log_position::Position;
 use huntlog_client::proto::{self, ErrorReason};
 use huntlog_client::{CallError, Client};
@@ -85,11 +87,11 @@ async fn create(
     earlier: Option<&String>,
     beginning: bool,
 ) -> Result<bool, Failure> {
-    let mut settled = vec![None; client.partitions().await? as usize];
+    let mut settled = BTreeMap::new();
     if let Some(group) = earlier {
         let request = proto::GetGroupRequest {
             group: group.clone(),
-            consistency: None,
+            ..Default::default()
         };
         let found = client.get_group(request).await?;
         if let Some(why) = found.unread_partitions.values().next() {
@@ -97,12 +99,16 @@ async fn create(
         }
         for state in found.partitions {
             let partition = state.as_of.unwrap_or_default().partition;
-            settled[partition as usize] = Some(state.settled_offset);
+            settled.insert(partition, state.settled_offset);
         }
     }
     let mut is_created = false;
-    for (partition, settled) in (0..).zip(settled) {
-        let position = settled.map(Position::Offset);
+    for partition in 0.. {
+        // A pool that is added after partition 0 has the group copies it from there.
+        if partition == client.layout().await?.total() {
+            break;
+        }
+        let position = settled.get(&partition).copied().map(Position::Offset);
         let request = proto::CreateGroupRequest {
             group: name(endpoint),
             policy: Some(proto::GroupPolicy {

@@ -201,6 +201,8 @@ impl Connection {
                 .owners
                 .get(&id.producer)
                 .expect("work comes between claim and close");
+            // A cluster that was formed with one partition may have got more.
+            self.cluster.watch_leaders();
             OpenSession::new(&self.cluster, Arc::clone(owner), id.partition)
         });
         session.take_work(work);
@@ -295,7 +297,7 @@ impl Connection {
         let result = match answer.result {
             Some(v1::append_stream_response::Result::Appended(appended)) => Ok(appended),
             Some(v1::append_stream_response::Result::Failure(failure)) => {
-                let refusal = refusal_of_failure(failure);
+                let refusal = self.cluster.excuse_lag(refusal_of_failure(failure));
                 self.streams.heed_quota(partition, &refusal);
                 Err(refusal)
             }

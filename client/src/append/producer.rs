@@ -1,12 +1,14 @@
 //! The producer, which submits the events of one session.
 
+use std::iter::once;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use huntlog_ids::pool_named_by;
 use huntlog_proto::v1;
 use prost::Message;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot, watch};
 use tonic::Code;
 
 use super::appended::{Appended, Callers, EventAppended, Ticket};
@@ -30,15 +32,22 @@ use crate::status::own_refusal;
 /// *routing* producer sends each batch to the partition of its hunts, and opens the session there
 /// with the first one. Once it is fenced in one partition, it stops in all of them. A *pinned*
 /// producer sends everything to one partition, which refuses other partitions' hunts as NOT_HERE.
-/// In a cluster with one partition, every producer is pinned. A routing producer asks a node for the
-/// partition of a hunt whose id is not ASCII, so its first append to that hunt can wait for a second.
+/// A routing producer asks a node for the partition of a hunt whose id is not ASCII, so its first
+/// append to that hunt can wait for a second. In a cluster that was formed with one partition, it
+/// opens the session there at once, and has that session's sequence and epoch as if it were pinned.
+///
+/// A routing producer finds pools that are added while it runs. A batch for `@name/...` is sent
+/// alone while the client knows neither such a pool nor such a hunt: the next append to an id of that
+/// form waits for its result, so that nothing overtakes it if it has to be sent to another partition.
 ///
 /// After a producer is dropped, its submissions are completed in the background.
 #[derive(Debug)]
 pub struct Producer {
     shared: Arc<Shared>,
     pin: Option<u32>,
-    /// The response to the first opening of the session in the pinned partition.
+    /// The partition of `opened` and of fixed sequences: the pinned one, or the only original one.
+    home: Option<u32>,
+    /// The response to the first opening of the session in `home`.
     opened: v1::OpenSessionResponse,
 }
 
@@ -48,19 +57,20 @@ struct Shared {
     cluster: Arc<Cluster>,
     id: ProducerId,
     name: Arc<str>,
-    partitions: u32,
+    /// Locked for writing while a batch is in flight whose partition may be wrong.
+    probing: Arc<RwLock<()>>,
     commands: Commands,
     buffer: Arc<Buffer>,
 }
 
 impl Producer {
-    /// Claims the session's name, and opens the session if it has a `pin`.
+    /// Claims the session's name, and opens the session if it has a `home`.
     pub(crate) async fn start(
         cluster: Arc<Cluster>,
         name: Arc<str>,
         options: SessionOptions,
         pin: Option<u32>,
-        partitions: u32,
+        home: Option<u32>,
         commands: Commands,
         buffer: Arc<Buffer>,
     ) -> Result<Self, CallError> {
@@ -70,16 +80,17 @@ impl Producer {
             options,
             fenced: watch::Sender::new(false),
         };
-        let producer = Self {
+        let mut producer = Self {
             shared: Arc::new(Shared {
                 id: cluster.next_producer(),
                 cluster,
                 name,
-                partitions,
+                probing: Arc::default(),
                 commands,
                 buffer,
             }),
             pin,
+            home,
             opened: v1::OpenSessionResponse::default(),
         };
         let claim = producer.claim();
@@ -91,14 +102,14 @@ impl Producer {
             })
             .await;
         claimed.ok_or(CallError::Closed)??;
-        match pin {
-            Some(partition) => producer.at(partition).await,
-            None if opens_all => {
-                try_join_all((0..partitions).map(|partition| producer.at(partition))).await?;
-                Ok(producer)
-            }
-            None => Ok(producer),
+        if let Some(home) = home {
+            producer.opened = producer.at(home).await?.opened;
         }
+        if opens_all && pin.is_none() {
+            let partitions = 0..producer.shared.cluster.total();
+            try_join_all(partitions.map(|partition| producer.at(partition))).await?;
+        }
+        Ok(producer)
     }
 
     /// Returns a producer that is pinned to `partition`, and opens the session there unless this
@@ -111,7 +122,7 @@ impl Producer {
         // An unknown partition passes this check, so that the node refuses it with its own error.
         if let Some(pin) = self
             .pin
-            .filter(|pin| *pin != partition && partition < self.shared.partitions)
+            .filter(|pin| *pin != partition && partition < self.shared.cluster.total())
         {
             let message = format!("the producer is pinned to partition {pin}, not to {partition}");
             let refusal = own_refusal(Code::InvalidArgument, v1::ErrorReason::Invalid, message);
@@ -122,6 +133,7 @@ impl Producer {
         Ok(Self {
             shared: Arc::clone(&self.shared),
             pin: Some(partition),
+            home: Some(partition),
             opened: opened.ok_or(CallError::Closed)??,
         })
     }
@@ -163,10 +175,20 @@ impl Producer {
     pub async fn append(&self, event: v1::Event) -> Result<Ticket<EventAppended>, AppendError> {
         let bytes = event.encoded_len();
         check_event(0, bytes)?;
-        let (cluster, partitions) = (&self.shared.cluster, self.shared.partitions);
-        let partition = match self.pin {
+        let partition = match self.fixed_partition(once(&event.hunt)) {
             Some(partition) => partition,
-            None => cluster.locate(&event.hunt, partitions).await,
+            None => {
+                if let Some(turn) = self.wait_for_turn(once(&event.hunt)).await {
+                    let (caller, ticket) = Ticket::new();
+                    let batch = v1::Batch {
+                        events: vec![event],
+                        ..Default::default()
+                    };
+                    Box::pin(self.probe(turn, batch, Callers::Events(vec![caller]))).await?;
+                    return Ok(ticket);
+                }
+                self.shared.cluster.locate(&event.hunt).await
+            }
         };
         let permit = self
             .room(partition, bytes + limits::EVENT_OVERHEAD_BYTES)
@@ -265,32 +287,32 @@ impl Producer {
         for (index, event) in events.iter().enumerate() {
             check_event(index, event.encoded_len())?;
         }
-        let partition = match (self.pin, numbering) {
+        let hunts = || hunts_of(&events, &expected);
+        let partition = match (self.fixed_partition(hunts()), numbering) {
+            (_, Numbering::At(_)) => self.home.ok_or_else(|| invalid(InvalidBatch::NotPinned))?,
             (Some(partition), _) => partition,
-            (None, Numbering::At(_)) => return Err(invalid(InvalidBatch::NotPinned)),
             (None, Numbering::Next) => {
-                let mut hunts = Vec::from_iter(events.iter().map(|event| &event.hunt));
-                hunts.extend(expected.iter().map(|expected| &expected.hunt));
-                let advice = "nothing was sent: send one batch for each partition";
-                common_partition(&self.shared.cluster, hunts, self.shared.partitions, advice)
-                    .await
-                    .map_err(|refusal| AppendError::NotApplied {
-                        cause: Cause::Refused(refusal),
-                    })?
+                let turn = self.wait_for_turn(hunts()).await;
+                if let Some(turn) = turn {
+                    let (caller, ticket) = Ticket::new();
+                    let batch = v1::Batch {
+                        events,
+                        expected_revisions: expected,
+                        acks,
+                        ..Default::default()
+                    };
+                    Box::pin(self.probe(turn, batch, Callers::Batch(caller))).await?;
+                    return Ok(ticket);
+                }
+                self.route(hunts().collect()).await?
             }
         };
-        let body = encode_body(events, expected, acks);
-        if body.len() > limits::BATCH_BYTES {
-            return Err(invalid(InvalidBatch::TooLarge {
-                bytes: body.len(),
-                max: limits::BATCH_BYTES,
-            }));
-        }
-        if planted!(UnknownSentElsewhere) && self.pin.is_none() {
+        let body = checked_body(events, expected, acks)?;
+        if planted!(UnknownSentElsewhere) && self.home.is_none() {
             let ticket = self.send_batch(partition, body.clone(), count, numbering);
             let (answer, next) = (
                 ticket.await?.await,
-                (partition + 1) % self.shared.partitions,
+                (partition + 1) % self.shared.cluster.total(),
             );
             return match answer {
                 Err(AppendError::Unknown { .. }) => {
@@ -300,6 +322,102 @@ impl Producer {
             };
         }
         self.send_batch(partition, body, count, numbering).await
+    }
+
+    /// Returns the partition of `hunts`, if they need no routing.
+    fn fixed_partition<'a>(&self, mut hunts: impl Iterator<Item = &'a String>) -> Option<u32> {
+        let home = self.home?;
+        (self.pin.is_some() || hunts.all(|hunt| pool_named_by(hunt).is_none())).then_some(home)
+    }
+
+    async fn route(&self, hunts: Vec<&String>) -> Result<u32, AppendError> {
+        let advice = "nothing was sent: send one batch for each partition";
+        let common = common_partition(&self.shared.cluster, hunts, advice).await;
+        common.map_err(|refusal| AppendError::NotApplied {
+            cause: Cause::Refused(refusal),
+        })
+    }
+
+    /// Waits for a probe that a batch for `hunts` must not overtake. Returns the lock if the batch
+    /// has to be a probe itself.
+    async fn wait_for_turn<'a>(
+        &self,
+        hunts: impl Iterator<Item = &'a String> + Clone,
+    ) -> Option<Turn> {
+        let Shared {
+            cluster, probing, ..
+        } = &*self.shared;
+        if hunts.clone().all(|hunt| pool_named_by(hunt).is_none()) {
+            return None;
+        }
+        if !any_undecided(cluster, hunts.clone()) {
+            drop(probing.read().await);
+            return None;
+        }
+        let turn = Arc::clone(probing).write_owned().await;
+        any_undecided(cluster, hunts).then_some(turn)
+    }
+
+    /// Sends a batch whose hunts may be in a pool that the client does not know. If the original
+    /// partition refuses it for that reason, nothing was applied, and a task sends it to the pool.
+    async fn probe(
+        &self,
+        turn: Turn,
+        batch: v1::Batch,
+        callers: Callers,
+    ) -> Result<(), AppendError> {
+        let hunts = Vec::from_iter(hunts_of(&batch.events, &batch.expected_revisions).cloned());
+        let (cluster, count) = (Arc::clone(&self.shared.cluster), batch.events.len());
+        let body = checked_body(batch.events, batch.expected_revisions, batch.acks)?;
+        let mut total = cluster.total();
+        let partition = match self.route(hunts.iter().collect()).await {
+            Ok(partition) => partition,
+            // The hunts may share a partition of their pool.
+            Err(spans) => {
+                cluster
+                    .refresh_layout(cluster.options.timeout)
+                    .await
+                    .map_err(|_| spans)?;
+                self.route(hunts.iter().collect()).await?
+            }
+        };
+        let ticket = self
+            .send_batch(partition, body.clone(), count, Numbering::Next)
+            .await?;
+        let producer = Self {
+            shared: Arc::clone(&self.shared),
+            ..*self
+        };
+        tokio::spawn(async move {
+            let mut result = ticket.await;
+            while let Err(AppendError::NotApplied {
+                cause: Cause::Refused(refusal),
+            }) = &result
+                && cluster.reveals_pool(refusal, total).await
+            {
+                total = cluster.total();
+                let again = async {
+                    let partition = producer.route(hunts.iter().collect()).await?;
+                    producer
+                        .send_batch(partition, body.clone(), count, Numbering::Next)
+                        .await?
+                        .await
+                };
+                result = again.await;
+            }
+            if let Ok(appended) = &result {
+                for (hunt, outcome) in hunts.iter().zip(appended.outcomes.iter().flatten()) {
+                    if let Some(v1::event_outcome::Outcome::Accepted(_)) = outcome.outcome {
+                        cluster.note_hunt(hunt, appended.partition);
+                    }
+                }
+            }
+            // Once a flush has returned, the tickets are resolved and the name can be released.
+            drop(producer);
+            callers.answer(result);
+            drop(turn);
+        });
+        Ok(())
     }
 
     async fn send_batch(
@@ -331,6 +449,7 @@ impl Producer {
     /// # Errors
     /// NOT_APPLIED when the client is closed.
     pub async fn flush(&self) -> Result<(), AppendError> {
+        drop(self.shared.probing.read().await);
         let flushes = self.ask(|reply| Command::Flush(self.claim(), reply)).await;
         for flushed in flushes.ok_or_else(closed)? {
             flushed.await.map_err(|_| closed())?;
@@ -347,7 +466,7 @@ impl Producer {
     }
 
     async fn room(&self, partition: u32, bytes: usize) -> BufferPermit {
-        let partition = (self.shared.partitions > 1).then_some(partition);
+        let partition = self.shared.cluster.is_partitioned().then_some(partition);
         self.shared.buffer.reserve(partition, bytes).await
     }
 
@@ -379,6 +498,37 @@ impl Drop for Shared {
         // Sending fails only if the connection is gone, and then there is no session to close.
         let _ = self.commands.send(Command::Close(self.id));
     }
+}
+
+/// The right to send the only batch whose partition may be wrong.
+type Turn = OwnedRwLockWriteGuard<()>;
+
+fn any_undecided<'a>(cluster: &Cluster, mut hunts: impl Iterator<Item = &'a String>) -> bool {
+    hunts.any(|hunt| cluster.is_undecided(hunt))
+}
+
+/// Returns the hunts of a batch, those of its events first.
+fn hunts_of<'a>(
+    events: &'a [v1::Event],
+    expected: &'a [v1::ExpectedRevision],
+) -> impl Iterator<Item = &'a String> + Clone {
+    let expected = expected.iter().map(|expected| &expected.hunt);
+    events.iter().map(|event| &event.hunt).chain(expected)
+}
+
+fn checked_body(
+    events: Vec<v1::Event>,
+    expected: Vec<v1::ExpectedRevision>,
+    acks: Vec<v1::Receipt>,
+) -> Result<Bytes, AppendError> {
+    let body = encode_body(events, expected, acks);
+    if body.len() > limits::BATCH_BYTES {
+        return Err(invalid(InvalidBatch::TooLarge {
+            bytes: body.len(),
+            max: limits::BATCH_BYTES,
+        }));
+    }
+    Ok(body)
 }
 
 fn closed() -> AppendError {

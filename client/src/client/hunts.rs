@@ -17,7 +17,7 @@ impl Client {
         &self,
         mut request: v1::GetHuntRequest,
     ) -> Result<v1::GetHuntResponse, CallError> {
-        request.partition = self.locate(&request.hunt).await?;
+        request.partition = self.likely_partition(&request.hunt).await?;
         self.fill_consistency(&mut request.consistency);
         let at = request.at;
         let answer = self
@@ -36,7 +36,9 @@ impl Client {
         mut request: v1::ListHuntsRequest,
     ) -> Result<v1::ListHuntsResponse, CallError> {
         self.fill_consistency(&mut request.consistency);
-        request.every_partition = self.pin.is_none() && self.partitions().await? > 1;
+        // A cluster that was formed with one partition may have pools that this client does not know.
+        request.every_partition =
+            self.pin.is_none() && (self.partition() == 0 || self.partitions().await? > 1);
         request.partition = self.partition();
         self.ask(Repeat::Idempotent, request, rpc!(hunts.list_hunts))
             .await
@@ -50,7 +52,7 @@ impl Client {
         &self,
         mut request: v1::GetPlayerRequest,
     ) -> Result<v1::GetPlayerResponse, CallError> {
-        request.partition = self.locate(&request.hunt).await?;
+        request.partition = self.likely_partition(&request.hunt).await?;
         self.fill_consistency(&mut request.consistency);
         let at = request.at;
         let answer = self
@@ -69,7 +71,7 @@ impl Client {
         mut request: v1::ListPlayersRequest,
     ) -> Result<v1::ListPlayersResponse, CallError> {
         self.fill_consistency(&mut request.consistency);
-        self.at(self.locate(&request.hunt).await?)
+        self.at(self.likely_partition(&request.hunt).await?)
             .ask(Repeat::Idempotent, request, rpc!(hunts.list_players))
             .await
     }
@@ -82,7 +84,7 @@ impl Client {
         &self,
         mut request: v1::GetScoreboardRequest,
     ) -> Result<v1::GetScoreboardResponse, CallError> {
-        request.partition = self.locate(&request.hunt).await?;
+        request.partition = self.likely_partition(&request.hunt).await?;
         self.fill_consistency(&mut request.consistency);
         let at = request.at;
         let answer = self

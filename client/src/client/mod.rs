@@ -46,7 +46,7 @@ impl Client {
         let cluster = Arc::new(Cluster::new(endpoints, options)?);
         let connections = append::connect(&cluster);
         if cluster.options.follow_leader {
-            tokio::spawn(Cluster::follow_members(Arc::downgrade(&cluster)));
+            cluster.poll_status();
         }
         let buffer = Arc::new(Buffer::new(cluster.options.max_buffered_bytes));
         Ok(Self {
@@ -121,11 +121,21 @@ impl Client {
 
     /// Returns the partition of a hunt, whether the hunt exists or not. For an id that is not
     /// ASCII it asks a node, and uses [`partition_of`](crate::partition_of) if none tells it.
+    /// It also asks if the id names a pool that the client does not know.
     ///
     /// # Errors
     /// As [`Self::partitions`].
     pub async fn locate(&self, hunt: &str) -> Result<u32, CallError> {
-        Ok(self.cluster.locate(hunt, self.partitions().await?).await)
+        if self.cluster.is_undecided(hunt) {
+            self.layout().await?;
+        }
+        self.likely_partition(hunt).await
+    }
+
+    /// Locates a hunt by the known pools. That is enough for a query, which any node routes.
+    pub(crate) async fn likely_partition(&self, hunt: &str) -> Result<u32, CallError> {
+        self.partitions().await?;
+        Ok(self.cluster.locate(hunt).await)
     }
 
     /// Asks a node for the partition of a hunt. Unlike [`Self::locate`], this checks the id.
@@ -139,8 +149,8 @@ impl Client {
     }
 
     /// Returns the producer of a named session. Opening the session in a partition fences every
-    /// earlier producer of it there, in any process. With one partition, or a client from
-    /// [`Self::at`], this call opens it. Otherwise this call fences nobody: the session is opened
+    /// earlier producer of it there, in any process. With one original partition, or a client
+    /// from [`Self::at`], this call opens it there. Otherwise this call fences nobody: the session is opened
     /// in each partition when it is first needed there, unless
     /// [`SessionOptions::open_all_partitions`] is set. See [`Producer`].
     ///
@@ -166,15 +176,15 @@ impl Client {
             .min(crate::limits::TIMEOUT);
         let partitions = self.cluster.partitions(timeout).await?;
         self.cluster.watch_leaders();
-        let pin = self.pin.or((partitions == 1).then(|| self.partition()));
+        let home = self.pin.or((partitions == 1).then(|| self.partition()));
         let commands = self.connection_of(name).clone();
         let (cluster, buffer) = (Arc::clone(&self.cluster), Arc::clone(&self.buffer));
         Producer::start(
             cluster,
             name.into(),
             options,
-            pin,
-            partitions,
+            self.pin,
+            home,
             commands,
             buffer,
         )
@@ -198,17 +208,20 @@ impl Client {
     }
 
     /// Follows the log. If a node fails, the subscription continues at another, without a
-    /// gap or a duplicate. The partition is chosen as for [`Self::read`].
+    /// gap or a duplicate. The partition is chosen as for [`Self::read`]. If the filter's hunts
+    /// turn out to be in a pool that is added later, the subscription moves there, to offset 0.
     #[must_use]
     pub fn subscribe(&self, start: Start, filter: Option<v1::Filter>) -> Subscription {
         Subscription::new(self.pages(), start, filter)
     }
 
-    /// Follows the logs of all partitions. Each counts as a subscription in a quota.
+    /// Follows the logs of all partitions. Each counts as a subscription in a quota. Partitions that
+    /// are added later, or were added after the cursor was taken, are followed from offset 0.
     ///
     /// # Errors
-    /// INVALID if the cursor does not have one part for each partition; no answer in time, which
-    /// [`StartAll::End`] needs from every partition; those of [`Self::check_cursor`].
+    /// INVALID if the cursor lacks an original partition, or has more parts than the cluster has
+    /// partitions; no answer in time, which [`StartAll::End`] needs from every partition; those of
+    /// [`Self::check_cursor`].
     pub async fn subscribe_all(
         &self,
         from: StartAll,

@@ -5,14 +5,14 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use huntlog_proto::CLUSTER_ID_HEADER;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::debug_service_client::DebugServiceClient;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::v1::group_service_client::GroupServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
+use huntlog_proto::{CLUSTER_ID_HEADER, POOLS_HEADER};
 use tonic::Request;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 
 use super::Cluster;
@@ -44,6 +44,12 @@ impl Attempt {
 
     pub(crate) fn request_without_deadline<M>(&self, message: M) -> Request<M> {
         Request::from_parts(self.headers.clone(), Default::default(), message)
+    }
+
+    /// Announces that the caller misses no pool by mistake.
+    pub(crate) fn cover_pools(&mut self) {
+        self.headers
+            .insert(POOLS_HEADER, MetadataValue::from_static("1"));
     }
 
     pub(crate) fn events(&self) -> EventServiceClient<Channel> {

@@ -30,6 +30,8 @@ struct Preference {
     next: Option<Arc<str>>,
     /// The highest (term, node id) that has been reported as the leader's.
     leadership: (u64, u64),
+    /// The nodes that have a replica, once the watch has reported them; empty if all have.
+    replicas: Option<Vec<Arc<str>>>,
 }
 
 #[derive(Debug)]
@@ -96,16 +98,33 @@ impl Directory {
         order
     }
 
-    /// Chooses the node to try. Prefers the known leader, then the other nodes in turn, and
-    /// skips nodes that are suspect after a failure. If all are suspect, returns the
+    pub(crate) fn note_replicas(&mut self, partition: u32, replicas: Vec<Arc<str>>) {
+        self.preference(partition).replicas = Some(replicas);
+    }
+
+    /// Returns whether the watch has reported a partition.
+    pub(crate) fn is_reported(&self, partition: u32) -> bool {
+        self.partitions
+            .get(&partition)
+            .is_some_and(|it| it.replicas.is_some())
+    }
+
+    /// Chooses the node to try. Prefers the known leader, then the replicas, then the other nodes,
+    /// each in turn, and skips nodes that are suspect after a failure. If all are suspect, returns the
     /// node that is cleared first.
     pub(crate) fn choose(&mut self, partition: u32, now: Duration) -> Arc<str> {
         let next = self.preference(partition).next.clone();
         let next = next.and_then(|next| self.find(&next)).unwrap_or(0);
         let leader = self.leader(partition).and_then(|leader| self.find(&leader));
         let in_turn = (0..self.nodes.len()).map(|step| (next + step) % self.nodes.len());
+        let replicas = self.partitions[&partition]
+            .replicas
+            .as_deref()
+            .unwrap_or_default();
+        let has_replica = |index: &usize| replicas.contains(&self.nodes[*index].address);
         let index = leader
             .into_iter()
+            .chain(in_turn.clone().filter(has_replica))
             .chain(in_turn.clone())
             .find(|index| self.nodes[*index].suspect_until <= now)
             .or_else(|| in_turn.min_by_key(|index| self.nodes[*index].suspect_until))
@@ -249,6 +268,19 @@ mod tests {
         nodes.pass_over(0, "b:1");
         nodes.failed("c:1", MS);
         assert_eq!(&*nodes.choose(0, MS), "a:1");
+    }
+
+    #[test]
+    fn replicas_are_tried_in_turn_and_other_nodes_once_they_fail() {
+        let mut nodes = directory(true);
+        nodes.note_replicas(1, vec!["b:1".into(), "c:1".into()]);
+        for replica in ["b:1", "c:1", "b:1"] {
+            assert_eq!(&*nodes.choose(1, MS), replica);
+            nodes.pass_over(1, replica);
+        }
+        nodes.failed("b:1", MS);
+        nodes.failed("c:1", MS);
+        assert_eq!(&*nodes.choose(1, MS), "a:1");
     }
 
     #[test]

@@ -27,6 +27,22 @@ impl Cluster {
         }
     }
 
+    /// With placement, waits briefly until the watch has named a partition's replicas, because any
+    /// other node would relay a stream for as long as it lasts.
+    pub(crate) async fn find_replicas(self: &Arc<Self>, partition: u32) {
+        if !self.is_placed.load(Ordering::Relaxed) {
+            return;
+        }
+        self.watch_leaders();
+        let mut reports = self.leader_reports();
+        let reported = async {
+            while self.is_watching() && !self.directory().is_reported(partition) {
+                let _ = reports.changed().await;
+            }
+        };
+        let _ = tokio::time::timeout(limits::STREAM_DOUBT, reported).await;
+    }
+
     pub(super) fn is_watching(&self) -> bool {
         self.watching.load(Ordering::Relaxed)
     }
@@ -72,7 +88,15 @@ impl Cluster {
         let members = members.filter_map(|node| parse_address(&node.client_address).ok());
         let members: Vec<_> = members.map(|address| address.to_string()).collect();
         self.directory().learn_members(&members, false);
-        for led in &report.partitions {
+        self.learn_pools(&report.pools);
+        for led in report.partitions.iter().chain(&report.pool_partitions) {
+            let replicas = report
+                .nodes
+                .iter()
+                .filter(|node| led.replica_ids.contains(&node.node_id));
+            let replicas = replicas.filter_map(|node| parse_address(&node.client_address).ok());
+            self.directory()
+                .note_replicas(led.partition, replicas.collect());
             if let Some(node) = report.nodes.iter().find(|it| it.node_id == led.leader_id) {
                 let order = self
                     .directory()

@@ -1,8 +1,10 @@
 //! The partitions of hunts.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::time::Duration;
 
+use huntlog_ids::{Pool, pool_named_by};
 use huntlog_proto::v1::LocateHuntRequest;
 
 use super::{Cluster, MEMBERS_PARTITION, Repeat};
@@ -28,24 +30,43 @@ pub(super) struct Locations {
 impl Cluster {
     /// Returns the partition of a hunt. A node is asked once for an id that is not ASCII, because
     /// this program's Unicode tables may differ from the nodes'.
-    pub(crate) async fn locate(&self, hunt: &str, partitions: u32) -> u32 {
-        if partitions > 1
+    ///
+    /// It uses the known pools, so [`Self::partitions`] must have succeeded.
+    pub(crate) async fn locate(&self, hunt: &str) -> u32 {
+        let (candidates, guess) = match pool_named_by(hunt) {
+            Some(_) => {
+                let layout = self.layout.borrow();
+                let guess = layout.partition_of(hunt);
+                let pool = layout.pool_of(guess);
+                (pool.map_or(0..layout.original, Pool::partitions), guess.0)
+            }
+            None => {
+                let original = self.partitions.get().copied().unwrap_or(1);
+                (0..original, partition_of(hunt, original))
+            }
+        };
+        if candidates.len() > 1
             && !hunt.is_ascii()
             // The box keeps this rare call out of the futures of all callers.
-            && let Some(partition) = Box::pin(self.look_up(hunt)).await
+            && let Some(partition) = Box::pin(self.look_up(hunt, candidates)).await
         {
             return partition;
         }
         // After a failed lookup this is a guess. The request that follows reports the invalid id
         // or the outage in the usual way, and a wrong partition refuses it as NOT_HERE.
-        partition_of(hunt, partitions)
+        guess
     }
 
-    async fn look_up(&self, hunt: &str) -> Option<u32> {
+    /// A result outside `candidates` is ignored: it and this client differ in the pools they know.
+    async fn look_up(&self, hunt: &str, candidates: Range<u32>) -> Option<u32> {
         let deadline = self.now() + LOOKUP_TIMEOUT.min(self.options.timeout);
         // The lock is fair and held during the call, so concurrent appends keep their order.
         let mut locations = self.locations.lock().await;
-        if let Some(partition) = locations.known.get(hunt) {
+        if let Some(partition) = locations
+            .known
+            .get(hunt)
+            .filter(|it| candidates.contains(it))
+        {
             return Some(*partition);
         }
         let timeout = deadline.checked_sub(self.now());
@@ -66,6 +87,6 @@ impl Cluster {
             locations.known.clear();
         }
         locations.known.insert(hunt.to_owned(), partition);
-        Some(partition)
+        candidates.contains(&partition).then_some(partition)
     }
 }

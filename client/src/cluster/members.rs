@@ -1,5 +1,6 @@
 //! The members and their leader, as the nodes report them.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -15,9 +16,16 @@ use crate::error::{CallError, Refusal};
 use crate::limits;
 
 impl Cluster {
+    /// Starts to ask for the members and the pools at intervals, unless that has been started.
+    pub(crate) fn poll_status(self: &Arc<Self>) {
+        if !self.polling.swap(true, Ordering::Relaxed) {
+            tokio::spawn(Self::follow_members(Arc::downgrade(self)));
+        }
+    }
+
     /// Refreshes the member list for as long as the client exists, because all the configured
     /// nodes may be replaced over time.
-    pub(crate) async fn follow_members(cluster: Weak<Self>) {
+    async fn follow_members(cluster: Weak<Self>) {
         let mut pause = limits::MEMBERS_INTERVAL;
         loop {
             tokio::time::sleep(pause).await;
@@ -145,6 +153,8 @@ impl Cluster {
             self.learn_partitions(count);
         }
         self.learn_pools(&status.pools);
+        self.is_placed
+            .fetch_or(status.placement_replicas > 0, Ordering::Relaxed);
         self.learn_leaders(address, &status);
         let mut partitions = status.partitions.into_iter();
         // A node without a cluster knows no members.

@@ -9,7 +9,8 @@ mod members;
 mod pools;
 mod responses;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -49,6 +50,14 @@ pub(crate) struct Cluster {
     partitions: OnceLock<u32>,
     /// The longest list of pools that a node has reported.
     layout: watch::Sender<Layout>,
+    /// The number of partitions in `layout`, which appends read without a lock.
+    total_partitions: AtomicU32,
+    /// The names in ids of the form `@name/...` that are known to have hunts outside any pool.
+    plain_names: Mutex<HashSet<String>>,
+    /// Whether the cluster keeps each partition on only some of its nodes.
+    is_placed: AtomicBool,
+    /// Whether the nodes are asked for their status at intervals.
+    polling: AtomicBool,
     /// The partitions that nodes have reported for hunts whose ids are not ASCII.
     locations: tokio::sync::Mutex<locations::Locations>,
     /// Whether the leaders are watched.
@@ -83,6 +92,10 @@ impl Cluster {
             channels: Arc::default(),
             partitions: OnceLock::new(),
             layout: watch::Sender::new(Layout::new(1)),
+            total_partitions: AtomicU32::new(1),
+            plain_names: Mutex::default(),
+            is_placed: AtomicBool::new(false),
+            polling: AtomicBool::new(false),
             locations: tokio::sync::Mutex::default(),
             watching: AtomicBool::new(false),
             leaders_reported: watch::Sender::new(()),
@@ -125,7 +138,7 @@ impl Cluster {
 
     /// Returns whether the cluster is known to have several partitions.
     pub(crate) fn is_partitioned(&self) -> bool {
-        self.partitions.get().is_some_and(|count| *count > 1)
+        self.total_partitions.load(Ordering::Relaxed) > 1
     }
 
     pub(crate) fn leader(&self, partition: u32) -> Option<Arc<str>> {

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_ids::pool_named_by;
 use huntlog_proto::{FILTERED_HEADER, v1};
 use tonic::{Response, Status, Streaming};
 
@@ -47,6 +48,9 @@ pub(crate) struct Pages<M> {
     partition: u32,
     /// Whether `partition` is final, so that no filter changes it.
     pinned: bool,
+    /// The number of partitions that were known when a filter's hunts were last located; 0 if they
+    /// never were.
+    located_among: u32,
     stream: Option<Streaming<M>>,
     address: Arc<str>,
     backoff: Backoff,
@@ -63,6 +67,7 @@ impl<M> Pages<M> {
             window_bytes: limits::STREAM_WINDOW_BYTES,
             partition,
             pinned,
+            located_among: 0,
             backoff: cluster.backoff(),
             cluster,
             stream: None,
@@ -71,23 +76,54 @@ impl<M> Pages<M> {
         }
     }
 
-    /// Returns the partition to read: that of the filter's hunts, unless one is pinned.
+    /// Returns the partition to read: that of the filter's hunts, unless one is pinned. It changes
+    /// if a new pool turns out to be theirs.
     pub(crate) async fn choose_partition(
         &mut self,
         filter: Option<&v1::Filter>,
     ) -> Result<u32, CallError> {
-        if let Some(filter) = filter.filter(|filter| !self.pinned && !filter.hunts.is_empty()) {
-            let count = self
-                .cluster
-                .partitions(self.cluster.options.timeout)
-                .await?;
-            let advice = "offsets belong to one partition: read each partition separately, or subscribe to all";
-            let hunts = Vec::from_iter(&filter.hunts);
-            let common = common_partition(&self.cluster, hunts, count, advice).await;
-            self.partition = common.map_err(CallError::Refused)?;
-            self.pinned = true;
+        let (cluster, hunts) = (
+            &self.cluster,
+            filter.map_or(&[][..], |filter| &filter.hunts),
+        );
+        if hunts.is_empty() || self.located_among == cluster.total() {
+            return Ok(self.partition);
         }
+        if hunts.iter().any(|hunt| cluster.is_undecided(hunt)) {
+            cluster.poll_status();
+            cluster.refresh_layout(cluster.options.timeout).await?;
+        }
+        if hunts.iter().any(|hunt| pool_named_by(hunt).is_some()) {
+            // If the partition is pinned and a hunt has left it, the next stream is refused.
+            self.stream = None;
+        }
+        if !self.pinned {
+            cluster.partitions(cluster.options.timeout).await?;
+        }
+        let total = cluster.total();
+        if !self.pinned {
+            let advice = "offsets belong to one partition: read each partition separately, or subscribe to all";
+            let common = common_partition(cluster, hunts.iter().collect(), advice).await;
+            self.partition = common.map_err(CallError::Refused)?;
+        }
+        self.located_among = total;
         Ok(self.partition)
+    }
+
+    /// Keeps the chosen partition for good.
+    pub(crate) fn pin(&mut self) {
+        self.pinned |= self.located_among > 0;
+    }
+
+    /// Returns whether `error` has revealed a pool, so that the partition has to be chosen again.
+    pub(crate) async fn reveals_pool(&mut self, error: &CallError) -> bool {
+        let (cluster, total) = (&self.cluster, self.located_among);
+        match error {
+            CallError::Refused(refusal) if !self.pinned => {
+                cluster.reveals_pool(refusal, total).await
+            }
+            _ => false,
+        }
     }
 
     /// Returns the next message, and opens a stream with `make` if none is open. Fails when
@@ -118,12 +154,19 @@ impl<M> Pages<M> {
     {
         let wait = self.cluster.options.answer_timeout;
         if self.stream.is_none() {
+            self.cluster.find_replicas(self.partition).await;
             self.address = self.cluster.target(self.partition);
             self.attempts += 1;
+            // Only a stream that reads partition 0 by default can miss a pool by mistake.
+            let covers_pools = self.pinned || self.partition != 0 || self.located_among > 0;
             let (cluster, channels, address) = (&self.cluster, &self.channels, &self.address);
             let made = async {
                 cluster.introduce(address, wait).await?;
-                make(cluster.attempt_over(channels, self.window_bytes, address, wait)).await
+                let mut attempt = cluster.attempt_over(channels, self.window_bytes, address, wait);
+                if covers_pools {
+                    attempt.cover_pools();
+                }
+                make(attempt).await
             };
             let response = in_time(cluster, address, wait, made).await?;
             let checked = cluster.check_headers(address, response.metadata());

@@ -66,6 +66,8 @@ impl Reader {
             .pages
             .choose_partition(self.request.filter.as_ref())
             .await?;
+        // A read ends where the log ended, so a pool that is added meanwhile has nothing for it.
+        self.pages.pin();
         let request = &self.request;
         let page = self
             .pages

@@ -28,6 +28,8 @@ pub struct Subscription {
     /// The position in the log. With [`Start::End`], it is `None` until a node has reported
     /// where the log ends.
     cursor: Option<Cursor>,
+    /// The partition of the pages so far.
+    partition: Option<u32>,
     buffer: VecDeque<CommittedEvent>,
 }
 
@@ -45,6 +47,7 @@ impl Subscription {
             pages,
             filter,
             cursor,
+            partition: None,
             buffer: VecDeque::new(),
         }
     }
@@ -71,7 +74,24 @@ impl Subscription {
     /// # Errors
     /// As [`Self::next`].
     pub async fn next_page(&mut self) -> Result<Vec<CommittedEvent>, CallError> {
+        loop {
+            match self.fetch_page().await {
+                Err(error) if self.pages.reveals_pool(&error).await => {}
+                page => return page,
+            }
+        }
+    }
+
+    async fn fetch_page(&mut self) -> Result<Vec<CommittedEvent>, CallError> {
         let partition = self.pages.choose_partition(self.filter.as_ref()).await?;
+        if self
+            .partition
+            .take_if(|before| *before != partition)
+            .is_some()
+        {
+            // The hunts are in a new pool, so none of their events has been seen.
+            self.cursor = Some(Cursor::new(0, true));
+        }
         let request = self.request(partition);
         let page = loop {
             let page = self
@@ -88,6 +108,7 @@ impl Subscription {
             }
             self.pages.pause().await;
         };
+        self.partition = Some(partition);
         let filtered = is_filter(self.filter.as_ref());
         let cursor = self.cursor.get_or_insert_with(|| {
             let first = page.events.first().map(|event| event.offset);

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use huntlog_ids::Layout;
 use huntlog_proto::v1::{CommittedEvent, ErrorReason, Filter};
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -29,6 +30,8 @@ pub enum StartAll {
 /// Events of different partitions are interleaved in order of arrival.
 #[derive(Debug)]
 pub struct SubscriptionAll {
+    cluster: Arc<Cluster>,
+    filter: Filter,
     /// One fetch for each partition. Each runs as a task, so that its time-out measures the node's
     /// response time and not the time between the subscriber's calls.
     fetches: JoinSet<Fetched>,
@@ -49,62 +52,89 @@ async fn fetch_page(partition: usize, mut subscription: Subscription) -> Fetched
     (partition, subscription, page)
 }
 
+/// Starts a fetch for each partition that can have events for `filter`.
+async fn start_fetches(
+    cluster: &Arc<Cluster>,
+    starts: Vec<Start>,
+    filter: &Filter,
+) -> JoinSet<Fetched> {
+    // The unread pages of many streams fill a connection's HTTP/2 window. On the client's
+    // shared connections, that would block the calls that a subscriber makes between events, so
+    // this subscription gets its own connections.
+    let channels = Arc::default();
+    // Limit each stream's window, so that the unread streams together cannot fill the
+    // connection's window and stall the stream that is being read.
+    let window_bytes =
+        limits::STREAM_WINDOW_BYTES.min(limits::CONNECTION_WINDOW_BYTES / 2 / cluster.total());
+    let mut hunts_by_partition: HashMap<u32, Vec<String>> = HashMap::new();
+    for hunt in &filter.hunts {
+        let partition = cluster.locate(hunt).await;
+        hunts_by_partition
+            .entry(partition)
+            .or_default()
+            .push(hunt.clone());
+    }
+    let mut fetches = JoinSet::new();
+    for (partition, start) in (0..).zip(starts) {
+        let hunts = hunts_by_partition.remove(&partition).unwrap_or_default();
+        if hunts.is_empty() && !filter.hunts.is_empty() {
+            continue;
+        }
+        let filter = Filter {
+            hunts,
+            ..filter.clone()
+        };
+        let mut pages = Pages::new(Arc::clone(cluster), partition, true);
+        pages.channels = Arc::clone(&channels);
+        pages.window_bytes = window_bytes;
+        let subscription = Subscription::new(pages, start, Some(filter));
+        fetches.spawn(fetch_page(partition as usize, subscription));
+    }
+    fetches
+}
+
+/// Returns a cursor's offset in each partition of `layout`: 0 in those that were added after it.
+fn offsets_in(
+    cursor: &VectorCursor,
+    layout: &Layout,
+    cluster_id: Option<&str>,
+) -> Result<Vec<u64>, CallError> {
+    let (mut offsets, count) = (cursor.offsets().to_vec(), layout.total() as usize);
+    // A restore can leave out the newest pools. That is harmless if nothing was read there.
+    let is_restored = cursor.cluster_id().is_some_and(|id| Some(id) != cluster_id);
+    let mut beyond = offsets.iter().skip(count);
+    if offsets.len() < layout.original as usize || beyond.any(|offset| *offset > 0 || !is_restored)
+    {
+        let message = format!(
+            "a cursor needs one part for each partition: the cluster has {count}, the cursor {}",
+            offsets.len()
+        );
+        let refusal = own_refusal(Code::InvalidArgument, ErrorReason::Invalid, message);
+        return Err(CallError::Refused(refusal.into()));
+    }
+    offsets.resize(count, 0);
+    Ok(offsets)
+}
+
 impl SubscriptionAll {
     pub(crate) async fn start(
         cluster: &Arc<Cluster>,
         from: StartAll,
         filter: Option<Filter>,
     ) -> Result<Self, CallError> {
-        let partitions = cluster.partitions(cluster.options.timeout).await?;
-        let count = partitions as usize;
+        let layout = cluster.refresh_layout(cluster.options.timeout).await?;
+        cluster.poll_status();
         let mut offsets = match &from {
-            StartAll::Cursor(cursor) => cursor.offsets().to_vec(),
-            StartAll::Beginning | StartAll::End => vec![0; count],
+            StartAll::Cursor(cursor) => offsets_in(cursor, &layout, cluster.id())?,
+            StartAll::Beginning | StartAll::End => vec![0; layout.total() as usize],
         };
-        if offsets.len() != count {
-            let message = format!(
-                "a cursor needs one part for each partition: the cluster has {count}, the cursor {}",
-                offsets.len()
-            );
-            let refusal = own_refusal(Code::InvalidArgument, ErrorReason::Invalid, message);
-            return Err(CallError::Refused(refusal.into()));
-        }
-        // The unread pages of many streams fill a connection's HTTP/2 window. On the client's
-        // shared connections, that would block the calls that a subscriber makes between events, so
-        // this subscription gets its own connections.
-        let channels = Arc::default();
-        // Limit each stream's window, so that the unread streams together cannot fill the
-        // connection's window and stall the stream that is being read.
-        let window_bytes =
-            limits::STREAM_WINDOW_BYTES.min(limits::CONNECTION_WINDOW_BYTES / 2 / partitions);
-        let mut fetches = JoinSet::new();
-        let mut filter = filter.unwrap_or_default();
-        let has_hunts = !filter.hunts.is_empty();
-        let mut hunts_by_partition: HashMap<u32, Vec<String>> = HashMap::new();
-        for hunt in std::mem::take(&mut filter.hunts) {
-            let partition = cluster.locate(&hunt, partitions).await;
-            hunts_by_partition.entry(partition).or_default().push(hunt);
-        }
-        for (partition, offset) in (0..).zip(&offsets) {
-            let hunts = hunts_by_partition.remove(&partition).unwrap_or_default();
-            if has_hunts && hunts.is_empty() {
-                continue;
-            }
-            let filter = Filter {
-                hunts,
-                ..filter.clone()
-            };
-            let start = if from == StartAll::End {
-                Start::End
-            } else {
-                Start::Offset(*offset)
-            };
-            let mut pages = Pages::new(Arc::clone(cluster), partition, true);
-            pages.channels = Arc::clone(&channels);
-            pages.window_bytes = window_bytes;
-            let subscription = Subscription::new(pages, start, Some(filter));
-            fetches.spawn(fetch_page(partition as usize, subscription));
-        }
+        let starts = offsets.iter().map(|offset| match from {
+            StartAll::End => Start::End,
+            StartAll::Beginning | StartAll::Cursor(_) => Start::Offset(*offset),
+        });
+        let filter = filter.unwrap_or_default();
+        let mut fetches = start_fetches(cluster, starts.collect(), &filter).await;
+
         // The cursor needs the ends of the logs, which the first pages report.
         if from == StartAll::End {
             let mut firsts = std::mem::take(&mut fetches);
@@ -119,6 +149,8 @@ impl SubscriptionAll {
             }
         }
         Ok(Self {
+            cluster: Arc::clone(cluster),
+            filter,
             fetches,
             offsets,
             buffer: VecDeque::new(),
@@ -151,9 +183,38 @@ impl SubscriptionAll {
         if !self.buffer.is_empty() {
             return Ok(std::mem::take(&mut self.buffer).into());
         }
-        let fetched = self.fetches.join_next().await;
-        let (partition, subscription, page) =
-            fetched.and_then(Result::ok).ok_or(CallError::Closed)?;
+        loop {
+            let covered = u32::try_from(self.offsets.len()).expect("at most PARTITIONS_MAX");
+            if self.cluster.total() > covered {
+                self.cover_new_partitions().await;
+                continue;
+            }
+            let fetched = tokio::select! {
+                biased;
+                fetched = self.fetches.join_next() => fetched.and_then(Result::ok),
+                () = self.cluster.grown_beyond(covered) => continue,
+            };
+            match self.take(fetched.ok_or(CallError::Closed)?) {
+                Err(CallError::Refused(it)) if self.cluster.reveals_pool(&it, covered).await => {}
+                page => return page,
+            }
+        }
+    }
+
+    /// Starts all fetches anew, since hunts of the filter may belong to the new partitions, and each
+    /// stream's share of the window shrinks. Cancel safe.
+    async fn cover_new_partitions(&mut self) {
+        let mut offsets = self.offsets.clone();
+        offsets.resize(self.cluster.total() as usize, 0);
+        let starts = offsets.iter().copied().map(Start::Offset).collect();
+        self.fetches = start_fetches(&self.cluster, starts, &self.filter).await;
+        self.offsets = offsets;
+    }
+
+    fn take(
+        &mut self,
+        (partition, subscription, page): Fetched,
+    ) -> Result<Vec<CommittedEvent>, CallError> {
         let next_offset = subscription.next_offset().expect("known since the start");
         self.offsets[partition] = next_offset;
         if planted!(CursorTakesOtherProgress) {
@@ -166,7 +227,7 @@ impl SubscriptionAll {
 
     /// Returns the position after the events returned so far, from which another subscription
     /// with the same filter continues without a gap or a duplicate. It has the cluster's id if
-    /// the subscription began at a cursor with an id.
+    /// the subscription began at a cursor with an id. It gets longer when a pool is added.
     #[must_use]
     pub fn cursor(&self) -> VectorCursor {
         let mut offsets = self.offsets.clone();

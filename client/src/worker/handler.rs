@@ -161,9 +161,10 @@ pub(super) async fn handle(
             );
         }
     };
-    if shared.partitions > 1 {
+    let cluster = &shared.client.cluster;
+    if cluster.is_partitioned() {
         for v1::Event { hunt, .. } in &done.effects {
-            let home = shared.client.cluster.locate(hunt, shared.partitions).await;
+            let home = cluster.locate(hunt).await;
             if home != partition {
                 return Err(NotDone::retry(format_args!(
                     "{}: the event is in partition {partition}, and an effect for hunt {hunt:?} in {home}",

@@ -125,7 +125,8 @@ struct Shared {
     name: String,
     nonce: [u8; 8],
     credit: u32,
-    partitions: u32,
+    /// The number of partitions that were known at the start.
+    partitions_at_start: u32,
     handler: Handler,
     handler_timeout: Duration,
     /// One permit for each handler that may run.
@@ -138,7 +139,8 @@ struct Shared {
 }
 
 impl Client {
-    /// Returns a worker of `group`: for all partitions, unless the client is from [`Self::at`].
+    /// Returns a worker of `group`: for all partitions, those that are added while it runs
+    /// included, unless the client is from [`Self::at`].
     pub fn worker(&self, group: &str, options: WorkerOptions) -> Worker {
         Worker {
             client: self.clone(),
@@ -216,7 +218,12 @@ impl Worker {
             warn,
             stop,
         } = self;
-        let (partitions, cluster) = (client.partitions().await?, client.cluster());
+        client.partitions().await?;
+        let (cluster, pin) = (Arc::clone(client.cluster()), client.pin());
+        let mut covered = cluster.total();
+        if pin.is_none() {
+            cluster.poll_status();
+        }
         cluster.watch_leaders();
         let twice = u32::try_from(options.concurrency.saturating_mul(2)).unwrap_or(u32::MAX);
         let shared = Arc::new(Shared {
@@ -228,7 +235,7 @@ impl Worker {
             credit: options
                 .credit
                 .unwrap_or(twice.min(crate::limits::WORKER_CREDIT)),
-            partitions,
+            partitions_at_start: covered,
             handler: Box::new(move |delivery| handler(delivery).boxed()),
             handler_timeout: options.handler_timeout,
             places: Semaphore::new(options.concurrency.clamp(1, Semaphore::MAX_PERMITS)),
@@ -240,11 +247,7 @@ impl Worker {
         });
 
         let mut attendants = JoinSet::new();
-        for partition in shared
-            .client
-            .pin()
-            .map_or(0..partitions, |pin| pin..pin + 1)
-        {
+        for partition in pin.map_or(0..covered, |pin| pin..pin + 1) {
             attendants.spawn(PartitionWorker::new(shared.clone(), partition).run());
         }
         let mut stop = stop.fuse();
@@ -254,6 +257,13 @@ impl Worker {
                     shared.stopping.send_modify(|stopping| *stopping = true);
                     // This ends the tasks that wait for a place.
                     shared.places.close();
+                }
+                () = cluster.grown_beyond(covered), if pin.is_none() && !shared.places.is_closed() => {
+                    cluster.watch_leaders();
+                    let total = cluster.total();
+                    for partition in std::mem::replace(&mut covered, total)..total {
+                        attendants.spawn(PartitionWorker::new(shared.clone(), partition).run());
+                    }
                 }
                 ended = attendants.join_next() => match ended.map(|it| it.map_err(|error| error.try_into_panic())) {
                     None => return Ok(()),

@@ -300,7 +300,11 @@ impl PartitionWorker {
         };
         let (cluster, now) = (self.shared.client.cluster(), Instant::now());
         cluster.judge_failure(self.partition, &stream.address, &refusal);
-        if !is_transient(&refusal) || cluster.is_final(&refusal, self.attempts) {
+        // A group that was created while a pool was being added can reach the pool a little later.
+        let awaits_group = refusal.reason == v1::ErrorReason::GroupUnknown
+            && self.partition >= self.shared.partitions_at_start
+            && self.deadline.is_some_and(|deadline| now < deadline);
+        if !(is_transient(&refusal) || awaits_group) || cluster.is_final(&refusal, self.attempts) {
             return Err(CallError::Refused(Arc::new(refusal)));
         }
         if !self.shared.has_attached.load(Relaxed)

@@ -40,7 +40,8 @@ impl WorkerStream {
         let (requests, queued) = mpsc::unbounded_channel();
         let (cluster, node) = (cluster.clone(), address.clone());
         let opening = async move {
-            let attempt = cluster.attempt(&node, cluster.options.answer_timeout);
+            let mut attempt = cluster.attempt(&node, cluster.options.answer_timeout);
+            attempt.cover_pools();
             let request = attempt.request_without_deadline(UnboundedReceiverStream::new(queued));
             let response = attempt.groups().work(request).await;
             let response = response.map_err(|status| cluster.refusal_of(&node, &status))?;

@@ -2,6 +2,7 @@
 
 mod partitions;
 mod peer;
+mod pools;
 mod producing;
 mod reading;
 mod released;

@@ -138,6 +138,13 @@ pub struct LoadArguments {
     /// Put all of the load on this partition.
     #[arg(long, value_name = "PARTITION")]
     pub only_partition: Option<u32>,
+    /// Put the load on the partitions of this pool, instead of on those that the cluster was
+    /// formed with.
+    #[arg(long, conflicts_with_all = ["only_partition", "spawn"], value_name = "POOL")]
+    pub pool: Option<String>,
+    /// Append to a new track with this many shards, at most one for each partition of the pool.
+    #[arg(long, requires = "pool", conflicts_with_all = ["hunts", "players"])]
+    pub shards: Option<u32>,
     /// The number of players to register in each hunt first. With 0, the events name
     /// players that are not registered.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100_000))]

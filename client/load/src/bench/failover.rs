@@ -96,7 +96,7 @@ pub(super) async fn run(
     };
     let recorder = Arc::new(Recorder::new(window, true));
     let (mut writers, mut tasks) = (Vec::new(), JoinSet::new());
-    for (partition, hunts) in target.partitions.clone().zip(hunts) {
+    for (partition, hunts) in target.partitions.iter().copied().zip(hunts) {
         let name = format!("{}-{partition}", target.name);
         let writer = Arc::new(Writer {
             producer: client.at(partition).session(&name).await?,

@@ -195,7 +195,7 @@ pub(super) async fn run(target: &mut Target, bench: &GroupArguments) -> Result<R
         requests: 0,
         healthy: 0,
     };
-    for (partition, hunts) in target.partitions.clone().zip(hunts) {
+    for (partition, hunts) in target.partitions.iter().copied().zip(hunts) {
         let producer = client.at(partition).session(&target.name).await?;
         load.producers.push((
             producer,
@@ -301,7 +301,7 @@ async fn measure(
             handled: HashSet::new(),
             redelivered: 0,
             delivery_us: Latencies::default(),
-            begun: vec![(origin, Duration::ZERO); target.partition_count as usize],
+            begun: vec![(origin, Duration::ZERO); huntlog_client::limits::PARTITIONS as usize],
         }),
     });
     let before = target.observer.observe().await;
@@ -445,7 +445,7 @@ async fn kill_leaders(
                 .await?
         }
     };
-    let count = target.partition_count;
+    let count = target.layout.original;
     let hunt = (0..)
         .map(|number| format!("probe-{number}"))
         .find(|id| huntlog_client::partition_of(id, count) == 0);

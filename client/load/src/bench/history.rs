@@ -61,7 +61,7 @@ pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Repor
 async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range>, LoadError> {
     let (from, stale) = (bench.from, bench.stale);
     let (mut ranges, mut left) = (Vec::new(), bench.history.events);
-    for partition in 0..client.partitions().await? {
+    for partition in 0..client.layout().await?.total() {
         let mut reader = client.at(partition).read(proto::ReadRequest {
             from_offset: from,
             max_events: 1,

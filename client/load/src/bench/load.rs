@@ -63,7 +63,7 @@ impl Load {
         let client = target.client()?;
         let (sessions, partitions) = (arguments.sessions as usize, target.partitions.len());
         let spread = if sessions < partitions { partitions } else { 1 };
-        let places = (0..sessions * spread).zip(target.partitions.clone().cycle());
+        let places = (0..sessions * spread).zip(target.partitions.iter().copied().cycle());
         let openings = places.map(|(session, partition)| {
             let (client, name) = (client.at(partition), format!("{}-{session}", target.name));
             async move { client.session(&name).await }

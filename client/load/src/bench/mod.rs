@@ -31,7 +31,7 @@ mod under_load;
 use crate::error::LoadError;
 use crate::feedback::Feedback;
 pub use crate::launch::{FIRST_ACCESS, tls_configuration};
-use crate::nodes::choose_partitions;
+
 use args::{BenchCommand, ClusterCommand, MixArguments};
 pub use assertion::Assertions;
 pub use check::Findings;
@@ -66,7 +66,7 @@ async fn of_cluster(
     }
     let mut target = Target::prepare(cluster, command.common(), feedback).await?;
     if let Some(load) = command.load() {
-        target.partitions = choose_partitions(target.partition_count, load.only_partition)?;
+        target.aim(load).await?;
         target.options.connections = usize::from(load.connections);
         target.options.max_buffered_bytes = load.buffer_bytes();
     }

@@ -37,7 +37,7 @@ pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Re
 
     // The first hunt is the recorded one. Each of the others has some of its teams.
     let ids = (0_u64..).map(|number| format!("{}-{number}", target.name));
-    let ids = ids.filter(|id| huntlog_client::partition_of(id, target.partition_count) == 0);
+    let ids = ids.filter(|id| huntlog_client::partition_of(id, target.layout.original) == 0);
     let hunts = Vec::from_iter(ids.take(1 + bench.hunts as usize));
     let producer = target.client()?.at(0).session(&target.name).await?;
     let offsets = fill(&producer, &recording, &hunts, bench).await?;

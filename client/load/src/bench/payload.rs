@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use huntlog_client::{event, proto};
+use huntlog_client::{Track, event, proto};
 
 /// The size of the stamp that begins a payload. The stamp holds the run's id and the time at
 /// which the batch was due.
@@ -58,6 +58,15 @@ impl Payloads {
             filler: filler.collect(),
             run,
         }
+    }
+
+    /// Keeps only the players whose shard in `track`, if there is one, is the generator's hunt.
+    pub(super) fn sharded(mut self, track: Option<&Track>) -> Self {
+        if let Some(track) = track {
+            self.players
+                .retain(|player| track.hunt_of(player) == self.hunts[0]);
+        }
+        self
     }
 
     /// Generates the events of one request of a session. `due` is the time at which the

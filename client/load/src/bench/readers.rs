@@ -64,11 +64,11 @@ pub(super) async fn read_all(
 /// number of events read within the window.
 pub(super) async fn read_over_and_over(
     client: Client,
-    partitions: std::ops::Range<u32>,
+    partitions: Vec<u32>,
     window: Window,
 ) -> Result<u64, LoadError> {
     let mut events = 0;
-    for partition in partitions.cycle() {
+    for partition in partitions.into_iter().cycle() {
         let mut reader = client.at(partition).read(proto::ReadRequest::default());
         while let Some(page) = reader.next_page().await? {
             let now = Instant::now();

@@ -1,13 +1,13 @@
 //! The cluster under measurement: an existing one, or one spawned for the benchmark.
 
 use std::iter;
-use std::ops::Range;
+
 use std::sync::LazyLock;
 
-use huntlog_client::{Client, ClientOptions, Producer, event, partition_of, proto};
+use huntlog_client::{Client, ClientOptions, Layout, Producer, StartAll, Track, event, proto};
 use tokio::runtime::Runtime;
 
-use super::args::CommonArguments;
+use super::args::{CommonArguments, LoadArguments};
 use super::observe::Observer;
 use super::payload;
 use super::recorder::Offsets;
@@ -15,7 +15,7 @@ use super::spawn::{Cluster, Spawned};
 use crate::error::LoadError;
 use crate::feedback::Feedback;
 use crate::ledger::offset;
-use crate::nodes::survey;
+use crate::nodes::{choose_partitions, survey};
 
 /// The maximum number of hunts to create, or players to register, with one request.
 const CREATED_AT_ONCE: usize = 1_000;
@@ -39,9 +39,11 @@ pub(super) struct Target {
     pub options: ClientOptions,
     pub observer: Observer,
     pub feedback: Feedback,
-    pub partition_count: u32,
+    pub layout: Layout,
     /// The partitions that receive the load.
-    pub partitions: Range<u32>,
+    pub partitions: Vec<u32>,
+    /// The track that receives the load. Its shards are in `partitions`, in that order.
+    pub track: Option<Track>,
     /// The prefix of the names of this benchmark's sessions and hunts.
     pub name: String,
 }
@@ -77,12 +79,13 @@ impl Target {
         if let Some(cluster) = &mut spawned {
             cluster.even_leaders(&options).await?;
         }
-        let partition_count = Client::connect(&endpoints, options.clone())?
-            .partitions()
+        let layout = Client::connect(&endpoints, options.clone())?
+            .layout()
             .await?;
         Ok(Self {
-            partition_count,
-            partitions: 0..partition_count,
+            partitions: (0..layout.original).collect(),
+            layout,
+            track: None,
             spawned,
             endpoints,
             options,
@@ -92,24 +95,82 @@ impl Target {
         })
     }
 
+    /// Chooses the partitions that receive `load`, and creates its track if it has one.
+    pub(super) async fn aim(&mut self, load: &LoadArguments) -> Result<(), LoadError> {
+        let Some(name) = &load.pool else {
+            if load.only_partition.is_some() {
+                self.partitions =
+                    choose_partitions(self.layout.total(), load.only_partition)?.collect();
+            }
+            return Ok(());
+        };
+        let pool = self.layout.pool(name).ok_or_else(|| {
+            LoadError::Usage(format!(
+                "the cluster has no pool {name:?}; see `huntctl pool list`"
+            ))
+        })?;
+        self.partitions = pool.partitions().collect();
+        let Some(shards) = load.shards else {
+            return Ok(());
+        };
+        if !(1..=pool.count).contains(&shards) {
+            let count = pool.count;
+            return Err(LoadError::Usage(format!(
+                "pool {name} has {count} partitions, so --shards must be from 1 to {count}"
+            )));
+        }
+        let client = self.client()?;
+        let home = client.at(client.locate(&self.name).await?);
+        self.create_hunts_in(&home, std::slice::from_ref(&self.name), 0)
+            .await?;
+        let track = client.create_track(name, &self.name, shards).await?;
+        let homes = track
+            .hunts()
+            .iter()
+            .map(|shard| self.layout.partition_of(shard).0);
+        self.partitions = homes.collect();
+        self.track = Some(track);
+        Ok(())
+    }
+
     /// Creates a client with connections of its own.
     pub(super) fn client(&self) -> Result<Client, LoadError> {
         Ok(Client::connect(&self.endpoints, self.options.clone())?)
     }
 
     /// Creates at least `count` hunts, equally many in each partition of the load, each with
-    /// `players` players. Returns each partition's hunts, and the offset of its first one.
+    /// `players` players. Returns each partition's hunts, and the offset of its first one. A
+    /// track's shards exist already, and are returned with the ends of their logs.
     pub(super) async fn create_hunts(
         &self,
         count: u32,
         players: u32,
     ) -> Result<(Vec<Vec<String>>, Offsets), LoadError> {
         let client = self.client()?;
+        if let Some(track) = &self.track {
+            let filter = proto::Filter {
+                hunts: track.hunts().to_vec(),
+                ..Default::default()
+            };
+            let ends = client
+                .subscribe_all(StartAll::End, Some(filter))
+                .await?
+                .cursor();
+            let offsets = self
+                .partitions
+                .iter()
+                .map(|it| (*it, ends.offsets()[*it as usize]));
+            let shards = track.hunts().iter().map(|shard| vec![shard.clone()]);
+            return Ok((shards.collect(), offsets.collect()));
+        }
         let share = (count as usize).div_ceil(self.partitions.len());
         let (mut all, mut offsets) = (Vec::new(), Offsets::new());
-        for partition in self.partitions.clone() {
-            let ids = (0_u64..).map(|n| format!("{}-{n}", self.name));
-            let here = ids.filter(|id| partition_of(id, self.partition_count) == partition);
+        for &partition in &self.partitions {
+            let mut pools = self.layout.pools.iter();
+            let pool = pools.find(|pool| pool.partitions().contains(&partition));
+            let prefix = pool.map_or(String::new(), |pool| format!("@{}/", pool.name));
+            let ids = (0_u64..).map(|n| format!("{prefix}{}-{n}", self.name));
+            let here = ids.filter(|id| self.layout.partition_of(id).0 == partition);
             let hunts = Vec::from_iter(here.take(share));
             let first = self
                 .create_hunts_in(&client.at(partition), &hunts, players)

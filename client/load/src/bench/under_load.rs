@@ -80,7 +80,9 @@ impl UnderLoad<'_> {
         let stamped = (self.subscribers > 0).then_some(stamp);
         let (batch, bytes) = (self.arguments.batch, self.arguments.event_bytes);
         let players = self.arguments.players;
-        let payloads = |hunts| Payloads::new(hunts, players, batch, bytes, stamped);
+        let payloads = |hunts| {
+            Payloads::new(hunts, players, batch, bytes, stamped).sharded(self.target.track.as_ref())
+        };
         let payloads = self.hunts.iter().cloned().map(payloads).collect();
         // Subscribers are in place before the first event is due.
         let origin = Instant::now() + self.subscribing_time();

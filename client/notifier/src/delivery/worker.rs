@@ -108,7 +108,7 @@ impl Worker {
 
     async fn work(self: &Arc<Self>, group: &str) -> Result<(), CallError> {
         let partitions = tokio::select! {
-            partitions = self.client.partitions() => partitions?,
+            layout = self.client.layout() => layout?.total(),
             () = self.stopped() => return Ok(()),
         };
         self.detached.store(u64::MAX >> (64 - partitions), Relaxed);

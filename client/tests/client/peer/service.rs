@@ -104,6 +104,7 @@ enum Next {
 impl Service {
     fn take(&self, partition: u32, batch: &proto::Batch) -> Next {
         let mut state = self.shared.state();
+        let verdict = state.check_homes(partition, batch.events.iter().map(|it| &it.hunt));
         let state = state.at(partition);
         *state.received.entry(self.index).or_default() += 1;
         let unanswered = state.unanswered.entry(batch.session.clone()).or_default();
@@ -124,7 +125,7 @@ impl Service {
         }
         let next = match state.next_fault() {
             None => {
-                let result = state.append(batch);
+                let result = state.append_if(verdict, batch);
                 answer(result.map_or_else(in_band, InBand::Appended))
             }
             Some(Fault::LoseRequest) => Next::Break,
@@ -350,7 +351,15 @@ impl proto::event_service_server::EventService for Service {
         &self,
         request: Request<proto::SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
+        let knows_pools = request.metadata().contains_key("huntlog-knows-pools");
         let request = request.into_inner();
+        self.shared
+            .state()
+            .subscriptions
+            .push((self.index, knows_pools));
+        let hunts = request.filter.iter().flat_map(|filter| &filter.hunts);
+        let verdict = self.shared.state().check_homes(request.partition, hunts);
+        verdict.map_err(|refused| status(&refused))?;
         let end = self.shared.state().at(request.partition).log.len() as u64;
         let from = match request.start {
             Some(Start::FromOffset(offset)) => offset,
@@ -400,7 +409,7 @@ impl proto::hunt_service_server::HuntService for Service {
     ) -> Result<Response<proto::GetHuntResponse>, Status> {
         let id = request.into_inner().hunt;
         let state = self.shared.state();
-        let hunt = state.hunts.get(&id);
+        let hunt = state.partitions().find_map(|state| state.hunts.get(&id));
         let hunt = hunt.ok_or_else(|| status(&failure(Code::NotFound, "NOT_FOUND", true)))?;
         Ok(Response::new(proto::GetHuntResponse {
             hunt: Some(proto::Hunt {
@@ -504,7 +513,13 @@ impl proto::admin_service_server::AdminService for Service {
     ) -> Result<Response<proto::GetStatusResponse>, Status> {
         *self.shared.state().asked.entry(self.index).or_default() += 1;
         self.shared.touch();
-        let state = self.shared.state();
+        let mut state = self.shared.state();
+        let pools = if state.lagging_statuses > 0 {
+            Vec::new()
+        } else {
+            state.pools.clone()
+        };
+        state.lagging_statuses = state.lagging_statuses.saturating_sub(1);
         let members = self.shared.addresses.iter().zip(1..);
         let members = members.map(|(address, node_id)| proto::Member {
             node_id,
@@ -534,7 +549,9 @@ impl proto::admin_service_server::AdminService for Service {
             cluster_id: "c".repeat(32),
             // Only the watch reports the leaders of the other partitions.
             partitions: vec![partition],
-            partition_count: u32::try_from(state.partitions().count()).expect("small"),
+            partition_count: state.original_partitions(),
+            pools,
+            placement_replicas: u32::try_from(state.replica_ids.len()).expect("small"),
             ..Default::default()
         }))
     }
@@ -558,6 +575,7 @@ impl proto::admin_service_server::AdminService for Service {
                         partition,
                         leader_id: state.leader.map_or(0, |leader| leader as u64 + 1),
                         term: state.term,
+                        replica_ids: state.replica_ids.clone(),
                     });
             let nodes =
                 shared
@@ -569,8 +587,11 @@ impl proto::admin_service_server::AdminService for Service {
                         client_address: address.to_string(),
                         ..Default::default()
                     });
+            let mut partitions = Vec::from_iter(leaders);
             proto::WatchClusterResponse {
-                partitions: leaders.collect(),
+                pool_partitions: partitions.split_off(state.original_partitions() as usize),
+                partitions,
+                pools: state.pools.clone(),
                 nodes: nodes.collect(),
             }
         });
@@ -678,6 +699,27 @@ impl proto::admin_service_server::AdminService for Service {
         &self,
         _: Request<proto::FinalizeUpgradeRequest>,
     ) -> Result<Response<proto::FinalizeUpgradeResponse>, Status> {
+        Err(unscripted())
+    }
+
+    async fn set_placement(
+        &self,
+        _: Request<proto::SetPlacementRequest>,
+    ) -> Result<Response<proto::SetPlacementResponse>, Status> {
+        Err(unscripted())
+    }
+
+    async fn get_placement(
+        &self,
+        _: Request<proto::GetPlacementRequest>,
+    ) -> Result<Response<proto::GetPlacementResponse>, Status> {
+        Err(unscripted())
+    }
+
+    async fn add_pool(
+        &self,
+        _: Request<proto::AddPoolRequest>,
+    ) -> Result<Response<proto::AddPoolResponse>, Status> {
         Err(unscripted())
     }
 

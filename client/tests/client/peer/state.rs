@@ -65,6 +65,14 @@ pub(crate) struct Session {
 pub(crate) struct State {
     /// The partitions from 1 on. This state itself is partition 0.
     pub others: Vec<State>,
+    /// The pools, which take the last of the partitions.
+    pub pools: Vec<proto::Pool>,
+    /// The number of status requests that are still to be answered without the pools.
+    pub lagging_statuses: u32,
+    /// The nodes that have a replica; empty if all have.
+    pub replica_ids: Vec<u64>,
+    /// The node of each subscription so far, and whether it has announced that it knows pools.
+    pub subscriptions: Vec<(usize, bool)>,
     pub leader: Option<usize>,
     pub term: u64,
     /// The node of each `WatchCluster` call so far.
@@ -106,6 +114,10 @@ impl State {
     pub(crate) fn new() -> Self {
         Self {
             others: Vec::new(),
+            pools: Vec::new(),
+            lagging_statuses: 0,
+            replica_ids: Vec::new(),
+            subscriptions: Vec::new(),
             leader: Some(0),
             term: 0,
             watches: Vec::new(),
@@ -132,6 +144,43 @@ impl State {
 
     pub(crate) fn partitions(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.others)
+    }
+
+    pub(crate) fn add_pool(&mut self, name: &str, partition_count: u32) {
+        self.pools.push(proto::Pool {
+            name: name.to_owned(),
+            first_partition: u32::try_from(self.partitions().count()).expect("small"),
+            partition_count,
+        });
+        self.others
+            .extend((0..partition_count).map(|_| Self::new()));
+    }
+
+    pub(crate) fn original_partitions(&self) -> u32 {
+        let all = u32::try_from(self.partitions().count()).expect("small");
+        self.pools.first().map_or(all, |pool| pool.first_partition)
+    }
+
+    /// Refuses the first of `hunts` that belongs to a pool, unless `partition` is its own.
+    pub(crate) fn check_homes<'a>(
+        &self,
+        partition: u32,
+        hunts: impl IntoIterator<Item = &'a String>,
+    ) -> Result<(), Failure> {
+        let layout = huntlog_client::layout_of(&proto::GetStatusResponse {
+            partition_count: self.original_partitions(),
+            pools: self.pools.clone(),
+            ..Default::default()
+        });
+        for hunt in hunts {
+            let home = layout.partition_of(hunt);
+            if home.0 != partition && layout.pool_of(home).is_some() {
+                let mut refused = failure(Code::FailedPrecondition, "NOT_HERE", true);
+                refused.metadata.push(("hunt", hunt.clone()));
+                return Err(refused);
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn at(&mut self, partition: u32) -> &mut Self {
@@ -221,6 +270,15 @@ impl State {
         &mut self,
         batch: &proto::Batch,
     ) -> Result<proto::AppendResponse, Failure> {
+        self.append_if(Ok(()), batch)
+    }
+
+    /// Uses up the batch's sequence, and applies the batch unless `verdict` refuses it.
+    pub(crate) fn append_if(
+        &mut self,
+        verdict: Result<(), Failure>,
+        batch: &proto::Batch,
+    ) -> Result<proto::AppendResponse, Failure> {
         self.index += 1;
         let precondition = |reason| failure(Code::FailedPrecondition, reason, true);
         let Some(session) = self.sessions.get_mut(&batch.session) else {
@@ -259,7 +317,7 @@ impl State {
             };
         }
         session.last_sequence = batch.sequence;
-        let result = self.apply(batch);
+        let result = verdict.and_then(|()| self.apply(batch));
         let kept = self.results_kept;
         let session = self.sessions.get_mut(&batch.session).expect("found above");
         session

@@ -1,0 +1,279 @@
+//! Tests of pools that are added while a client runs, of tracks, and of placement.
+
+use std::time::Duration;
+
+use huntlog_client::proto::{self, ErrorReason, Filter};
+use huntlog_client::{CallError, Client, ClientOptions, Producer, Start, StartAll, event};
+use tonic::Code;
+
+use crate::peer::Peers;
+use crate::peer::state::{Fault, State, failure};
+
+/// Starts three nodes with one partition, and a client that knows of no pool.
+async fn cluster(follow_leader: bool) -> (Peers, Client) {
+    let peers = Peers::start(3);
+    let options = ClientOptions {
+        timeout: Duration::from_secs(30),
+        follow_leader,
+        ..ClientOptions::default()
+    };
+    let client = Client::connect(peers.addresses(), options).expect("valid");
+    client.partitions().await.expect("known");
+    (peers, client)
+}
+
+async fn other_producer(peers: &Peers) -> Producer {
+    let client = Client::connect(peers.addresses(), ClientOptions::default()).expect("valid");
+    client.session("other").await.expect("opens")
+}
+
+fn message(hunt: &str, number: u32) -> proto::Event {
+    event::custom(hunt, "", &number.to_string(), Vec::new())
+}
+
+async fn append(producer: &Producer, event: proto::Event) {
+    producer
+        .append(event)
+        .await
+        .expect("valid")
+        .await
+        .expect("acknowledged");
+}
+
+fn only(hunts: &[&str]) -> Option<Filter> {
+    let hunts = hunts.iter().map(|hunt| (*hunt).to_owned()).collect();
+    Some(Filter {
+        hunts,
+        ..Filter::default()
+    })
+}
+
+fn events_in(peers: &Peers, partition: u32) -> Vec<proto::Event> {
+    peers
+        .state()
+        .at(partition)
+        .log
+        .iter()
+        .filter_map(|it| it.event.clone())
+        .collect()
+}
+
+#[tokio::test]
+async fn a_stale_producer_finds_the_pool_and_keeps_the_order() {
+    let (peers, client) = cluster(false).await;
+    let producer = client.session("s").await.expect("opens");
+    // The first nodes that are asked lack the pool, and so does the first that gets its batch.
+    peers.state().add_pool("gps", 1);
+    peers.state().lagging_statuses = 3;
+    let mut failure = failure(Code::NotFound, "UNKNOWN_PARTITION", true);
+    failure.metadata.push(("partition", "1".to_owned()));
+    let fault = Fault::Refuse {
+        failure,
+        applied: false,
+    };
+    peers.state().at(1).faults.push_back(Some(fault));
+
+    let mut tickets = Vec::new();
+    for number in 0..20 {
+        for (partition, hunt) in [(1, "@gps/a"), (0, "pier")] {
+            let ticket = producer.append(message(hunt, number)).await;
+            tickets.push((partition, ticket.expect("valid")));
+        }
+    }
+    for (partition, ticket) in tickets {
+        assert_eq!(ticket.await.expect("acknowledged").partition, partition);
+    }
+    for (partition, hunt) in [(1, "@gps/a"), (0, "pier")] {
+        let expected = Vec::from_iter((0..20).map(|number| message(hunt, number)));
+        assert_eq!(events_in(&peers, partition), expected);
+    }
+    assert_eq!(client.partitions().await, Ok(1));
+    assert_eq!(client.layout().await.expect("known").total(), 2);
+}
+
+#[tokio::test]
+async fn closing_waits_for_a_batch_that_is_sent_again() {
+    let (peers, client) = cluster(false).await;
+    let producer = client.session("s").await.expect("opens");
+    peers.state().add_pool("gps", 1);
+    drop(
+        producer
+            .append_batch(vec![message("@gps/a", 0)])
+            .await
+            .expect("valid"),
+    );
+    producer.close().await.expect("flushed");
+    assert_eq!(events_in(&peers, 1), [message("@gps/a", 0)]);
+    client.session("s").await.expect("the name is free again");
+}
+
+#[tokio::test]
+async fn appends_to_an_ordinary_hunt_with_a_pool_s_prefix_are_pipelined() {
+    let (peers, client) = cluster(false).await;
+    let producer = client.session("s").await.expect("opens");
+    append(&producer, message("@x/a", 0)).await;
+    peers.change(|state| state.hold = true);
+    let submit = async {
+        for number in 1..=3 {
+            drop(producer.append_batch(vec![message("@x/a", number)]).await);
+        }
+    };
+    tokio::join!(submit, peers.until(|state| state.unanswered_total() == 3));
+    assert_eq!(peers.state().asked.values().sum::<u64>(), 1);
+}
+
+#[tokio::test]
+async fn subscribe_all_picks_up_a_pool_and_a_shorter_cursor_covers_it() {
+    for (follow_leader, filter) in [(true, None), (false, only(&["pier", "@gps/a"]))] {
+        let (peers, client) = cluster(follow_leader).await;
+        let producer = other_producer(&peers).await;
+        let mut all = client
+            .subscribe_all(StartAll::End, filter.clone())
+            .await
+            .expect("starts");
+        append(&producer, message("pier", 0)).await;
+        assert_eq!(
+            all.next().await.expect("an event").event,
+            Some(message("pier", 0))
+        );
+        let before = all.cursor();
+
+        peers.state().add_pool("gps", 1);
+        append(&producer, message("@gps/a", 1)).await;
+        assert_eq!(
+            all.next().await.expect("an event").event,
+            Some(message("@gps/a", 1))
+        );
+        append(&producer, message("pier", 2)).await;
+        assert_eq!(
+            all.next().await.expect("an event").event,
+            Some(message("pier", 2))
+        );
+        assert_eq!(all.cursor().to_string(), "0:2,1:1");
+
+        let resumed = client.subscribe_all(StartAll::Cursor(before), filter).await;
+        assert_eq!(resumed.expect("starts").cursor().to_string(), "0:1,1:0");
+        assert!(
+            peers
+                .state()
+                .subscriptions
+                .iter()
+                .all(|(_, knows_pools)| *knows_pools)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_subscription_follows_its_hunt_into_a_new_pool_unless_it_is_pinned() {
+    let (peers, client) = cluster(false).await;
+    let producer = other_producer(&peers).await;
+    append(&producer, message("pier", 0)).await;
+    let mut routed = client.subscribe(Start::End, only(&["@gps/a"]));
+    let mut pinned = client.at(0).subscribe(Start::End, only(&["@gps/a"]));
+    for subscription in [&mut routed, &mut pinned] {
+        assert_eq!(subscription.next_page().await, Ok(Vec::new()));
+    }
+    peers.state().add_pool("gps", 1);
+    append(&producer, message("@gps/a", 0)).await;
+    // A real node reports progress every second, and this one only when its log grows.
+    let progress = async {
+        loop {
+            append(&producer, message("pier", 0)).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let (event, refused) = tokio::select! {
+        both = async { tokio::join!(routed.next(), pinned.next()) } => both,
+        never = progress => never,
+    };
+    assert_eq!(event.expect("an event").event, Some(message("@gps/a", 0)));
+    assert!(matches!(refused, Err(CallError::Refused(it)) if it.reason == ErrorReason::NotHere));
+}
+
+#[tokio::test]
+async fn only_a_subscription_that_chooses_its_partition_claims_to_know_pools() {
+    let (peers, client) = cluster(true).await;
+    for client in [client.clone(), client.at(0)] {
+        client
+            .subscribe(Start::End, None)
+            .next_page()
+            .await
+            .expect("a page");
+    }
+    assert_eq!(peers.state().subscriptions, [(0, false), (0, true)]);
+}
+
+#[tokio::test]
+async fn a_subscription_prefers_a_replica_even_without_a_leader() {
+    let peers = Peers::start(3);
+    peers.state().replica_ids = vec![1];
+    peers.state().others = vec![State::new()];
+    peers.state().at(1).replica_ids = vec![3];
+    peers.state().at(1).leader = None;
+    let client = Client::connect(peers.addresses(), ClientOptions::default()).expect("valid");
+    // On a slow host the first subscriptions can begin before the watch has reported.
+    let at_replica = async {
+        while peers.state().subscriptions.last() != Some(&(2, true)) {
+            client
+                .at(1)
+                .subscribe(Start::End, None)
+                .next_page()
+                .await
+                .expect("a page");
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), at_replica)
+        .await
+        .expect("the replica is chosen");
+}
+
+#[tokio::test]
+async fn a_track_is_created_once_and_bad_requests_create_nothing() {
+    let (peers, client) = cluster(true).await;
+    let producer = other_producer(&peers).await;
+    peers.state().add_pool("gps", 2);
+    append(&producer, message("pier", 0)).await;
+    let long = "h".repeat(122);
+    for (pool, hunt, shards, expected) in [
+        ("gsp", "pier", 3, "no pool \"gsp\""),
+        ("gps", "reef", 3, "NOT_FOUND"),
+        ("gps", "pier", 0, "1 to 64 shards, not 0"),
+        ("gps", "pier", 65, "1 to 64 shards, not 65"),
+        ("gps", &long, 3, "an id of 129 bytes"),
+    ] {
+        let error = client
+            .create_track(pool, hunt, shards)
+            .await
+            .expect_err(expected);
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+    let error = client.track("gps", "pier").await.expect_err("none yet");
+    assert!(error.to_string().contains("has no track"), "{error}");
+
+    // An interrupted attempt has left a shard.
+    append(
+        &producer,
+        event::hunt_created("@gps/pier#2", Default::default()),
+    )
+    .await;
+    let track = client
+        .create_track("gps", "pier", 3)
+        .await
+        .expect("created");
+    assert_eq!(track.hunts(), ["@gps/pier#0", "@gps/pier#1", "@gps/pier#2"]);
+    assert_eq!(
+        client.create_track("gps", "pier", 3).await,
+        Ok(track.clone())
+    );
+    assert_eq!(client.track("gps", "pier").await, Ok(track));
+    let error = client
+        .create_track("gps", "pier", 4)
+        .await
+        .expect_err("it has 3");
+    assert!(error.to_string().contains("3 shards, not 4"), "{error}");
+    assert_eq!(events_in(&peers, 1).len() + events_in(&peers, 2).len(), 3);
+
+    append(&producer, message("@gps/reef#0", 0)).await;
+    let error = client.track("gps", "reef").await.expect_err("another hunt");
+    assert!(error.to_string().contains("not the first shard"), "{error}");
+}

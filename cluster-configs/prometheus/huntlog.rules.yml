@@ -23,13 +23,21 @@ groups:
       # the second best says what the cluster survives.
       - record: huntlog:voters_to_spare
         expr: >-
-          huntlog_failure_tolerance - on (job) group_left
-          sum by (job) (huntlog_health{code="disk_hangs"} and on (job, instance) huntlog_failure_tolerance)
+          huntlog_failure_tolerance - on (job, partition) group_left
+          sum by (job, partition) (0 * huntlog_failure_tolerance + on (job, instance) group_left huntlog_health{code="disk_hangs"})
           or huntlog_failure_tolerance
       - record: huntlog:failure_tolerance
         expr: >-
           max by (job, partition) (huntlog:voters_to_spare) < 0
           or clamp_min(min by (job, partition) (topk by (job, partition) (2, huntlog:voters_to_spare)), 0)
+      # With placement, a partition whose nodes are all down has no series at all.
+      - record: huntlog:partitions_unseen
+        expr: clamp_min(max by (job) (huntlog_partitions) - count by (job) (count by (job, partition) (huntlog:leads)), 0)
+      # The retention of each voter of each partition.
+      - record: huntlog:retention
+        expr: >-
+          0 * huntlog_failure_tolerance + on (job, instance) group_left (key) huntlog_setting{key="retention.max_bytes"}
+          or 0 * huntlog_failure_tolerance + on (job, instance) group_left (key) huntlog_setting{key="retention.max_age_seconds"}
       # Rounded down, because increase() extrapolates. Every replica sees a change, but only the
       # old leader knows that it was made to even out the leaders.
       - record: huntlog:leader_changes:increase10m

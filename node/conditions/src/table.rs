@@ -197,7 +197,7 @@ conditions! {
         command: "huntctl placement show",
     }
     OldConsumers = "old_consumers", Warning as Warning {
-        meaning: "A reader, subscriber or worker that does not know pools is connected",
+        meaning: "A reader, subscriber or worker does not cover the pools",
         impact: "It misses the events of all hunts in pools.",
         next_step: "Upgrade the client that the message names. A program with generated stubs must \
             cover the pools' partitions, and send the header `huntlog-knows-pools`.",
@@ -283,7 +283,7 @@ conditions! {
         command: "huntctl top",
     }
     LeadersUneven = "leaders_uneven", Info {
-        meaning: "A voter leads at least two partitions more than another voter",
+        meaning: "A leader leads at least two partitions more than another voter of its partition",
         impact: "That node reaches its limits first, and its failure holds up more hunts.",
         next_step: "If `cluster.balance_after_seconds` is 0, set it or move leaders with `huntctl \
             leader transfer`. Otherwise check whether the node that leads the fewest partitions \

@@ -14,6 +14,9 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         Failed | DigestsDiffer => return None,
         Starting | Forming | CatchingUp | SnapshotFailed | JobFailed => ("5m", &reported),
         PartitionQuarantined => ("0m", &reported),
+        // The delay lets a rolling restart pass.
+        UnderReplicated | MoveBlocked => ("5m", &format!("max by (job) ({reported})")),
+        OldConsumers => ("1m", &reported),
         PartitionsBehind => ("5m", &format!("max by (job) ({reported})")),
         // Alert on the trend too, because under load the last GiB fills within seconds.
         DiskNearlyFull => (
@@ -58,6 +61,7 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         NoQuorum => (
             "1m",
             "min by (job) (huntlog:failure_tolerance) < 0 or max by (job) (huntlog:up) == 0 \
+             or huntlog:partitions_unseen > 0 and on (job) huntlog_placement_replicas > 0 \
              or max by (job) (last_over_time(huntlog:up[15m])) unless on (job) huntlog:up",
         ),
         FailureToleranceZero => (
@@ -87,9 +91,16 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "1m",
             &format!("max by (job) (huntlog:leader_changes:increase10m) > {LEADER_CHANGES}"),
         ),
+        // With placement, only the voters of a partition can take it from its leader. Pools are
+        // balanced one by one, and no series names them, so only the doctor checks a cluster with pools.
         LeadersUneven => (
             "10m",
-            "max by (job) (huntlog:partitions_led) - min by (job) (huntlog:partitions_led) > 1",
+            "max by (job) (max by (job, partition) \
+             ((huntlog:leads == 1) * on (job, instance) group_left huntlog:partitions_led) \
+             - min by (job, partition) \
+             (0 * huntlog_failure_tolerance + on (job, instance) group_left huntlog:partitions_led)) > 1 \
+             unless on (job) huntlog_partitions \
+             > on (job, instance) huntlog_setting{key='cluster.partitions'}",
         ),
         PeerUnreachable => (
             "1m",
@@ -103,10 +114,13 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "huntlog:peer_round_trip_seconds:p50 > on (job, instance) group_left \
              huntlog_setting{key='raft.election_max_ms'} / 2000",
         ),
+        // A replica that a move is copying lags by design.
         ReplicaLagging => (
             "2m",
             &format!(
-                "max by (job, peer) (huntlog:replication_lag_entries) > {REPLICA_LAG_ENTRIES} \
+                "max by (job, peer) (huntlog:replication_lag_entries unless on (job, partition) \
+                 (huntlog_learners{{partition!='0'}} > 0 and on (job) huntlog_placement_moves > 0)) \
+                 > {REPLICA_LAG_ENTRIES} \
                  or max by (job, instance) (huntlog:apply_lag_entries) > {REPLICA_LAG_ENTRIES}"
             ),
         ),
@@ -114,7 +128,10 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "1h",
             "min by (job) ((max by (job, partition) (huntlog_voters) > 0) % 2) == 0",
         ),
-        LearnerWaiting => ("1h", "max by (job) (huntlog_learners) > 0"),
+        LearnerWaiting => (
+            "1h",
+            "max by (job) (huntlog_learners) > 0 unless on (job) huntlog_placement_replicas > 0",
+        ),
         VersionSkew => (
             "24h",
             "count by (job) (count by (job, version) (huntlog_build_info)) > 1",
@@ -124,11 +141,15 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "min by (job) (huntlog_feature_level_max) \
              > min by (job) (max by (job, partition) (huntlog_feature_level))",
         ),
+        // With placement, retention is compared only among the voters of a partition.
         SettingsDiffer => (
             "1h",
             &format!(
                 "max by (job, key) (huntlog_setting{{key=~'{}'}}) \
-                 != min by (job, key) (huntlog_setting)",
+                 != min by (job, key) (huntlog_setting) unless on (job, key) \
+                 (huntlog_setting{{key=~'retention.*'}} and on (job) huntlog_placement_replicas > 0) \
+                 or max by (job, key) (max by (job, key, partition) (huntlog:retention) \
+                 != min by (job, key, partition) (huntlog:retention))",
                 SHARED_SETTINGS.join("|")
             ),
         ),

@@ -17,10 +17,10 @@ const CLUSTER: &[PanelRow] = &[
             "sum(huntlog:up{@})")
             .runbook(NodeDown),
         stat("Failures that it survives", "none",
-            "min(huntlog:failure_tolerance{@})")
+            "min(huntlog:failure_tolerance{@} or clamp_min(-(huntlog:partitions_unseen{@} > 0), -1))")
             .below(1.0).runbook(FailureToleranceZero),
         stat("Partitions without a leader", "none",
-            "sum(1 - max by (partition) (huntlog:leads{@}))")
+            "sum(1 - max by (partition) (huntlog:leads{@}) or huntlog:partitions_unseen{@})")
             .above(1.0).runbook(NoLeader),
         stat("Conditions that nodes report", "none",
             "sum(huntlog_health{@})")
@@ -69,6 +69,14 @@ const CLUSTER: &[PanelRow] = &[
         graph("Partitions led", "none", "{{instance}}",
             "huntlog:partitions_led{@}")
             .runbook(LeadersUneven),
+        graph("Replicas", "none", "{{instance}}",
+            "huntlog_replicas{@}")
+            .runbook(UnderReplicated),
+        graph("Moves in progress", "none", "moves",
+            "max(huntlog_placement_moves{@})")
+            .runbook(MoveBlocked),
+        graph("Placement decisions in ten minutes", "none", "{{reason}}",
+            "sum by (reason) (increase(huntlog_placement_decisions_total{@}[10m]))"),
         graph("Quarantined replicas", "none", "partition {{partition}}",
             "sum by (partition) (huntlog_quarantined{@})")
             .above(1.0).runbook(PartitionQuarantined),

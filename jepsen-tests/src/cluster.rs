@@ -442,7 +442,8 @@ impl Cluster {
 
     /// Waits until every running node has applied the same log index, and returns that
     /// index and the digest of each node. With several partitions it waits for all of them, and
-    /// returns the sum of their indexes and each node's digests joined.
+    /// returns the sum of their indexes and each node's digests joined. A node without a replica of a
+    /// partition is given the digest of the first node that has one.
     ///
     /// # Errors
     /// When this takes longer than half a minute.
@@ -459,17 +460,32 @@ impl Cluster {
         limit: Duration,
     ) -> Result<(u64, Vec<Vec<u8>>), ClusterError> {
         self.wait_within(limit, "the same applied index on every node", async || {
-            let mut settled: Option<Vec<u64>> = None;
-            let mut digests = Vec::new();
+            let mut all = Vec::new();
+            let mut first = BTreeMap::new();
             for node in self.nodes.iter().filter(|node| node.runs()) {
-                let replicas = self.all_replicas(node.spec().id).await?;
-                let indexes: Vec<u64> = replicas.iter().map(|one| one.digest_log_index).collect();
-                if *settled.get_or_insert_with(|| indexes.clone()) != indexes {
-                    return None;
+                let mut digests = BTreeMap::new();
+                for one in self.all_replicas(node.spec().id).await? {
+                    let (index, _) = first
+                        .entry(one.partition)
+                        .or_insert((one.digest_log_index, one.digest.clone()));
+                    if *index != one.digest_log_index {
+                        return None;
+                    }
+                    digests.insert(one.partition, one.digest);
                 }
-                digests.push(replicas.into_iter().flat_map(|one| one.digest).collect());
+                all.push(digests);
             }
-            Some((settled?.iter().sum(), digests))
+            all.first()?;
+            let joined = all.iter().map(|own| {
+                let digests = first
+                    .iter()
+                    .map(|(at, (_, other))| own.get(at).unwrap_or(other));
+                digests.flatten().copied().collect()
+            });
+            Some((
+                first.values().map(|(index, _)| index).sum(),
+                joined.collect(),
+            ))
         })
         .await
     }

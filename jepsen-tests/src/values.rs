@@ -5,6 +5,7 @@ use huntlog_client::proto::event::Kind;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::{Clue, CommittedEvent, Event, EventOutcome, HuntDefinition};
 use huntlog_client::{event, partition_of};
+use huntlog_ids::{Layout, PartitionId};
 
 use crate::history::{Append, Client, Op, OpenOp};
 
@@ -31,6 +32,19 @@ pub(crate) fn hunts_in(
 ) -> impl Iterator<Item = String> {
     let ids = (0_u64..).map(move |number| format!("{prefix}-{number}"));
     ids.filter(move |id| partition_of(id, partitions) == partition)
+}
+
+/// Does the same as [`hunts_in`] for any partition of `layout`. In a pool, the ids start with its
+/// prefix.
+pub(crate) fn hunts_by(
+    layout: &Layout,
+    stem: &str,
+    partition: u32,
+) -> impl Iterator<Item = String> {
+    let pool = layout.pool_of(PartitionId(partition));
+    let prefix = pool.map_or_else(String::new, |pool| format!("@{}/", pool.name));
+    let ids = (0_u64..).map(move |number| format!("{prefix}{stem}-{number}"));
+    ids.filter(move |id| layout.partition_of(id).0 == partition)
 }
 
 /// Makes the event that carries the value of `append`, with `padding` more bytes.

@@ -11,7 +11,7 @@ use huntlog_planted::Bug;
 use super::ending::{Ending, Failure, interrupts};
 use super::seeds::{NO_VERDICT, SeedRun, Seeds};
 use crate::interrupt::Interrupts;
-use crate::sim::{Fault, Outcome};
+use crate::sim::{Fault, Outcome, WorldKind};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -104,21 +104,38 @@ impl std::fmt::Display for Row {
     }
 }
 
-/// Returns the number of partitions and the favoured fault for the simulations that search for
-/// `bug`. With four partitions on three nodes, two partitions share a leader.
-fn world_of(bug: Bug) -> (Option<u32>, Option<Fault>) {
+/// Returns the settings of the simulations that search for `bug`. With four partitions on three
+/// nodes, two partitions share a leader.
+fn world_of(bug: Bug) -> SeedRun {
+    let partitioned = |partitions, favoured| SeedRun {
+        partitions: Some(partitions),
+        favoured,
+        ..SeedRun::default()
+    };
+    let of_kind = |world, favoured| SeedRun {
+        world: Some(world),
+        favoured,
+        ..SeedRun::default()
+    };
     match bug {
-        Bug::BeatAcksEveryGroup => (Some(4), Some(Fault::OnePartitionLeader)),
-        Bug::GroupRemovalEndsNode => (Some(4), Some(Fault::Member)),
+        Bug::BeatAcksEveryGroup => partitioned(4, Some(Fault::OnePartitionLeader)),
+        Bug::GroupRemovalEndsNode => partitioned(4, Some(Fault::Member)),
         Bug::CheckpointOmitsIdle | Bug::UnknownSentElsewhere => {
-            (Some(4), Some(Fault::OnePartitionQuorum))
+            partitioned(4, Some(Fault::OnePartitionQuorum))
         }
-        Bug::VotesUnderOneKey => (Some(4), Some(Fault::Kill)),
-        Bug::AnswerCreditedByName => (Some(4), None),
+        Bug::VotesUnderOneKey => partitioned(4, Some(Fault::Kill)),
+        Bug::AnswerCreditedByName => partitioned(4, None),
         Bug::SlotNotChecked | Bug::NotHereNotRecorded | Bug::CursorTakesOtherProgress => {
-            (Some(2), None)
+            partitioned(2, None)
         }
-        _ => (None, None),
+        Bug::DormantReplicaErased | Bug::RemovedBeforePromoted | Bug::DormantReplicaDeaf => {
+            of_kind(WorldKind::Moving, None)
+        }
+        Bug::NeverRetargeted => of_kind(WorldKind::Moving, Some(Fault::KillTarget)),
+        Bug::DormantTailPins => of_kind(WorldKind::Retaining, None),
+        Bug::SubscriptionOutlivesReplica | Bug::HealsAtOnce => of_kind(WorldKind::Calm, None),
+        Bug::ReservationIgnored | Bug::PoolWithoutGroups => of_kind(WorldKind::Pooled, None),
+        _ => of_kind(WorldKind::Plain, None),
     }
 }
 
@@ -139,13 +156,12 @@ fn prove(bug: Bug, arguments: &Arguments, controls: &Controls, interrupts: &Inte
             if seed > arguments.seeds.last {
                 return;
             }
-            let (partitions, favoured) = world_of(bug);
+
             let planted = SeedRun {
                 seed,
                 ticks: arguments.ticks,
-                partitions,
-                favoured,
                 bug: Some(bug),
+                ..world_of(bug)
             };
             let outcome = planted.spawn(None, interrupts);
             let kinds = outcome.map(|outcome| kinds(&outcome));

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_sig
 use super::ending::{Ending, Failure};
 use crate::interrupt::{Interrupted, Interrupts};
 use crate::names::name_of;
-use crate::sim::{Fault, Outcome};
+use crate::sim::{Fault, Outcome, WorldKind};
 
 /// The real time allowed for a seed's process, on top of the simulated duration. A process that
 /// takes longer counts as hung.
@@ -101,6 +101,7 @@ pub(super) struct SeedRun {
     /// Milliseconds of simulated time under faults.
     pub(super) ticks: u64,
     pub(super) partitions: Option<u32>,
+    pub(super) world: Option<WorldKind>,
     pub(super) favoured: Option<Fault>,
     /// The planted bug.
     pub(super) bug: Option<Bug>,
@@ -118,6 +119,9 @@ impl SeedRun {
         ];
         if let Some(partitions) = self.partitions {
             arguments.extend(["--partitions".to_owned(), partitions.to_string()]);
+        }
+        if let Some(world) = self.world {
+            arguments.extend(["--world".to_owned(), name_of(&world)]);
         }
         if let Some(fault) = self.favoured {
             arguments.extend(["--favour".to_owned(), name_of(&fault)]);

@@ -16,7 +16,7 @@ use super::prove::plant;
 use super::seeds::{NoOutcome, SeedRun, Seeds, end_with, ending};
 use super::tally::{Tally, print_head, print_one};
 use crate::interrupt::Interrupts;
-use crate::sim::{Fault, Outcome, Plan, run as simulate};
+use crate::sim::{Fault, Outcome, Plan, WorldKind, run as simulate};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -32,6 +32,10 @@ pub(super) struct Arguments {
     /// The number of partitions of every world; without it, a seed draws 1, 2 or 4.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
     partitions: Option<u32>,
+    /// The kind of every world; without it, one seed in eight has a scaled world, unless
+    /// --partitions is given.
+    #[arg(long, value_name = "KIND", conflicts_with = "partitions")]
+    world: Option<WorldKind>,
     /// Makes half of all faults of this kind, in worlds that can have it.
     #[arg(long, value_name = "FAULT", hide_possible_values = true)]
     favour: Option<Fault>,
@@ -107,6 +111,7 @@ fn one(arguments: &Arguments, seed: u64) -> Result<Ending, Failure> {
         seed,
         chaos: Duration::from_millis(arguments.ticks),
         partitions: arguments.partitions,
+        world: arguments.world,
         favoured: arguments.favour,
         shown: arguments.trace,
     });
@@ -135,6 +140,7 @@ impl Arguments {
             seed,
             ticks: self.ticks,
             partitions: self.partitions,
+            world: self.world,
             favoured: self.favour,
             bug: self.bug,
         }

@@ -10,10 +10,11 @@ mod operator;
 mod worker;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use huntlog_client::{Client, event, proto};
+use huntlog_ids::Layout;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -22,7 +23,7 @@ use tokio::sync::watch;
 pub(crate) use check::{COUNTS, Findings};
 
 use crate::history::Recorder;
-use crate::values::{definition, hunts_in};
+use crate::values::{definition, hunts_by};
 use journal::{Finale, Note, Noted};
 
 const GROUP: &str = "jobs";
@@ -92,8 +93,12 @@ fn has_output(offset: u64) -> bool {
 /// The state that the clients of one group share.
 pub(crate) struct Scenario {
     recorder: Arc<Recorder>,
-    partitions: u32,
+    /// The partitions, with any pool that is added during the run.
+    layout: Layout,
+    /// The hunts, by partition.
     hunts: Vec<String>,
+    /// The number of `hunts` that have been created.
+    hunts_created: AtomicUsize,
     policy: proto::GroupPolicy,
     journal: Mutex<Vec<Noted>>,
     is_created: watch::Sender<bool>,
@@ -109,10 +114,10 @@ impl std::fmt::Debug for Scenario {
 
 impl Scenario {
     /// Draws a group's policy from `seed`. The journal takes its times from `recorder`.
-    pub(crate) fn new(recorder: Arc<Recorder>, partitions: u32, seed: u64) -> Arc<Self> {
+    pub(crate) fn new(recorder: Arc<Recorder>, layout: Layout, seed: u64) -> Arc<Self> {
         let mut random = SmallRng::seed_from_u64(seed);
-        let hunts = (0..partitions)
-            .flat_map(|at| hunts_in("jobs".to_owned(), at, partitions).take(HUNTS_PER_PARTITION));
+        let hunts = (0..layout.total())
+            .flat_map(|at| hunts_by(&layout, "jobs", at).take(HUNTS_PER_PARTITION));
         let hunts: Vec<String> = hunts.collect();
         let millis = |millis| Duration::from_millis(millis).try_into().ok();
         let policy = proto::GroupPolicy {
@@ -137,8 +142,9 @@ impl Scenario {
         };
         Arc::new(Self {
             recorder,
-            partitions,
+            layout,
             hunts,
+            hunts_created: AtomicUsize::new(0),
             policy,
             journal: Mutex::default(),
             is_created: watch::Sender::new(false),
@@ -198,7 +204,7 @@ impl Scenario {
                 continue;
             };
             while !self.is_healed() {
-                let hunt = &self.hunts[random.random_range(0..self.hunts.len())];
+                let hunt = self.draw_hunt(&mut random);
                 let job = |_| match (random.random_range(0..PLAYERS), random.random_ratio(1, 8)) {
                     (_, true) => event::clue_attempted(hunt, "player-0", "c", "wrong"),
                     (player, _) => event::custom(
@@ -226,8 +232,27 @@ impl Scenario {
             ..Default::default()
         };
         client.create_group(create).await.ok()?;
+        self.create_hunts(client, session, self.layout.original)
+            .await?;
+        self.is_created.send_replace(true);
+        Some(())
+    }
+
+    fn draw_hunt(&self, random: &mut SmallRng) -> &str {
+        &self.hunts[random.random_range(0..self.hunts_created.load(Ordering::Relaxed))]
+    }
+
+    /// Creates the missing hunts of the first `partitions`.
+    async fn create_hunts(&self, client: &Client, session: &str, partitions: u32) -> Option<()> {
+        let wanted = partitions as usize * HUNTS_PER_PARTITION;
+        let missing = self
+            .hunts
+            .get(self.hunts_created.load(Ordering::Relaxed)..wanted);
+        let Some(missing @ [_, ..]) = missing else {
+            return Some(());
+        };
         let producer = client.session(session).await.ok()?;
-        for hunt in &self.hunts {
+        for hunt in missing {
             let events = vec![
                 event::hunt_created(hunt, definition()),
                 event::hunt_started(hunt),
@@ -235,7 +260,7 @@ impl Scenario {
             ];
             producer.append_batch(events).await.ok()?.await.ok()?;
         }
-        self.is_created.send_replace(true);
+        self.hunts_created.store(wanted, Ordering::Relaxed);
         Some(())
     }
 
@@ -246,7 +271,7 @@ impl Scenario {
             Note::Seen { state, .. } => Some(format!("{state:?}")),
             _ => None,
         });
-        Vec::from_iter(seen.take(self.partitions as usize)).join("; ")
+        Vec::from_iter(seen.take(self.layout.total() as usize)).join("; ")
     }
 
     /// Judges the journal and the log.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use huntlog_client::proto::control_group_request::Action;
-use huntlog_client::{Client, narrow_filter, proto};
+use huntlog_client::{Client, narrow_filter_in, proto};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
@@ -31,10 +31,17 @@ impl Scenario {
             let Some(states) = self.look(&client).await else {
                 continue;
             };
+            // A pool's hunts can be created once the group covers its partitions.
+            let total = self.layout.total();
+            let is_whole = states.len() == total as usize
+                && self
+                    .create_hunts(&client, &format!("set-up-{seed:x}"), total)
+                    .await
+                    .is_some();
             let is_idle = |state: &proto::GroupPartition| {
                 state.parked_events == 0 && state.lag.is_some_and(|lag| lag.events == 0)
             };
-            if is_healed && states.iter().all(is_idle) {
+            if is_healed && is_whole && states.iter().all(is_idle) {
                 self.finale
                     .send_replace(self.read_log(&client, &states).await);
             } else if is_healed || random.random_ratio(1, 2) {
@@ -44,7 +51,7 @@ impl Scenario {
                 sleep(PAUSE).await;
                 control(&client, Action::Resume(())).await;
             } else if random.random_ratio(1, 3) {
-                let hunt = self.hunts[random.random_range(0..self.hunts.len())].clone();
+                let hunt = self.draw_hunt(&mut random).to_owned();
                 let by_player = self.policy.ordering() == proto::KeyOrdering::Player;
                 let player = if by_player {
                     format!("player-{}", random.random_range(0..PLAYERS))
@@ -62,7 +69,7 @@ impl Scenario {
         let group = client
             .get_group(proto::GetGroupRequest {
                 group: GROUP.to_owned(),
-                consistency: None,
+                ..Default::default()
             })
             .await
             .ok()?;
@@ -72,7 +79,7 @@ impl Scenario {
                 state: state.clone(),
             });
         }
-        Some(group.partitions).filter(|states| states.len() == self.partitions as usize)
+        Some(group.partitions).filter(|states| states.len() >= self.layout.original as usize)
     }
 
     /// Resumes the group, releases its held keys, and replays its parked events.
@@ -117,7 +124,7 @@ impl Scenario {
         for as_of in states.iter().filter_map(|state| state.as_of) {
             for filter in [&whole, &indexed] {
                 let request = proto::ReadRequest {
-                    filter: narrow_filter(filter, as_of.partition, self.partitions),
+                    filter: narrow_filter_in(filter, as_of.partition, &self.layout),
                     ..Default::default()
                 };
                 let mut reader = client.at(as_of.partition).read(request);

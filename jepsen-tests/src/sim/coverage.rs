@@ -116,6 +116,20 @@ pub(super) struct Coverage {
     pub(super) restores_to_time: u64,
     /// Restores of a backup that starts at a snapshot.
     pub(super) restores_from_snapshot: u64,
+    /// Membership entries checked for their number of voters.
+    pub(super) memberships_judged: u64,
+    /// Replicas that joined a placed partition as learners.
+    pub(super) moves_begun: u64,
+    /// Such replicas on nodes that the partition had left before.
+    pub(super) moves_back: u64,
+    /// Placements that came to rest.
+    pub(super) placements_converged: u64,
+    /// Worlds whose nodes were all seen to delete the segments of the time of the moves.
+    pub(super) segments_freed: u64,
+    /// Partitions of pools that took their first writes.
+    pub(super) pool_partitions: u64,
+    /// Hunts of a pool that an original partition refused.
+    pub(super) not_here_by_pool: u64,
     /// The situations of the durable group; every kind has an entry.
     pub(super) of_group: BTreeMap<&'static str, u64>,
     /// Faults that have taken effect, by kind; every kind has an entry.
@@ -209,6 +223,13 @@ impl Coverage {
             ("restores", self.restores),
             ("restores_to_time", self.restores_to_time),
             ("restores_from_snapshot", self.restores_from_snapshot),
+            ("memberships_judged", self.memberships_judged),
+            ("moves_begun", self.moves_begun),
+            ("moves_back", self.moves_back),
+            ("placements_converged", self.placements_converged),
+            ("segments_freed", self.segments_freed),
+            ("pool_partitions", self.pool_partitions),
+            ("not_here_by_pool", self.not_here_by_pool),
         ]
         .map(|(name, count)| (name.to_owned(), count))
         .into();

@@ -5,9 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_ids::LogId;
 use huntlog_machine::LATEST_LEVEL;
 use huntlog_proto::peer::Membership;
-use huntlog_storage::{Crash, OpenReport, Options, PartitionId, SimFiles, SimIndex, Storage};
+use huntlog_storage::{
+    Crash, LogEntry, OpenReport, Options, PartitionId, SimFiles, SimIndex, Storage,
+};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::Notify;
@@ -40,15 +43,59 @@ struct State {
     counts: Counts,
     /// The size of the largest segment that was ever closed on this disk.
     segment_bytes_max: u64,
+    /// The numbers of the oldest closed segment and of the open one, when there last was a closed one.
+    segments: Range<u64>,
+    /// The newest entry that was searched for a membership, by partition; `None` if none are searched.
+    searched: Option<BTreeMap<PartitionId, LogId>>,
+    /// The memberships that were found since they were last taken.
+    memberships: Vec<Logged>,
+}
+
+/// A membership entry in a partition's log.
+pub(super) struct Logged {
+    pub(super) partition: u32,
+    pub(super) id: LogId,
+    pub(super) membership: Membership,
+}
+
+fn membership_in(entry: &LogEntry) -> Option<Membership> {
+    Membership::decode(entry.payload.strip_prefix(&[MEMBERSHIP_TAG])?).ok()
 }
 
 impl State {
+    /// Records the memberships among the entries that are about to be written.
+    fn note_memberships(&mut self, storage: &Storage) {
+        let Some(searched) = &mut self.searched else {
+            return;
+        };
+        for partition in storage.partitions() {
+            let log = storage.partition(partition);
+            let Some(last) = log.last() else { continue };
+            let before = searched.insert(partition, last);
+            let cached = |index| log.read_cached(index..index + 1)?.pop();
+            let new = (0..=last.index).rev().map_while(cached);
+            let found = new
+                .take_while(|entry| Some(entry.id) > before)
+                .filter_map(|entry| {
+                    Some(Logged {
+                        partition: partition.0,
+                        id: entry.id,
+                        membership: membership_in(&entry)?,
+                    })
+                });
+            self.memberships.extend(found);
+        }
+    }
+
     /// Records the sizes of the closed segments, which all partitions share.
     fn note_segments(&mut self, storage: &Storage) {
         if let Some(partition) = storage.partitions().first() {
             let (closed, _) = storage.partition(*partition).segments();
             let sizes = closed.iter().map(|segment| segment.bytes);
             self.segment_bytes_max = sizes.fold(self.segment_bytes_max, u64::max);
+            if let Some((oldest, newest)) = closed.first().zip(closed.last()) {
+                self.segments = oldest.number..newest.number + 1;
+            }
         }
     }
 
@@ -111,13 +158,19 @@ impl Remains {
         Some((last.term, last.node_id.0, last.index))
     }
 
+    /// Returns the term and the candidate of the partition's vote.
+    pub(super) fn vote(&self, partition: u32) -> Option<(u64, u64)> {
+        let vote = self.storage.partition(PartitionId(partition)).vote()?;
+        Some((vote.term, vote.node_id.0))
+    }
+
     /// Returns the partition's newest membership; `None` if only a snapshot has it.
     pub(super) fn membership(&self, partition: u32) -> Option<Membership> {
         let log = self.storage.partition(PartitionId(partition));
         for index in (log.history_start()..=log.last()?.index).rev() {
             let entry = log.read_history(index..index + 1, usize::MAX).ok()?.pop()?;
-            if let Some(encoded) = entry.payload.strip_prefix(&[MEMBERSHIP_TAG]) {
-                return Membership::decode(encoded).ok();
+            if let Some(membership) = membership_in(&entry) {
+                return Some(membership);
             }
         }
         None
@@ -134,8 +187,24 @@ impl Disk {
                 slow: BTreeMap::new(),
                 counts: Counts::default(),
                 segment_bytes_max: 0,
+                segments: 0..1,
+                searched: None,
+                memberships: Vec::new(),
             })),
         }
+    }
+
+    /// Returns the memberships that were appended since the last call. The first call starts the
+    /// search, which other worlds need not pay for.
+    pub(super) fn take_memberships(&self) -> Vec<Logged> {
+        let mut state = self.state.lock();
+        state.searched.get_or_insert_default();
+        std::mem::take(&mut state.memberships)
+    }
+
+    /// Returns the numbers of the oldest segment and of the open one.
+    pub(super) fn segments(&self) -> Range<u64> {
+        self.state.lock().segments.clone()
     }
 
     /// Makes each write and its sync take a time in the range `sync`, until `fault` is over.
@@ -265,6 +334,7 @@ async fn drive(storage: Storage, state: Arc<Mutex<State>>, work: Arc<Notify>) {
                 tokio::time::sleep(takes).await;
             }
             state.lock().note_segments(&storage);
+            state.lock().note_memberships(&storage);
             if !storage.step() {
                 break;
             }

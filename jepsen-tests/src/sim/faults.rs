@@ -77,9 +77,25 @@ pub enum Fault {
     OtherRelease,
     /// A feature level comes into force.
     Finalize,
+    /// A machine is lost, and never comes back.
+    KillForGood,
+    /// A machine is down for longer than the healing delay.
+    LongOutage,
+    /// The leader, the planner, the source or the target of a move goes down at one of its steps.
+    KillInMove,
+    /// A move's target is lost as soon as it is a learner, and never comes back.
+    KillTarget,
 }
 
 impl Fault {
+    /// The faults that occur only in worlds in which replicas move.
+    pub(super) const OF_MOVES: [Self; 4] = [
+        Self::KillForGood,
+        Self::LongOutage,
+        Self::KillInMove,
+        Self::KillTarget,
+    ];
+
     /// Returns whether the fault occurs only in worlds that are being upgraded.
     pub(super) fn upgrades(self) -> bool {
         matches!(self, Self::OtherRelease | Self::Finalize)

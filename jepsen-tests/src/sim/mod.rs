@@ -24,6 +24,7 @@ mod faults;
 mod host;
 mod interpose;
 mod invariants;
+mod kind;
 mod meddler;
 mod nemesis;
 mod net;
@@ -35,4 +36,5 @@ mod trace;
 mod world;
 
 pub use faults::Fault;
+pub use kind::WorldKind;
 pub use run::{Outcome, Plan, run};

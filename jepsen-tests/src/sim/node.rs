@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use huntlog_ids::Layout;
 use huntlog_machine::{LevelRange, Limits};
 use huntlog_node::config::{
     AdminConfig, AuditConfig, ClientProof, ClusterConfig, Config, ListenConfig, LogConfig,
@@ -23,6 +24,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::disk::Disk;
+use super::kind::WorldKind;
 use super::meddler::Meddler;
 use super::net::{Net, Port, Socket};
 
@@ -34,6 +36,9 @@ const ADMIN_PORT: u16 = 7652;
 /// The configuration shared by all nodes of a world.
 #[derive(Debug, Clone)]
 pub(super) struct Setup {
+    pub(super) kind: WorldKind,
+    /// The number of zones that the nodes are in; 0 if they have none.
+    pub(super) zones: u64,
     pub(super) snapshot_bytes: u64,
     pub(super) snapshot_every: Duration,
     pub(super) retention_bytes: Option<u64>,
@@ -43,13 +48,20 @@ pub(super) struct Setup {
     /// The feature levels that the release before the upgrade reads; `None` in a world
     /// without an upgrade.
     pub(super) upgraded_from: Option<LevelRange>,
-    pub(super) partitions: u32,
+    /// The partitions, with the pool that is added during the run.
+    pub(super) layout: Layout,
     pub(super) balance_after_seconds: u64,
     /// The most bytes of events that a group keeps in memory.
     pub(super) look_ahead_bytes: usize,
 }
 
 impl Setup {
+    /// Returns the zone of the node `id`; empty in a world without zones.
+    pub(super) fn zone_of(&self, id: u64) -> String {
+        let zone = id.checked_rem(self.zones);
+        zone.map_or_else(String::new, |zone| format!("zone-{zone}"))
+    }
+
     /// Returns whether idle sessions are forgotten within a run.
     pub(super) fn expires_sessions(&self) -> bool {
         self.limits.session_idle_ms < Limits::default().session_idle_ms
@@ -95,6 +107,8 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
         node: NodeConfig {
             id,
             data_dir: PathBuf::from("/simulated"),
+            zone: setup.zone_of(id),
+            pools: Vec::new(),
         },
         cluster: ClusterConfig {
             name: "simulated".to_owned(),
@@ -106,7 +120,7 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
                     client_address: address(client_address(*id)),
                 })
                 .collect(),
-            partitions: setup.partitions.into(),
+            partitions: setup.layout.original.into(),
             balance_after_seconds: setup.balance_after_seconds,
         },
         listen: ListenConfig {

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::clients::Shared;
+use super::kind::WorldKind;
 use super::nemesis::NEW;
 use super::node::config;
 use super::random::Random;
@@ -75,6 +76,8 @@ fn replace_cluster(
     random: &mut Random,
 ) -> Result<Restored, StepError> {
     world.nodes.clear();
+    // A restored cluster has no placement, and its log has other members.
+    world.setup.kind = WorldKind::Plain;
     let config = config(members[0], members, &world.setup);
     let replay = Replay {
         limits: &world.setup.limits,

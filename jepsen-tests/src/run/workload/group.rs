@@ -25,7 +25,11 @@ pub(super) struct GroupLoad {
 impl GroupLoad {
     pub(super) fn start(stage: &Arc<Stage>) -> Self {
         let seed = stage.plan.seed;
-        let scenario = Scenario::new(stage.recorder.clone(), stage.plan.partitions, seed);
+        let scenario = Scenario::new(
+            stage.recorder.clone(),
+            huntlog_ids::Layout::new(stage.plan.partitions),
+            seed,
+        );
         let (mut operator, mut others) = (JoinSet::new(), JoinSet::new());
         let (shared, client) = (scenario.clone(), stage.client.clone());
         operator.spawn(async move { shared.operate(client, seed).await });

@@ -29,7 +29,7 @@ impl Program for Archiver {
             let options = shared.options(TIMEOUT, ip, true, &mut random);
             let client = shared.connect_with(None, options.clone());
             let mut producers = BTreeMap::new();
-            for partition in (0..shared.partitions).cycle() {
+            for partition in (0..shared.layout.original).cycle() {
                 if shared.phase() != Phase::Chaos {
                     break;
                 }

@@ -57,14 +57,17 @@ impl Collector {
                 }
             }
             let cursor = subscription.cursor();
-            if cursor.offsets() != disk.due {
+            // A cursor lacks the partitions of a pool that the subscription has not met yet.
+            let mut offsets = cursor.offsets().to_vec();
+            offsets.resize(disk.due.len(), 0);
+            if offsets != disk.due {
                 shared.violation(format!(
                     "I5: the cursor is {cursor} where {:?} are next",
                     disk.due
                 ));
             }
             disk.cursor = Some(cursor.to_string());
-            if disk.random.one_in(20 * u64::from(shared.partitions)) {
+            if disk.random.one_in(20 * u64::from(shared.layout.total())) {
                 return Ok(());
             }
         }

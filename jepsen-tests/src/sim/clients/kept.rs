@@ -83,7 +83,7 @@ async fn found(shared: &Shared, client: &Client, first: u64) -> Result<Found, Ca
         ..ReadRequest::default()
     });
     let mut found = Found::from(first);
-    let mut homes = OneHome::new(shared.partition, shared.partitions, first == 0);
+    let mut homes = OneHome::new(shared.partition, shared.layout.clone(), first == 0);
     while let Some(page) = reader.next_page().await? {
         for event in page {
             found.note_offset(event.offset);

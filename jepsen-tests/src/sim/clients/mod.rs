@@ -4,6 +4,7 @@
 mod archiver;
 mod claimer;
 mod collector;
+mod filler;
 mod grouped;
 mod historian;
 mod kept;
@@ -21,7 +22,7 @@ mod watcher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
@@ -30,6 +31,7 @@ use huntlog_client::proto::{CommittedEvent, ErrorReason};
 use huntlog_client::{
     AppendError, Appended, ByteStream, CallError, Cause, Client, ClientOptions, Dialer, Dialing,
 };
+use huntlog_ids::Layout;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -38,6 +40,7 @@ use tonic::transport::{Channel, Endpoint};
 pub(super) use archiver::Archiver;
 pub(super) use claimer::{Claimer, Disk as ClaimerDisk};
 pub(super) use collector::Collector;
+pub(super) use filler::Filler;
 pub(super) use grouped::{GroupRole, Grouped};
 pub(super) use historian::Historian;
 pub(super) use operator::{Operator, Order, State as OperatorState};
@@ -53,12 +56,13 @@ pub(super) use watcher::{Seen, Watcher};
 
 use super::coverage::Coverage;
 use super::faults::Fault;
+use super::kind::WorldKind;
 use super::node::{Dialed, Route, client_address};
 use super::random::Random;
 use crate::answers::{fault_of_append, fault_of_call};
 use crate::history::{self, Phase as FaultPhase, Recorder};
 use crate::names::name_of;
-use crate::values::{hunts_in, values};
+use crate::values::{hunts_by, values};
 
 /// The time-out of most clients.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,8 +82,11 @@ pub(super) enum Phase {
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) partition: u32,
-    /// The number of partitions in the world.
-    pub(super) partitions: u32,
+    pub(super) kind: WorldKind,
+    /// The world's partitions, with the pool that is added during the run.
+    pub(super) layout: Layout,
+    /// Whether the partition is an original one, or has been added and has its first hunts.
+    pub(super) is_open: Arc<AtomicBool>,
     pub(super) way: Route,
     pub(super) recorder: Arc<Recorder>,
     pub(super) phase: watch::Receiver<Phase>,
@@ -110,6 +117,7 @@ impl Shared {
     pub(super) fn of_partition(&self, partition: u32) -> Self {
         Self {
             partition,
+            is_open: Arc::new((partition < self.layout.original).into()),
             seen: Arc::default(),
             acknowledged: Arc::default(),
             forgotten: self.forgotten.as_ref().map(|_| Arc::default()),
@@ -118,9 +126,17 @@ impl Shared {
         }
     }
 
+    pub(super) fn is_in_pool(&self) -> bool {
+        self.partition >= self.layout.original
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Relaxed)
+    }
+
     /// Returns a hunt id that begins with `stem` and belongs to this partition.
     fn hunt_here(&self, stem: &str) -> String {
-        hunts_in(stem.to_owned(), self.partition, self.partitions)
+        hunts_by(&self.layout, stem, self.partition)
             .next()
             .expect("every partition has slots")
     }
@@ -264,7 +280,7 @@ impl Shared {
         random: &mut Random,
     ) -> Client {
         let client = self.connect_routing(timeout, ip, node, random);
-        match self.partitions {
+        match self.layout.total() {
             // With a single partition, a client that is unaware of partitions has to work.
             1 => client,
             _ => client.at(self.partition),

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use huntlog_client::proto::{Event, HuntDefinition, NodeAddress, Treasure};
-use huntlog_client::{CallError, Client, event};
+use huntlog_client::proto::{ErrorReason, Event, HuntDefinition, NodeAddress, Treasure};
+use huntlog_client::{AppendError, CallError, Client, event};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -15,9 +16,13 @@ use super::claimer::player;
 use super::{Phase, Program, Shared};
 use crate::history::Phase as FaultPhase;
 use crate::sim::faults::Fault;
+use crate::sim::invariants::REPLICAS;
 use crate::sim::node::{client_address, peer_address};
 use crate::sim::random::Random;
 use crate::values;
+
+/// The pause before a command that has to succeed is repeated.
+const AGAIN: Duration = Duration::from_millis(250);
 
 /// An admin command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +33,7 @@ pub(in crate::sim) enum Order {
     Add { node: u64 },
     Promote { node: u64 },
     Remove { node: u64 },
+    Place { heal_after: Duration },
     Finalize,
 }
 
@@ -45,6 +51,8 @@ pub(in crate::sim) struct State {
     set_up: bool,
     pub(in crate::sim) orders: Vec<Order>,
     pub(in crate::sim) busy: bool,
+    /// Nodes that are known to be added.
+    pub(in crate::sim) added: BTreeSet<u64>,
     /// Nodes whose removal was requested.
     pub(in crate::sim) removals: BTreeSet<u64>,
     /// Nodes that are known to be removed.
@@ -64,6 +72,7 @@ impl State {
             set_up: false,
             orders: Vec::new(),
             busy: false,
+            added: BTreeSet::new(),
             removals: BTreeSet::new(),
             removed: BTreeSet::new(),
             changing: false,
@@ -77,7 +86,7 @@ impl Order {
     fn changes_members(&self) -> bool {
         matches!(
             self,
-            Self::Add { .. } | Self::Promote { .. } | Self::Remove { .. }
+            Self::Add { .. } | Self::Promote { .. } | Self::Remove { .. } | Self::Place { .. }
         )
     }
 }
@@ -135,7 +144,22 @@ impl Operator {
         logs.chain(claims).collect()
     }
 
-    async fn set_up(&self, client: &Client, shared: &Shared) {
+    /// Adds the pool, at some time during the faults. The operators of all its partitions do so.
+    async fn add_pool(&self, client: &Client, shared: &Shared) {
+        let delay = Duration::from_millis(self.state.lock().random.below(6_000));
+        tokio::time::sleep(delay).await;
+        let pool = &shared.layout.pools[0];
+        // Without force, any node that does not respond would stop it.
+        while let Err(error) = client.add_pool(&pool.name, pool.count, true).await {
+            tracing::info!(%error, "the pool is not added yet");
+            shared.judge_call(&error);
+            raise_level_for(client, &error).await;
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+
+    /// Creates the hunts. It can be repeated, because a second creation is rejected.
+    async fn set_up(&self, client: &Client, shared: &Shared) -> Result<(), AppendError> {
         let mut name = "operator".to_owned();
         let producer = loop {
             match client.session(&name).await {
@@ -147,18 +171,11 @@ impl Operator {
             name.push('+');
         };
         for events in self.setup(shared) {
-            let ticket = producer.append_batch(events).await;
-            // There are no faults yet, so a failure here is a bug.
-            let appended = match ticket {
-                Ok(ticket) => ticket.await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = appended {
-                tracing::error!(%error, "the hunts could not be set up");
-                return;
-            }
+            producer.append_batch(events).await?.await?;
         }
         self.state.lock().set_up = true;
+        shared.is_open.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn carry_out(&self, client: &Client, shared: &Shared, ip: IpAddr, order: Order) {
@@ -186,6 +203,10 @@ impl Operator {
                 self.state.lock().removals.insert(*node);
                 client.remove_member(*node, false).await.map(drop)
             }
+            Order::Place { heal_after } => {
+                let set = client.set_placement(REPLICAS as u32, Some(*heal_after));
+                set.await.map(drop)
+            }
             Order::Finalize => {
                 let done = self.finalize(client, shared).await;
                 self.state.lock().to_finalize -= 1;
@@ -197,7 +218,15 @@ impl Operator {
                 tracing::info!(?order, partition, "done");
                 self.note_done(shared, &order);
             }
-            Err(error) => tracing::info!(?order, %error, "not done"),
+            Err(error) => {
+                tracing::info!(?order, %error, "not done");
+                // A removal outlasts its call, so only a success tells which members there will be.
+                if shared.kind.is_placed() && order.changes_members() {
+                    raise_level_for(client, &error).await;
+                    tokio::time::sleep(AGAIN).await;
+                    self.order(order);
+                }
+            }
         }
     }
 
@@ -210,16 +239,17 @@ impl Operator {
             if done.is_ok() || shared.phase() == Phase::Chaos {
                 return done.map(drop);
             }
-            tokio::time::sleep(Duration::from_millis(250)).await;
+            tokio::time::sleep(AGAIN).await;
         }
     }
 
     /// Records a completed order as the corresponding fault.
     fn note_done(&self, shared: &Shared, order: &Order) {
         let start = |fault, nodes: &[u64]| shared.fault(fault, FaultPhase::Start, nodes);
-        let followed = order.changes_members() && shared.partitions > 1;
+        let followed = order.changes_members() && shared.layout.total() > 1;
         shared.coverage.lock().members_followed += u64::from(followed);
         match order {
+            Order::Place { .. } => {}
             Order::TransferLeader => start(Fault::Transfer, &[]),
             Order::Finalize => start(Fault::Finalize, &[]),
             Order::Snapshot { node } => start(Fault::Snapshot, &[*node]),
@@ -233,6 +263,7 @@ impl Operator {
                 }
             }
             Order::Add { node } => {
+                self.state.lock().added.insert(*node);
                 shared.coverage.lock().members_added += 1;
                 start(Fault::Member, &[*node]);
             }
@@ -249,6 +280,15 @@ impl Operator {
     }
 }
 
+/// Finalizes if `error` asks for it. A new cluster is below its level if its first leader was deposed
+/// early.
+async fn raise_level_for(client: &Client, error: &CallError) {
+    if matches!(error, CallError::Refused(refusal) if refusal.reason == ErrorReason::FeatureLevel) {
+        // The caller's next attempt shows what came of it.
+        let _ = client.finalize_upgrade().await;
+    }
+}
+
 impl Program for Operator {
     fn run(self: Arc<Self>, shared: Shared, ip: IpAddr) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -256,8 +296,17 @@ impl Program for Operator {
                 let mut state = self.state.lock();
                 shared.connect(ip, None, &mut state.random)
             };
-            if !self.is_set_up() {
-                self.set_up(&client, &shared).await;
+            if shared.is_in_pool() {
+                self.add_pool(&client.at(0), &shared).await;
+                while self.set_up(&client, &shared).await.is_err() {
+                    tokio::time::sleep(AGAIN).await;
+                }
+                shared.coverage.lock().pool_partitions += 1;
+            } else if !self.is_set_up()
+                && let Err(error) = self.set_up(&client, &shared).await
+            {
+                // There are no faults yet, so a failure here is a bug.
+                tracing::error!(%error, "the hunts could not be set up");
             }
             loop {
                 let order = {

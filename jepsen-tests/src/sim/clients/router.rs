@@ -1,6 +1,6 @@
 //! A producer that lets the client library route its batches. Its one session name stands for a
 //! session in each partition. It appends to all partitions at once, so that batches with the same
-//! name and sequence are in flight together.
+//! name and sequence are in flight together. Its client is often older than a pool that it appends to.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -62,7 +62,9 @@ impl Router {
             self.disk.lock().rounds += 1;
             let round = self.disk.lock().rounds;
             let mut homes: Vec<&Shared> = self.groups.iter().collect();
-            homes.retain(|home| !self.disk.lock().recovered.contains(&home.partition));
+            homes.retain(|home| {
+                home.is_open() && !self.disk.lock().recovered.contains(&home.partition)
+            });
             let appends = homes
                 .iter()
                 .map(|home| append_value(&producer, home, round));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::{ErrorReason, Event};
-use huntlog_client::{Disposition, Producer, event};
+use huntlog_client::{Disposition, Producer, event, partition_of};
 use parking_lot::Mutex;
 
 use super::{Phase, Program, Shared, is_refused};
@@ -43,11 +43,16 @@ impl Stray {
     /// Creates one hunt, first in a wrong partition and then in the right one. Returns `None` if a
     /// fault gets in the way.
     async fn create_hunt(&self, ip: IpAddr, random: &mut Random) -> Option<()> {
-        let home = random.pick(&self.groups);
-        let mut others: Vec<&Shared> = self.groups.iter().collect();
-        others.remove(home.partition as usize);
-        let wrong = *random.pick(&others);
+        let mut open = Vec::from_iter(self.groups.iter().filter(|group| group.is_open()));
+        let home = *random.pick(&open);
+        open.retain(|other| other.partition != home.partition);
+        open.first()?;
+        let mut wrong = *random.pick(&open);
         let hunt = home.hunt_here(&format!("stray-{:x}", random.next()));
+        if home.is_in_pool() {
+            // A client that does not know the pool sends the hunt to the partition of its slot.
+            wrong = &self.groups[partition_of(&hunt, home.layout.original) as usize];
+        }
         let created = event::hunt_created(&hunt, definition());
 
         // Send it to the wrong partition.
@@ -55,6 +60,7 @@ impl Stray {
         let sequence = producer.last_sequence() + 1;
         expect_refusal(wrong, producer, sequence, &created).await?;
         wrong.coverage.lock().not_here += 1;
+        wrong.coverage.lock().not_here_by_pool += u64::from(home.is_in_pool());
 
         // Send it there again, as a program does after a crash.
         let producer = self.open_session(wrong, ip).await?;
@@ -118,20 +124,24 @@ impl Program for Stray {
     fn run(self: Arc<Self>, shared: Shared, ip: IpAddr) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut random = Random::new(self.random.lock().next(), 0);
-            while shared.phase() == Phase::Chaos {
+            while shared.phase() == Phase::Chaos || !self.done(Phase::Healed) {
                 self.create_hunt(ip, &mut random).await;
                 if shared.phase() == Phase::Chaos {
                     shared
                         .pause(Duration::from_millis(random.below(3_000)))
                         .await;
+                } else if !self.done(Phase::Healed) {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
             *self.finished.lock() = true;
         })
     }
 
+    /// Faults can delay a pool until they end, so the client stays until it has tried the pool.
     fn done(&self, _: Phase) -> bool {
-        true
+        let shared = &self.groups[0];
+        shared.layout.pools.is_empty() || shared.coverage.lock().not_here_by_pool > 0
     }
 
     fn quiet(&self) -> bool {

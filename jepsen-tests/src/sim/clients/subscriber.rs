@@ -16,6 +16,8 @@ use crate::sim::random::Random;
 pub(in crate::sim) struct Subscriber {
     /// The number of the key it subscribes to.
     pub(in crate::sim) key: u64,
+    /// The only node that it connects to; `None` for any.
+    pub(in crate::sim) node: Option<u64>,
     pub(in crate::sim) disk: Mutex<Disk>,
 }
 
@@ -51,14 +53,17 @@ impl Program for Subscriber {
             let key = shared.log_key(self.key);
             let (client, mut from) = {
                 let mut disk = self.disk.lock();
-                let client = shared.connect(ip, None, &mut disk.random);
+                let client = shared.connect(ip, self.node, &mut disk.random);
                 (client, disk.next_offset)
             };
+            let at = self
+                .node
+                .map_or_else(String::new, |node| format!("@{node}"));
             let op = |entries| {
                 let gaps = self.disk.lock().gaps;
                 Op::Poll(Poll {
                     key: key.clone(),
-                    sub: format!("s{}.{}.{gaps}", shared.partition, self.key),
+                    sub: format!("s{}.{}.{gaps}{at}", shared.partition, self.key),
                     entries,
                 })
             };

@@ -8,11 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use huntlog_client::proto::{GetStatusResponse, PartitionStatus, Role};
+use huntlog_client::proto::{GetPlacementResponse, GetStatusResponse, PartitionStatus, Role};
 use parking_lot::Mutex;
 
 use super::{Phase, Program, Shared, millis};
-use crate::sim::invariants::{LeadersRise, LevelsRise, Remembered, Said, SameState, covered};
+use crate::sim::invariants::{
+    LeadersRise, LevelsRise, NeverBack, Remembered, Said, SameState, covered,
+};
 use crate::sim::random::Random;
 
 const PACE: Duration = Duration::from_millis(100);
@@ -26,10 +28,13 @@ pub(in crate::sim) struct Seen {
     pub(in crate::sim) states: SameState,
     pub(in crate::sim) levels: LevelsRise,
     pub(in crate::sim) sessions: Remembered,
+    pub(in crate::sim) replicas: NeverBack,
+    /// The latest placement that the leader has reported; only in partition 0 of a placed world.
+    pub(in crate::sim) placement: Option<GetPlacementResponse>,
     /// Every set of voters that a node has reported.
     pub(in crate::sim) voters: BTreeSet<BTreeSet<u64>>,
-    /// The latest status of each node.
-    pub(super) nodes: BTreeMap<u64, PartitionStatus>,
+    /// The latest status of each node that serves the partition.
+    pub(in crate::sim) nodes: BTreeMap<u64, PartitionStatus>,
     /// The number of the latest request that each node has answered.
     answered: BTreeMap<u64, u64>,
     pub(in crate::sim) violations: Vec<String>,
@@ -38,12 +43,18 @@ pub(in crate::sim) struct Seen {
 impl Seen {
     /// Records the answer of `node` to the request `number`. Ignores an answer that arrives
     /// after the answer to a later request, because it is out of date.
-    fn note(&mut self, node: u64, number: u64, status: PartitionStatus) {
+    fn note(&mut self, node: u64, number: u64, status: Option<PartitionStatus>) {
         let latest = self.answered.entry(node).or_default();
         if number <= *latest {
             return;
         }
         *latest = number;
+        let Some(status) = status else {
+            self.nodes.remove(&node);
+            return;
+        };
+        let synced = status.committed_log_index.min(status.durable_log_index);
+        self.replicas.reported(node, synced);
         let said = Said {
             node,
             term: status.term,
@@ -153,7 +164,11 @@ impl Watcher {
     fn note_status(&self, node: u64, number: u64, status: GetStatusResponse) {
         for status in status.partitions {
             let group = &self.groups[status.partition as usize];
-            group.seen.lock().note(node, number, status);
+            group.seen.lock().note(node, number, Some(status));
+        }
+        // This affects only the partitions that the status does not list.
+        for group in self.groups.iter().filter(|group| group.kind.is_placed()) {
+            group.seen.lock().note(node, number, None);
         }
         // No simulated fault makes replicas diverge, so every quarantine is a violation.
         for stopped in status.quarantined {
@@ -189,6 +204,11 @@ impl Program for Watcher {
                         let asked = tokio::time::timeout(PACE * 2, client.status());
                         if let Ok(Ok(status)) = asked.await {
                             this.note_status(node, number, status);
+                        }
+                        let first = &this.groups[0];
+                        if first.kind.is_placed() && first.seen.lock().leader == Some(node) {
+                            let asked = tokio::time::timeout(PACE, client.placement()).await;
+                            first.seen.lock().placement = asked.ok().and_then(Result::ok);
                         }
                     });
                 }

@@ -3,27 +3,35 @@
 //! source.
 
 mod bounded;
+mod calm;
+mod converged;
 mod durable;
 mod isolated;
 mod leaders_rise;
 mod levels_rise;
 mod loud;
+mod never_back;
 mod not_needed;
 mod one_home;
 mod remembered;
+mod replicated;
 mod retained;
 mod same_state;
 
 pub(super) use bounded::bounded;
+pub(super) use calm::calm;
+pub(super) use converged::{Standing, converged};
 pub(super) use durable::{Held, durable};
 pub(super) use isolated::{CUT_LASTS, in_time, unheard};
 pub(super) use leaders_rise::LeadersRise;
 pub(super) use levels_rise::LevelsRise;
 pub(super) use loud::{Explained, Known, loud};
+pub(super) use never_back::NeverBack;
 pub(super) use not_needed::not_needed;
 pub(super) use one_home::OneHome;
 pub(super) use remembered::Remembered;
-pub(super) use retained::{Kept, covered, retained};
+pub(super) use replicated::{REPLICAS, replicated};
+pub(super) use retained::{Kept, covered, retained, unpinned};
 pub(super) use same_state::SameState;
 
 /// A node's report of its own state.

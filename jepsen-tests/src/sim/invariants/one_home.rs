@@ -1,24 +1,24 @@
-//! I13: a hunt has one home. All its events are in the partition that owns its slot, and their
-//! revisions count from 1 without a gap, so the hunt was created once.
+//! I13: a hunt has one home. All its events are in the partition that its id names, by pool and
+//! slot, and their revisions count from 1 without a gap, so the hunt was created once.
 
 use std::collections::BTreeMap;
 
-use huntlog_client::partition_of;
+use huntlog_ids::Layout;
 
 /// The hunts found in one pass over a partition's log.
 pub(in crate::sim) struct OneHome {
     partition: u32,
-    partitions: u32,
+    layout: Layout,
     /// Whether the pass began at offset 0. Otherwise a hunt's first events may be deleted.
     whole: bool,
     revisions: BTreeMap<String, u64>,
 }
 
 impl OneHome {
-    pub(in crate::sim) fn new(partition: u32, partitions: u32, whole: bool) -> Self {
+    pub(in crate::sim) fn new(partition: u32, layout: Layout, whole: bool) -> Self {
         Self {
             partition,
-            partitions,
+            layout,
             whole,
             revisions: BTreeMap::new(),
         }
@@ -26,7 +26,7 @@ impl OneHome {
 
     /// Checks the next event of the log.
     pub(in crate::sim) fn see(&mut self, hunt: &str, revision: u64) -> Result<(), String> {
-        let home = partition_of(hunt, self.partitions);
+        let home = self.layout.partition_of(hunt).0;
         if home != self.partition {
             return Err(format!(
                 "I13: {hunt} has an event outside its partition {home}"
@@ -48,9 +48,9 @@ mod tests {
 
     #[test]
     fn another_partition_a_gap_and_a_second_creation_are_seen() {
-        let home = partition_of("h", 2);
+        let home = Layout::new(2).partition_of("h").0;
         let sound = |partition, whole, revisions: &[u64]| {
-            let mut homes = OneHome::new(partition, 2, whole);
+            let mut homes = OneHome::new(partition, Layout::new(2), whole);
             revisions
                 .iter()
                 .all(|revision| homes.see("h", *revision).is_ok())

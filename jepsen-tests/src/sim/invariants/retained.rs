@@ -46,6 +46,17 @@ pub(in crate::sim) fn retained(
     Ok(())
 }
 
+/// I29: checks that a node has deleted the segment `number`, after far more than it retains was
+/// written. `oldest` is its oldest segment.
+pub(in crate::sim) fn unpinned(node: u64, number: u64, oldest: u64) -> Result<(), String> {
+    if oldest <= number {
+        return Err(format!(
+            "I29: node {node} does not delete its segment {oldest}"
+        ));
+    }
+    Ok(())
+}
+
 /// Checks that a ready node's newest snapshot covers all history that it has deleted.
 pub(in crate::sim) fn covered(node: u64, first: u64, snapshot: u64) -> Result<(), String> {
     if first > snapshot + 1 {

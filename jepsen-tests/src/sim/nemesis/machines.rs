@@ -18,11 +18,7 @@ impl Nemesis {
         let mut mixed = scene.running.clone();
         self.shuffle(&mut mixed);
         mixed.truncate(scene.ids.len() / 2 + 1);
-        let crash = if self.random.one_in(2) {
-            Crash::Process
-        } else {
-            Crash::Power
-        };
+        let crash = self.any_crash();
         self.crash(world, &mixed, crash)
     }
 

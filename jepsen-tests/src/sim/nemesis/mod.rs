@@ -6,6 +6,7 @@
 
 mod machines;
 mod network;
+mod placement;
 mod releases;
 
 use std::collections::BTreeSet;
@@ -18,6 +19,7 @@ use huntlog_storage::Crash;
 
 use super::clients::Order;
 use super::faults::Fault;
+use super::kind::WorldKind;
 use super::net::{Effect, Impairment, Pair, PipeId};
 use super::node::node_ip;
 use super::random::Random;
@@ -25,6 +27,8 @@ use super::world::World;
 use crate::history::Phase as FaultPhase;
 use crate::middlebox::Cut;
 use crate::names::name_of;
+use placement::Moving;
+pub(super) use placement::heal_after;
 use releases::upgrade_all;
 pub(super) use releases::{NEW, earlier_release};
 
@@ -115,6 +119,7 @@ pub(super) struct Nemesis {
     finalizing: bool,
     /// Whether all nodes are upgraded in the end.
     ends_upgraded: bool,
+    moving: Moving,
 }
 
 impl Nemesis {
@@ -123,7 +128,7 @@ impl Nemesis {
         let mixed = world.setup.upgraded_from.is_some();
         let happens = |fault: &Fault| match fault {
             Fault::OnePartitionQuorum | Fault::OnePartitionLeader => world.cutter().is_some(),
-            _ => !fault.upgrades(),
+            _ => !fault.upgrades() && !Fault::OF_MOVES.contains(fault),
         };
         let all = Fault::value_variants().iter().copied();
         let possible: Vec<Fault> = all.clone().filter(happens).collect();
@@ -142,6 +147,14 @@ impl Nemesis {
         if mixed {
             kinds.extend(all.filter(|fault| fault.upgrades()));
         }
+        if world.setup.kind.has_moves() {
+            // Half of all faults concern moves.
+            let of_moves = [Fault::Member, Fault::KillInMove]
+                .into_iter()
+                .chain(Fault::OF_MOVES);
+            let count = kinds.len().max(6);
+            kinds.extend(of_moves.cycle().take(count));
+        }
         if let Some(fault) =
             favoured.filter(|fault| possible.contains(fault) || kinds.contains(fault))
         {
@@ -158,6 +171,7 @@ impl Nemesis {
             spare: None,
             finalizing: false,
             ends_upgraded,
+            moving: Moving::new(world),
         }
     }
 
@@ -173,7 +187,10 @@ impl Nemesis {
         for fault in due {
             self.end(world, fault);
         }
-        if world.now >= self.next_at {
+        self.spring_traps(world);
+        if world.setup.kind == WorldKind::Calm {
+            self.interrupt_briefly(world);
+        } else if world.now >= self.next_at {
             self.next_at = world.now + self.random.within(&PACE);
             let fault = *self.random.pick(&self.kinds);
             self.inject(world, fault);
@@ -198,6 +215,10 @@ impl Nemesis {
             let now = world.now;
             let node = world.nodes.get_mut(&id).expect("a node of the world");
             node.disk.disarm();
+            // An order to a lost node would only hold up the operator.
+            if node.retired && world.setup.kind.is_placed() {
+                continue;
+            }
             if node.process.is_none() {
                 node.back_at = Some(now);
             }
@@ -381,9 +402,16 @@ impl Nemesis {
             }
             Fault::Drain => self.drain(world, fault, someone)?,
             Fault::ClientCrash => self.crash_client(world)?,
+            Fault::Member if world.setup.kind.is_placed() => self.resize(world)?,
             Fault::Member => self.change_members(world, &scene.ids)?,
             Fault::OtherRelease => self.other_release(world, someone)?,
             Fault::Finalize => self.finalize(world)?,
+            Fault::KillForGood => {
+                let id = self.leader_or_someone(scene);
+                self.kill_for_good(world, id)?
+            }
+            Fault::LongOutage => self.long_outage(world, scene)?,
+            Fault::KillInMove | Fault::KillTarget => self.set_trap(world, fault),
         })
     }
 

@@ -51,6 +51,23 @@ impl Group {
         for (id, remains) in remains {
             let (held, kept) = remains.holds(self.shared.partition, acknowledged);
             disks.insert(*id, held);
+            if setup.kind.is_placed() {
+                let last = remains
+                    .last_entry(self.shared.partition)
+                    .map(|(.., index)| index);
+                let vote = remains.vote(self.shared.partition);
+                let judged = self
+                    .shared
+                    .seen
+                    .lock()
+                    .replicas
+                    .see(*id, vote, last.unwrap_or(0));
+                self.shared.judged(judged);
+                // A node that never had the partition would seem to retain all of it.
+                if last.is_none() {
+                    continue;
+                }
+            }
             most = most
                 .into_iter()
                 .chain([(*id, kept)])

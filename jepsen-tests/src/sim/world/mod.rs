@@ -4,9 +4,11 @@ mod faults;
 mod group;
 mod judge;
 mod machine;
+mod moves;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +34,7 @@ use crate::middlebox::Middlebox;
 pub(super) use group::Group;
 pub(super) use machine::ClockFault;
 use machine::{ClientMachine, NodeMachine};
+pub(super) use moves::{Moves, Step, StepKind};
 
 /// The step of the world's time. Data takes at least one step to cross the network.
 pub(super) const TICK: Duration = Duration::from_millis(1);
@@ -52,6 +55,7 @@ pub(super) struct World {
     /// The numbers of the operators' machines.
     pub(super) operator_numbers: Vec<u64>,
     pub(super) setup: Setup,
+    pub(super) moves: Moves,
     clock: Arc<Mutex<Duration>>,
     /// The sum of the partitions' acknowledged log indexes at the last tick, and the time of the
     /// last check of the disks.
@@ -86,7 +90,9 @@ impl World {
         );
         let shared = Shared {
             partition: 0,
-            partitions: setup.partitions,
+            kind: setup.kind,
+            layout: setup.layout.clone(),
+            is_open: Arc::new(true.into()),
             way: Route {
                 net: net.clone(),
                 meddler,
@@ -118,6 +124,7 @@ impl World {
             phase,
             trace,
             operator_numbers: Vec::new(),
+            moves: Moves::default(),
             setup,
             clock,
             judged: (0, Duration::ZERO),
@@ -232,9 +239,9 @@ impl World {
         machine.disk.crash(crash);
     }
 
-    /// Starts the operators' clients.
-    pub(super) fn add_operators(&mut self) {
-        for group in 0..self.groups.len() {
+    /// Starts the operators of these partitions.
+    pub(super) fn add_operators(&mut self, partitions: Range<u32>) {
+        for group in partitions.map(|partition| partition as usize) {
             let number = self.add_client(group, self.groups[group].operator.clone());
             self.operator_numbers.push(number);
         }
@@ -288,8 +295,15 @@ impl World {
         {
             client.back_at = None;
             let shared = self.groups[client.group].shared.clone();
+            // A pool's workload starts once its operator has added it.
+            let awaited = client.program.is_workload().then(|| shared.clone());
             let main = client.program.clone().run(shared, client.ip);
-            client.process = Some(Process::start(main));
+            client.process = Some(Process::start(async move {
+                while awaited.as_ref().is_some_and(|shared| !shared.is_open()) {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+                main.await;
+            }));
         }
     }
 
@@ -365,6 +379,9 @@ impl World {
             }
         }
         self.place(0);
+        if self.setup.kind.is_placed() {
+            self.follow_moves();
+        }
         self.judge_acknowledged();
         if self
             .now

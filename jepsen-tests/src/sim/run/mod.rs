@@ -1,10 +1,13 @@
 //! One run of one seed, in this process.
 
+mod scaled;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use huntlog_ids::{Layout, LogId};
 use huntlog_machine::Limits;
 use huntlog_node::config::RaftConfig;
 use parking_lot::Mutex;
@@ -19,6 +22,8 @@ use super::coverage::Coverage;
 use super::deposed::is_of_a_deposed_leader;
 use super::faults::Fault;
 use super::interpose;
+use super::invariants::REPLICAS;
+use super::kind::WorldKind;
 use super::meddler::{Meddler, Mischief};
 use super::nemesis::{NEW, Nemesis, earlier_release};
 use super::net::LinkQuality;
@@ -44,6 +49,8 @@ pub struct Plan {
     pub chaos: Duration,
     /// The number of partitions; drawn from the seed if `None`.
     pub partitions: Option<u32>,
+    /// The kind of world. If `None`, it is plain with given partitions, and else follows from the seed.
+    pub world: Option<WorldKind>,
     /// A kind of fault that makes up half of all faults, in worlds that can have it.
     pub favoured: Option<Fault>,
     /// Whether to print the trace.
@@ -73,10 +80,14 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     interpose::begin(plan.seed);
     let trace = Trace::begin(plan.shown);
     let mut random = Random::new(plan.seed, 0);
-    let nodes = if random.one_in(3) { 5 } else { 3 };
+    let plain = plan.partitions.map(|_| WorldKind::Plain);
+    let kind = WorldKind::of(plan.seed, plan.world.or(plain));
+    let mut nodes = if random.one_in(3) { 5 } else { 3 };
     let partitions = plan.partitions.unwrap_or(*random.pick(&[1, 1, 2, 4]));
     let mut of_groups = Random::new(plan.seed, 6);
-    let setup = Setup {
+    let mut setup = Setup {
+        kind,
+        zones: 0,
         look_ahead_bytes: *of_groups.pick(&[400, 1_500, 1 << 20]),
         snapshot_bytes: 20_000 << random.below(6),
         snapshot_every: Duration::from_secs(2 + random.below(20)),
@@ -90,9 +101,13 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         // No earlier release can be a member of a cluster with several partitions.
         upgraded_from: (partitions == 1 && random.one_in(2))
             .then(|| earlier_release(&mut Random::new(plan.seed, 5))),
-        partitions,
+        layout: Layout::new(partitions),
         balance_after_seconds: *random.pick(&[0, 1, 3, 10]),
     };
+    if kind != WorldKind::Plain {
+        nodes = scaled::draw(&mut setup, &mut Random::new(plan.seed, 8));
+    }
+    let (original, partitions) = (setup.layout.original, setup.layout.total());
     let usual = LinkQuality {
         latency: Duration::from_micros(100)..Duration::from_micros(300 + random.below(3_000)),
         ..LinkQuality::default()
@@ -105,16 +120,24 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         delay_per_mille: random.below(100),
         lose_per_mille: random.below(30),
     };
+    // Lost hellos would lengthen the outages of a calm world.
+    let mischief = if kind == WorldKind::Calm {
+        Mischief::default()
+    } else {
+        mischief
+    };
     // In worlds that probe isolation, the middlebox starts tampering only after the probe. In the
     // others it already tampers while the cluster forms.
-    let probed = partitions > 1 && random.one_in(2);
+    let probed = kind == WorldKind::Plain && partitions > 1 && random.one_in(2);
     if let Some(meddler) = meddler.as_ref().filter(|_| !probed) {
         meddler.set_mischief(mischief);
     }
     // Treasures are used only without retention, because their winners are read from the start
     // of the log, which retention would delete.
     let treasures = setup.retention_bytes.is_none();
-    let operators = (0..partitions).map(|_| operator(&mut random, treasures, partitions));
+    // A pool's hunts are set up under faults, which only simple hunts allow.
+    let operators =
+        (0..partitions).map(|at| operator(&mut random, treasures && at < original, partitions));
     let operators = operators.collect();
     let mut world = World::new(
         plan.seed,
@@ -132,10 +155,10 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         let old = earlier.filter(|_| *id == 1 || random.one_in(2));
         world.add_node(*id, &ids, old.unwrap_or(NEW));
     }
-    world.add_operators();
+    world.add_operators(0..original);
     let ready = world.run_until(Duration::from_secs(30), |world| {
         let mut groups = world.groups.iter();
-        groups.all(|group| group.operator.is_set_up())
+        groups.all(|group| group.operator.is_set_up() || group.shared.is_in_pool())
     });
     let mut stages = Stages {
         nemesis: Nemesis::new(&world, plan.favoured),
@@ -143,6 +166,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         random,
         audiences: Vec::new(),
         scenario: None,
+        at_rest: BTreeMap::new(),
     };
     let (mut archiver, mut of_backups) = (None, Random::new(plan.seed, 7));
     if ready {
@@ -158,8 +182,13 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         }
         stages.add_group(&mut of_groups);
         archiver = stages.add_archiver(&mut of_backups);
-        stages.chaos(plan.chaos);
-        stages.recover();
+        stages.world.add_operators(original..partitions);
+        if kind.is_placed() {
+            stages.run_placed(plan.chaos);
+        } else {
+            stages.chaos(plan.chaos);
+            stages.recover();
+        }
     } else {
         stages.fault("no cluster formed, and nothing is broken yet".to_owned());
     }
@@ -320,6 +349,8 @@ struct Stages {
     audiences: Vec<Audience>,
     /// The durable group, in worlds that have one.
     scenario: Option<Arc<Scenario>>,
+    /// The newest membership entry of each partition when the placement last came to rest.
+    at_rest: BTreeMap<u32, LogId>,
 }
 
 /// The clients that read a whole partition at the end of the run.
@@ -403,7 +434,7 @@ impl Stages {
         }
         let scenario = Scenario::new(
             self.world.common().recorder.clone(),
-            setup.partitions,
+            setup.layout.clone(),
             random.next(),
         );
         let workers = (0..2 + random.below(2)).map(|slot| GroupRole::Worker { slot });
@@ -423,12 +454,13 @@ impl Stages {
     }
 
     /// Adds the client that takes backups, in half of the worlds in which its session cannot
-    /// expire. Returns its machine's number.
+    /// expire and no pool is added. Returns its machine's number.
     fn add_archiver(&mut self, random: &mut Random) -> Option<(u64, Arc<Recovery>)> {
-        if self.world.setup.expires_sessions() || random.one_in(2) {
+        let setup = &self.world.setup;
+        if setup.expires_sessions() || setup.kind.has_pool() || random.one_in(2) {
             return None;
         }
-        let recovery = Arc::new(Recovery::new(self.world.setup.partitions));
+        let recovery = Arc::new(Recovery::new(setup.layout.original));
         let archiver = Archiver {
             recovery: recovery.clone(),
             random: Mutex::new(Random::new(random.next(), 0)),
@@ -443,7 +475,7 @@ impl Stages {
             operator, shared, ..
         } = &self.world.groups[group];
         let (operator, forgets) = (operator.clone(), shared.forgotten.is_some());
-        let partitions = self.world.setup.partitions;
+        let partitions = self.world.setup.layout.total();
         let (keys, claims) = (operator.keys, operator.limits.len() as u64);
         let producers = share(2 + self.random.below(4), partitions);
         let mut sessions = 0;
@@ -502,6 +534,7 @@ impl Stages {
         for key in 0..keys {
             let subscriber = Arc::new(Subscriber {
                 key,
+                node: None,
                 disk: Mutex::new(clients::SubscriberDisk::new(self.own())),
             });
             self.world.add_client(group, subscriber.clone());
@@ -545,7 +578,9 @@ impl Stages {
     fn recover(&mut self) {
         self.nemesis.heal(&mut self.world);
         // A leader that was added later does not know the level at which the cluster was formed.
+        let is_placed = self.world.setup.kind.is_placed();
         if self.scenario.is_some()
+            && !is_placed
             && self.world.setup.upgraded_from.is_none()
             && self.world.common().coverage.lock().members_added > 0
         {
@@ -567,6 +602,9 @@ impl Stages {
             ));
             return;
         }
+        if is_placed && !self.converge() {
+            return;
+        }
         self.world.phase.send_replace(Phase::Draining);
         let settled = |world: &mut World| {
             let members = world.members();
@@ -574,7 +612,14 @@ impl Stages {
             let come_to_the_same = |group: &Group| {
                 let acknowledged = group.acknowledged();
                 let seen = group.shared.seen.lock();
-                seen.settled(&members, acknowledged) && seen.roster() == roster
+                match (is_placed, group.shared.partition) {
+                    (true, 1..) => {
+                        // A move ends without a learner left behind.
+                        let hosts = seen.members().unwrap_or_default();
+                        hosts.len() == REPLICAS && seen.settled(&hosts, acknowledged)
+                    }
+                    _ => seen.settled(&members, acknowledged) && seen.roster() == roster,
+                }
             };
             world.operator().leaves_members()
                 && world.operator().is_finalized()

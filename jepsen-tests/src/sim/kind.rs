@@ -1,0 +1,51 @@
+//! The kinds of worlds, and the rule by which a seed chooses one.
+
+use clap::ValueEnum;
+
+/// One seed in this many has a scaled world.
+const SCALED_EVERY: u64 = 8;
+
+/// A kind of world.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum WorldKind {
+    /// Every node has every partition, and no partition is added.
+    Plain,
+    /// One of the following kinds, chosen by the seed.
+    Scaled,
+    /// Replicas move, while nodes are added, removed and lost.
+    Moving,
+    /// The same, with retention.
+    Retaining,
+    /// Replicas are placed, and every outage is shorter than the healing delay.
+    Calm,
+    /// A pool is added to a cluster without placement.
+    Pooled,
+    /// A pool is added while replicas move.
+    Growing,
+}
+
+impl WorldKind {
+    /// Returns the kind of a seed's world, which is never [`Self::Scaled`].
+    pub(super) fn of(seed: u64, asked: Option<Self>) -> Self {
+        use WorldKind::{Calm, Growing, Moving, Plain, Pooled, Retaining, Scaled};
+        const KINDS: [WorldKind; 7] = [Moving, Pooled, Retaining, Growing, Calm, Moving, Pooled];
+        match asked {
+            None if !seed.is_multiple_of(SCALED_EVERY) => Plain,
+            None | Some(Scaled) => KINDS[(seed % KINDS.len() as u64) as usize],
+            Some(kind) => kind,
+        }
+    }
+
+    pub(super) fn is_placed(self) -> bool {
+        self == Self::Calm || self.has_moves()
+    }
+
+    /// Returns whether faults make replicas move.
+    pub(super) fn has_moves(self) -> bool {
+        matches!(self, Self::Moving | Self::Retaining | Self::Growing)
+    }
+
+    pub(super) fn has_pool(self) -> bool {
+        matches!(self, Self::Pooled | Self::Growing)
+    }
+}

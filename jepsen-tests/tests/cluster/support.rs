@@ -190,9 +190,20 @@ pub(crate) async fn check_all_nodes_from(
     from_offset: u64,
     acknowledged: &BTreeMap<(String, u64), Vec<u64>>,
 ) {
+    let starts = vec![from_offset; cluster.partitions() as usize];
+    check_all_nodes_from_each(cluster, &starts, acknowledged).await;
+}
+
+/// Does the same as [`check_all_nodes_from`], with an offset for each partition. A node without a
+/// replica of a partition forwards the read.
+pub(crate) async fn check_all_nodes_from_each(
+    cluster: &Cluster,
+    starts: &[u64],
+    acknowledged: &BTreeMap<(String, u64), Vec<u64>>,
+) {
     let mut ranges = Vec::new();
-    for partition in 0..cluster.partitions() {
-        ranges.push(from_offset..end_offset_of(cluster, partition).await);
+    for (partition, start) in (0..).zip(starts) {
+        ranges.push(*start..end_offset_of(cluster, partition).await);
     }
     let mut first: Option<Held> = None;
     for node in cluster.nodes().iter().filter(|node| node.runs()) {

@@ -181,7 +181,8 @@ impl MemberChanger {
             Ok(()) => Ok(()),
             Err(PoolRefusal::HasHunts) => {
                 // Hunts are never deleted, so no other attempt can rely on these reservations.
-                drop(self.reserve(&pool.name, true).await.map_err(pending)?);
+                // A release is never refused.
+                let _ = self.reserve(&pool.name, true).await.map_err(pending)?;
                 Err(MemberError::PrefixTaken(pool.name.clone()))
             }
             Err(PoolRefusal::Full) => Err(MemberError::Unfit(

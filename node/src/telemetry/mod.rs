@@ -18,7 +18,7 @@ pub use self::{
     slow::{AppendTrace, SlowLog, Stage},
 };
 
-pub(crate) use old_consumers::{OldConsumer, OldConsumers};
+pub use old_consumers::{OldConsumer, OldConsumers};
 pub(crate) use warned::Warned;
 
 mod attempts;

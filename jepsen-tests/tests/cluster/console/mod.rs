@@ -105,7 +105,10 @@ struct Console {
 
 impl Console {
     async fn start(cluster: &Cluster, identity: &str) -> Self {
-        let mut command = command(cluster, identity, "console --port 0");
+        Self::spawn(command(cluster, identity, "console --port 0")).await
+    }
+
+    async fn spawn(mut command: Command) -> Self {
         let mut process = command.stdout(Stdio::piped()).spawn().expect("started");
         let mut lines = BufReader::new(process.stdout.take().expect("piped")).lines();
         let url = lines.next_line().await.expect("text").expect("an address");
@@ -137,4 +140,11 @@ impl Console {
         self.send(&format!("GET {path} HTTP/1.1\r\n{headers}"))
             .await
     }
+}
+
+/// Starts a console for a cluster without TLS, and returns one of its pages.
+pub(crate) async fn page(endpoints: &[String], path: &str) -> String {
+    let mut command = huntctl(endpoints);
+    command.args(["console", "--port", "0"]);
+    Console::spawn(command).await.get(path).await
 }

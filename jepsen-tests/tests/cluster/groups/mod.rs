@@ -104,7 +104,7 @@ impl Stage {
     async fn reaches(&self, wanted: u64, figure: impl Fn(&GroupPartition) -> u64) {
         let request = GetGroupRequest {
             group: "g".to_owned(),
-            consistency: None,
+            ..GetGroupRequest::default()
         };
         let is_reached = async || {
             let group = self.client.get_group(request.clone()).await.ok()?;

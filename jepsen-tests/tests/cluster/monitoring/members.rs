@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use huntlog_client::proto::{SubscribeRequest, subscribe_request::Start};
 use huntlog_conditions::Condition::*;
 use huntlog_jepsen::Cluster;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -189,6 +190,46 @@ async fn one_of_four_partitions_loses_replica_after_replica() {
         .await
         .unavailable("CHANGE_UNFINISHED");
     ward.finds(PartitionsBehind, "node 1 (").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_placed_node_dies_without_a_spare_and_is_healed_once_there_is_one() {
+    let mut ward = Ward::watch(start_three(2, 10).await).await;
+    ward.order("placement set --replicas 3 --heal-after 5s")
+        .await;
+
+    // A subscription through generated stubs does not announce that it knows pools.
+    let request = SubscribeRequest {
+        start: Some(Start::FromEnd(())),
+        ..Default::default()
+    };
+    let old = ward.events_of(1).await.subscribe(request).await;
+    ward.order("pool add gps --partitions 1 --force").await;
+    ward.finds(OldConsumers, "node 1 (").await;
+    drop(old.expect("subscribed"));
+
+    ward.cluster.node(3).kill().await.expect("killed");
+    ward.finds(UnderReplicated, "placement show").await;
+    ward.finds(MoveBlocked, "placement show").await;
+
+    crate::placement::add_node(&mut ward.cluster, 4, &[]).await;
+    let words = [
+        "doctor",
+        "--fast",
+        "--timeout=1s",
+        "--severity=warning",
+        "--ignore=unsafe_file_system,sync_slow,leader_changes",
+    ];
+    let only_down = async || {
+        let answer = ask(&ward.cluster.endpoints(), &words).await;
+        let findings = answer.json()["findings"].as_array()?;
+        (findings.len() == 1 && findings[0]["id"] == "node_down").then_some(())
+    };
+    ward.cluster
+        .wait_for("the healing", only_down)
+        .await
+        .expect("healed");
 }
 
 /// Relays connections to `target`, and delays the data sent to `target` by `delay`.

@@ -20,7 +20,7 @@ impl Stage {
     async fn drain(&self, endpoint: &str) -> u32 {
         let request = GetGroupRequest {
             group: self.group(endpoint).await,
-            consistency: None,
+            ..GetGroupRequest::default()
         };
         let done = async || {
             let group = self.client.get_group(request.clone()).await.ok()?;

@@ -1,1 +1,361 @@
-//! huntctl on placed clusters.
+//! `huntctl` on placed clusters, and the rights of callers at nodes without a replica.
+
+use std::time::Duration;
+
+use huntlog_client::{CallError, Start, event, proto};
+use huntlog_jepsen::Cluster;
+use huntlog_proto::v1::event_service_client::EventServiceClient;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+use super::{ZONE, settled, settled_so, start_unplaced};
+use crate::members::{Answer, ask, start_waiting_with, with_node};
+use crate::monitoring::CALM;
+use crate::security::callers::{Callers, PATIENCE, running_hunt};
+use crate::support::huntctl;
+
+async fn run(endpoints: &[String], words: &str) -> Answer {
+    ask(endpoints, &Vec::from_iter(words.split(' '))).await
+}
+
+/// Creates a hunt, which is one event.
+async fn create_hunt(endpoints: &[String], hunt: &str) {
+    let clues = json!([{"id": "c", "answers": ["a"]}]);
+    let created = json!({"hunt": hunt, "hunt_created": {"definition": {"clues": clues}}});
+    run(endpoints, &format!("event append {created}"))
+        .await
+        .done();
+}
+
+/// Runs a command that prints events, and returns their hunts.
+async fn hunts_printed(endpoints: &[String], words: &str) -> Vec<String> {
+    let mut command = huntctl(endpoints);
+    command.args(["-o", "json"]).args(words.split(' '));
+    let output = tokio::time::timeout(PATIENCE, command.output()).await;
+    let output = output.expect("in time").expect("huntctl starts");
+    assert!(output.status.success(), "{output:?}");
+    let events = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+    let hunts = events.map(|it| Some(it.ok()?["event"]["hunt"].as_str()?.to_owned()));
+    hunts.collect::<Option<_>>().expect("events")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bad_input_is_refused_with_its_reason() {
+    let mut cluster = start_unplaced(3, 1, &[&[(ZONE, "a")], &[(ZONE, "a")], &[(ZONE, "b")]]).await;
+    let all = cluster.endpoints();
+    run(&all, "placement set").await.failed(2, "--replicas");
+    run(&all, "placement set --replicas 2")
+        .await
+        .refused("INVALID");
+    run(&all, "placement set --replicas 3 --heal-after 1s")
+        .await
+        .refused("INVALID");
+    run(&all, "placement set --replicas 5")
+        .await
+        .refused("TOO_FEW_NODES");
+    let set = run(&all, "placement set --replicas 3 --heal-after off").await;
+    assert_eq!(set.done_saying("zone")["heal_after_seconds"], 0);
+    run(&all, "member remove 3 --force")
+        .await
+        .refused("TOO_FEW_NODES");
+
+    create_hunt(&all, "@taken/pier").await;
+    run(&all, "pool add taken --partitions 1")
+        .await
+        .refused("POOL_EXISTS");
+    for words in [
+        "default --partitions 1",
+        "GPS --partitions 1",
+        "gps --partitions 64",
+    ] {
+        run(&all, &format!("pool add {words}"))
+            .await
+            .refused("INVALID");
+    }
+    run(&all, "track create gps @taken/pier --shards 2")
+        .await
+        .refused("NOT_FOUND");
+
+    // Generated stubs do not announce that they know pools.
+    let leader = cluster.leader().await.expect("a leader");
+    let channel = cluster.channel(&all[leader as usize - 1]).await;
+    let request = proto::SubscribeRequest {
+        start: Some(proto::subscribe_request::Start::FromEnd(())),
+        ..Default::default()
+    };
+    let mut events = EventServiceClient::new(channel.expect("it listens"));
+    let _old = events.subscribe(request).await.expect("subscribed");
+    run(&all, "pool add gps --partitions 2")
+        .await
+        .refused("OLD_CONSUMERS");
+    run(&all, "pool add gps --partitions 2 --force")
+        .await
+        .done();
+    run(&all, "pool add gps --partitions 3 --force")
+        .await
+        .refused("POOL_EXISTS");
+    let pools = json!([{"name": "gps", "first_partition": 1, "partition_count": 2}]);
+    assert_eq!(run(&all, "pool list").await.done(), pools);
+
+    for id in [2, 3] {
+        cluster.node(id).kill().await.expect("killed");
+    }
+    let warned = async || {
+        let shown = run(&all[..1], "placement show").await.done();
+        shown["warnings"]
+            .to_string()
+            .contains("quorum")
+            .then_some(())
+    };
+    cluster.wait_for("a warning", warned).await.expect("shown");
+    for words in [
+        "pool add late --partitions 1",
+        "placement set --heal-after 1m",
+    ] {
+        run(&all, &format!("{words} --timeout 500ms"))
+            .await
+            .unavailable("");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tail_and_an_old_cursor_cover_a_pool_that_is_added_later() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let all = cluster.endpoints();
+    create_hunt(&all, "pier").await;
+    let mut tail = huntctl(&all);
+    tail.args(["event", "tail", "--from", "0"]);
+    let mut tail = tail
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .expect("started");
+    let mut lines = BufReader::new(tail.stdout.take().expect("piped")).lines();
+    let mut next_line = async || {
+        let line = tokio::time::timeout(PATIENCE, lines.next_line()).await;
+        line.expect("in time").expect("text").expect("an event")
+    };
+    assert!(next_line().await.contains("pier"));
+    run(&all, "pool add gps --partitions 1").await.done();
+    create_hunt(&all, "@gps/cove").await;
+    assert!(next_line().await.trim_start().starts_with("1:0 "));
+    assert_eq!(
+        hunts_printed(&all, "event read --from 0:1").await,
+        ["@gps/cove"]
+    );
+    assert_eq!(
+        hunts_printed(&all, "event export").await,
+        ["pier", "@gps/cove"]
+    );
+    assert_eq!(
+        run(&all, "hunt locate @gps/cove").await.done()["pool"],
+        "gps"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn every_command_covers_all_partitions_from_a_node_that_has_only_some() {
+    let mut cluster = super::start_placed(4, 2, &[]).await;
+    let all = cluster.endpoints();
+    run(&all, "group create badges --beginning").await.done();
+    run(&all, "pool add gps --partitions 2").await.done();
+    create_hunt(&all, "pier").await;
+    let track = run(&all, "track create gps pier --shards 2").await.done();
+    assert_eq!(run(&all, "track show gps pier").await.done(), track);
+    let placement = settled_so(&cluster, |it| it.partitions.len() == 4).await;
+    let id = (1..=4).find(|id| !placement.partitions[3].voter_ids.contains(id));
+    let id = id.expect("three of four");
+    let one = &all[id as usize - 1..][..1];
+
+    run(one, "cluster health").await.done();
+    run(one, "cluster upgrade-check").await.done();
+    let rows = run(one, "cluster partitions").await.done();
+    assert_eq!(
+        (&rows[3]["pool"], &rows[3]["faults"]),
+        (&json!("gps"), &json!([]))
+    );
+    assert_eq!(
+        run(one, "hunt list").await.done().as_array().map(Vec::len),
+        Some(3)
+    );
+    assert_eq!(
+        run(one, "group get badges").await.done()["partitions"][3]["partition"],
+        3
+    );
+    assert!(
+        run(one, "session list")
+            .await
+            .done()
+            .to_string()
+            .contains(r#""partition":3"#)
+    );
+    let read = hunts_printed(one, "event read").await;
+    assert!(
+        read.contains(&"pier".into()) && read.contains(&"@gps/pier#1".into()),
+        "{read:?}"
+    );
+    run(one, "snapshot").await.done_saying("skipped");
+    run(one, "snapshot --partition 3")
+        .await
+        .refused("no replica");
+    let words = "doctor --fast --ignore unsafe_file_system,sync_slow,leader_changes,leaders_uneven";
+    run(one, words).await.done();
+    let cluster_page = crate::console::page(one, "/").await;
+    assert!(
+        cluster_page.contains("On nodes") && cluster_page.contains("gps"),
+        "{cluster_page}"
+    );
+    let events_page = crate::console::page(one, "/events").await;
+    assert!(
+        events_page.contains("2:0") && events_page.contains("3:0"),
+        "{events_page}"
+    );
+    run(one, &format!("leader transfer --to {id}"))
+        .await
+        .done_saying("skipped");
+
+    let new = start_waiting_with(&mut cluster, 5, CALM).await;
+    let replaced = with_node(&all, &["member", "replace", "2"], &new).await;
+    assert_eq!(
+        replaced.done_saying("does not stop the removal")["already_done"],
+        false
+    );
+    cluster.remove(2).await.expect("ended");
+    let shown = run(&all, "placement show --wait").await.done();
+    assert_eq!(shown["nodes"][3]["node_id"], 5);
+    assert_eq!(settled(&cluster).await.nodes.len(), 4);
+    assert_eq!(
+        run(&all, "member remove 2").await.done()["already_done"],
+        true
+    );
+}
+
+/// Returns what `name` gets at `node` for each request about `hunt`: a response, or a refusal's reason.
+async fn sight(callers: &Callers, node: u64, name: &str, hunt: &str) -> Vec<String> {
+    fn shown(answer: Result<impl std::fmt::Debug, CallError>) -> String {
+        match answer {
+            Ok(answer) => format!("{answer:?}"),
+            Err(CallError::Refused(refusal)) => format!("refused: {}", refusal.reason.as_str()),
+            Err(error) => panic!("{error}"),
+        }
+    }
+    let (client, hunt) = (callers.client(node, name), hunt.to_owned());
+    let pinned = client.at(1);
+    let filter = Some(proto::Filter {
+        hunts: vec![hunt.clone()],
+        ..Default::default()
+    });
+    let read = async |filter| {
+        let mut reader = pinned.read(proto::ReadRequest {
+            filter,
+            ..Default::default()
+        });
+        let mut events = Vec::new();
+        while let Some(event) = reader.next().await? {
+            events.push(event);
+        }
+        Ok(events)
+    };
+    // The hunt's last event is one that the public sees too.
+    let subscribed = async {
+        let mut subscription = pinned.subscribe(Start::Offset(0), filter.clone());
+        let mut events = Vec::new();
+        while !format!("{events:?}").contains("HuntFinished") {
+            events.push(subscription.next().await?);
+        }
+        Ok(events)
+    };
+    let subscribed = tokio::time::timeout(PATIENCE, subscribed).await;
+    let get = proto::GetHuntRequest {
+        hunt: hunt.clone(),
+        ..Default::default()
+    };
+    let board = proto::GetScoreboardRequest {
+        hunt: hunt.clone(),
+        ..Default::default()
+    };
+    let group = proto::GetGroupRequest {
+        group: hunt.replace("@p/", ""),
+        ..Default::default()
+    };
+    vec![
+        shown(read(filter.clone()).await),
+        shown(read(None).await),
+        shown(subscribed.expect("in time")),
+        shown(client.hunt(get).await.map(|it| it.hunt)),
+        shown(client.scoreboard(board).await.map(|it| it.rows)),
+        shown(
+            client
+                .get_group(group)
+                .await
+                .map(|it| (it.policy, it.partitions.len())),
+        ),
+        shown(
+            client
+                .list_groups(Default::default())
+                .await
+                .map(|it| it.groups),
+        ),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn a_caller_sees_the_same_at_a_node_without_the_replica() {
+    let identities = [
+        (
+            "scoped",
+            "roles = ['reader', 'operator']\nhunts = ['@p/own']",
+        ),
+        ("public", "roles = ['public']"),
+    ];
+    let callers = Callers::start(4, &identities).await;
+    let root = callers.client(callers.leader, "root");
+    root.set_placement(3, Some(Duration::ZERO))
+        .await
+        .expect("set");
+    root.add_pool("p", 1, false).await.expect("added");
+    let placement = settled_so(&callers.cluster, |it| it.partitions.len() == 2).await;
+    for group in ["own", "foreign"] {
+        let hunt = format!("@p/{group}");
+        let mut events = running_hunt(&hunt);
+        events.push(event::clue_attempted(&hunt, "ann", "c", "windmill"));
+        events.push(event::hunt_finished(&hunt));
+        callers.append_events(events).await;
+        let filter = Some(proto::Filter {
+            hunts: vec![hunt],
+            ..Default::default()
+        });
+        let request = proto::CreateGroupRequest {
+            group: group.to_owned(),
+            policy: Some(proto::GroupPolicy {
+                filter,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        root.create_group(request).await.expect("created");
+    }
+    let voters = &placement.partitions[1].voter_ids;
+    let without = (1..=4)
+        .find(|id| !voters.contains(id))
+        .expect("three of four");
+    for name in ["root", "scoped", "public"] {
+        for hunt in ["@p/own", "@p/foreign"] {
+            let seen = sight(&callers, without, name, hunt).await;
+            assert_eq!(
+                seen,
+                sight(&callers, voters[0], name, hunt).await,
+                "{name}, {hunt}"
+            );
+            let seen = seen.concat();
+            assert_eq!(
+                seen.contains("lighthouse"),
+                name == "root",
+                "{name}: {seen}"
+            );
+            let sees_foreign = name == "root" || (name == "public" && hunt == "@p/foreign");
+            assert_eq!(seen.contains("foreign"), sees_foreign, "{name}: {seen}");
+        }
+    }
+}

@@ -74,10 +74,14 @@ pub(crate) async fn place(cluster: &Cluster, heal_after: Option<Duration>) {
     cluster.wait_for("placement", set).await.expect("set");
 }
 
-/// Starts the new node `id`, and adds it to the cluster. It does not wait for moves.
+/// Starts the new node `id`, which may have been prepared, and adds it to the cluster. It does not
+/// wait for moves.
 pub(crate) async fn add_node(cluster: &mut Cluster, id: u64, settings: Settings<'_>) {
     let client = patient_client(cluster);
-    let spec = cluster.prepare_node(id, CALM).expect("files");
+    if cluster.find(id).is_none() {
+        cluster.prepare_node(id, CALM).expect("files");
+    }
+    let spec = cluster.node(id).spec();
     let address = NodeAddress {
         node_id: id,
         peer_address: spec.peer_address(),

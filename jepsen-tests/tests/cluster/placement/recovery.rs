@@ -1,1 +1,198 @@
-//! Backups of placed clusters.
+//! Backups and restores of placed clusters.
+
+use std::fs;
+use std::path::Path;
+
+use huntlog_client::proto::{CommittedEvent, ReadRequest};
+use huntlog_client::{Client, VectorCursor, partition_of};
+use huntlog_jepsen::Cluster;
+use serde_json::{Value, json};
+
+use super::{place, settled, start_unplaced};
+use crate::members::ask;
+use crate::recovery::{back_up, node_command, play, restore, start, text, verify};
+use crate::support::{no_node_panicked, patient_client};
+
+/// Two original partitions, and three of a pool.
+const PARTITIONS: u32 = 5;
+
+/// Plays a hunt in each partition of the pool.
+async fn play_in_pool(cluster: &Cluster, name: &str) {
+    for turn in 0..3 {
+        play(cluster, &format!("@late/{name}#{turn}")).await;
+    }
+}
+
+async fn events(client: &Client) -> Vec<Vec<CommittedEvent>> {
+    let mut all = Vec::new();
+    for partition in 0..PARTITIONS {
+        let mut reader = client.at(partition).read(ReadRequest::default());
+        let mut events = Vec::new();
+        while let Some(page) = reader.next_page().await.expect("read") {
+            events.extend(page);
+        }
+        all.push(events);
+    }
+    all
+}
+
+fn manifest(backup: &Path) -> Value {
+    serde_json::from_slice(&fs::read(backup.join("backup.json")).expect("there")).expect("JSON")
+}
+
+/// Waits until every replica has applied all of `events`, so that any one may be the survivor.
+async fn replicated(cluster: &Cluster, events: &[Vec<CommittedEvent>]) {
+    let has_all = async || {
+        for id in 1..=5 {
+            for replica in cluster.status(id).await?.partitions {
+                let end = events[replica.partition as usize].len() as u64;
+                (replica.end_offset == end).then_some(())?;
+            }
+        }
+        Some(())
+    };
+    cluster
+        .wait_for("all replicas", has_all)
+        .await
+        .expect("applied");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
+    let mut cluster = start_unplaced(5, 2, &[]).await;
+    let endpoints = cluster.endpoints();
+    let (backup, partial) = (cluster.dir().join("backup"), cluster.dir().join("partial"));
+    let client = patient_client(&cluster);
+    ask(&endpoints, &["group", "create", "mailer"]).await.done();
+    for partition in 0..2 {
+        let mut hunts = (0..).map(|n| format!("early-{n}"));
+        let hunt = hunts.find(|it| partition_of(it, 2) == partition);
+        play(&cluster, &hunt.expect("a name")).await;
+    }
+
+    // Replicas leave nodes while a slow backup runs.
+    let (first, ()) = tokio::join!(back_up(&cluster, &backup, &["--rate", "10KB"]), async {
+        place(&cluster, None).await;
+        settled(&cluster).await;
+    });
+    first.done_quietly();
+    assert_eq!(manifest(&backup)["format"], 1);
+    assert!(manifest(&backup).get("original_partitions").is_none());
+    let before_pool = verify(&backup).await.done()["partitions"].take();
+
+    // The same backup gains a pool, which a restore to an earlier time leaves out.
+    ask(&endpoints, &["pool", "add", "late", "--partitions", "3"])
+        .await
+        .done();
+    play_in_pool(&cluster, "first").await;
+    let second = back_up(&cluster, &backup, &[]).await.done_quietly();
+    assert!(
+        second["partitions"][4]["end_offset"].as_u64() > Some(0),
+        "{second}"
+    );
+    let time = events(&client).await[1]
+        .last()
+        .and_then(|it| it.committed_at);
+    let time = time.expect("a time").to_string();
+    let dry_run = [
+        "restore",
+        "-o",
+        "json",
+        "--dry-run",
+        "--from",
+        text(&backup),
+    ];
+    let plan = node_command(&[&dry_run[..], &["--to-time", &time]].concat())
+        .await
+        .done();
+    assert_eq!(plan["left_out_partitions"], json!([2, 3, 4]));
+    assert_eq!(
+        plan["partitions"][1]["cut_offset"],
+        before_pool[1]["cut_offset"]
+    );
+
+    // Partition 0 loses its quorum, and every partition keeps a replica.
+    play_in_pool(&cluster, "second").await;
+    let placement = settled(&cluster).await.partitions;
+    let before = events(&client).await;
+    replicated(&cluster, &before).await;
+    let ends = before.iter().map(|it| it.len().to_string());
+    let ends = Vec::from_iter((0..).zip(ends).map(|(id, end)| format!("{id}:{end}")));
+    let cursor = format!(
+        "{}@{}",
+        ends.join(","),
+        client.cluster_id().await.expect("an id")
+    );
+    let cursor: VectorCursor = cursor.parse().expect("a cursor");
+    let doomed = &placement[4].voter_ids;
+    let mut voters = placement[0].voter_ids.clone();
+    voters.sort_by_key(|id| !doomed.contains(id));
+    for id in &voters[..2] {
+        cluster.node(*id).kill().await.expect("killed");
+    }
+    back_up(&cluster, &backup, &["--stale"])
+        .await
+        .done_saying("did not respond");
+
+    // Partition 4 loses all replicas.
+    for id in doomed.iter().filter(|id| !voters[..2].contains(id)) {
+        cluster.node(*id).kill().await.expect("killed");
+    }
+    let is_lost = |partition: usize| {
+        let mut ids = placement[partition].voter_ids.iter();
+        partition > 0 && ids.all(|id| doomed.contains(id) || voters[..2].contains(id))
+    };
+    let lost = Vec::from_iter((0..5).filter(|it| is_lost(*it)).map(|it| it.to_string()));
+    let lost = format!(" {};", lost.join(", "));
+    back_up(&cluster, &partial, &["--stale", "--timeout", "3s"])
+        .await
+        .unavailable(&lost);
+    verify(&partial).await.failed(5, &lost);
+
+    // No directory has everything, although each once had the original partitions.
+    for id in 1..=5 {
+        if cluster.node(id).runs() {
+            cluster.node(id).kill().await.expect("killed");
+        }
+    }
+    let outdated = (1..=5).find(|id| !placement[1].voter_ids.contains(id));
+    let outdated = cluster
+        .node(outdated.expect("two of five"))
+        .spec()
+        .data_dir();
+    verify(&outdated)
+        .await
+        .failed(5, "no current replica of partition 1");
+
+    for (source, flags) in [(&partial, &["--accept-loss"][..]), (&backup, &[])] {
+        for id in 1..=5 {
+            fs::remove_dir_all(cluster.node(id).spec().data_dir()).expect("removed");
+        }
+        let plan = restore(&mut cluster, 1, source, flags).await.done();
+        start(&mut cluster).await;
+        let client = patient_client(&cluster);
+        for (partition, after) in events(&client).await.iter().enumerate() {
+            let is_lost = *source == partial && is_lost(partition);
+            let left_out = plan["partitions"][partition]["left_out"].to_string();
+            assert_eq!(left_out.contains("LOST"), is_lost, "{left_out}");
+            let expected = if is_lost { &[][..] } else { &before[partition] };
+            assert!(after == expected, "partition {partition} of {source:?}");
+        }
+        assert_eq!(client.placement().await.expect("known").replicas, 0);
+        play_in_pool(&cluster, "third").await;
+        ask(&endpoints, &["group", "resume", "mailer"]).await.done();
+
+        // The cuts are known also when no node has all partitions any more.
+        place(&cluster, None).await;
+        settled(&cluster).await;
+        assert_eq!(
+            client.check_cursor(&cursor).await.is_ok(),
+            *source == backup
+        );
+        no_node_panicked(&cluster);
+        for id in 1..=5 {
+            cluster.node(id).kill().await.expect("killed");
+        }
+    }
+}

@@ -20,11 +20,11 @@ use tokio::process::Command;
 use crate::members::{Answer, ask};
 use crate::support::{ended, get, no_node_panicked, patient_client};
 
-fn text(path: &Path) -> &str {
+pub(crate) fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
-async fn back_up(cluster: &Cluster, dir: &Path, flags: &[&str]) -> Answer {
+pub(crate) async fn back_up(cluster: &Cluster, dir: &Path, flags: &[&str]) -> Answer {
     ask(
         &cluster.endpoints(),
         &[&["backup", text(dir)], flags].concat(),
@@ -32,18 +32,23 @@ async fn back_up(cluster: &Cluster, dir: &Path, flags: &[&str]) -> Answer {
     .await
 }
 
-async fn node_command(arguments: &[&str]) -> Answer {
+pub(crate) async fn node_command(arguments: &[&str]) -> Answer {
     let mut command = Command::new(binary("huntlog-node").expect("built"));
     let output = command.args(arguments).stdin(Stdio::null()).output();
     output.await.expect("it starts").into()
 }
 
-async fn verify(source: &Path) -> Answer {
+pub(crate) async fn verify(source: &Path) -> Answer {
     node_command(&["restore", "-o", "json", "--dry-run", "--from", text(source)]).await
 }
 
 /// Restores into the directory of the node `id`.
-async fn restore(cluster: &mut Cluster, id: u64, source: &Path, flags: &[&str]) -> Answer {
+pub(crate) async fn restore(
+    cluster: &mut Cluster,
+    id: u64,
+    source: &Path,
+    flags: &[&str],
+) -> Answer {
     let config = cluster.node(id).spec().config_file();
     let arguments = [
         "restore",
@@ -57,7 +62,7 @@ async fn restore(cluster: &mut Cluster, id: u64, source: &Path, flags: &[&str]) 
     node_command(&[&arguments, flags].concat()).await
 }
 
-async fn start(cluster: &mut Cluster) {
+pub(crate) async fn start(cluster: &mut Cluster) {
     cluster.start_all().expect("started");
     cluster.wait_ready().await.expect("ready");
 }
@@ -202,7 +207,7 @@ async fn two_of_three_disks_are_destroyed_under_load() {
     no_node_panicked(&cluster);
 }
 
-async fn play(cluster: &Cluster, hunt: &str) {
+pub(crate) async fn play(cluster: &Cluster, hunt: &str) {
     let arguments = ["play", "--hunt", hunt, "--seed", "1", "--events", "200"];
     ask(&cluster.endpoints(), &arguments).await.done();
 }

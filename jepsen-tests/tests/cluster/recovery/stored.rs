@@ -20,17 +20,31 @@ use crate::upgrade::{content, fixture, on_fixture, tar};
 
 pub(super) const RETENTION: &str = "[retention]\nmax_age_seconds = 1\n";
 
-fn backup_fixture(name: &str) -> PathBuf {
+/// The hunts in the fixture of each format, from 1 on.
+const HUNTS: [&[&str]; 2] = [
+    &["first", "second", "third"],
+    &["first", "second", "@extra/third"],
+];
+
+fn backup_fixture(format: usize, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/data/backup-1")
+        .join(format!("tests/data/backup-{format}"))
         .join(name)
 }
 
 /// Returns a cluster of two partitions that has not started, and the fixture's backup.
 pub(super) fn with_fixture() -> (Cluster, PathBuf) {
+    with_fixture_of(1)
+}
+
+fn with_fixture_of(format: usize) -> (Cluster, PathBuf) {
     let cluster = Cluster::prepare(1, "").and_then(|it| it.with_partitions(2));
     let cluster = cluster.expect("files");
-    tar(&["-xf"], &backup_fixture("data.tar.gz"), cluster.dir());
+    tar(
+        &["-xf"],
+        &backup_fixture(format, "data.tar.gz"),
+        cluster.dir(),
+    );
     let backup = cluster.dir().join("data");
     (cluster, backup)
 }
@@ -85,10 +99,10 @@ pub(super) async fn delete_history(cluster: &Cluster) {
 }
 
 /// Returns what users see of the hunts and the group.
-async fn seen(cluster: &Cluster) -> Value {
+async fn seen(cluster: &Cluster, format: usize) -> Value {
     let endpoints = cluster.endpoints();
     let mut seen = json!({ "groups": ask(&endpoints, &["group", "list"]).await.done().to_string().contains("mailer") });
-    for hunt in ["first", "second", "third"] {
+    for &hunt in HUNTS[format - 1] {
         seen[hunt] = ask(&endpoints, &["hunt", "scoreboard", hunt]).await.done()["rows"].take();
         assert!(seen[hunt][0].is_object(), "{hunt}");
     }
@@ -98,6 +112,7 @@ async fn seen(cluster: &Cluster) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes the fixture"]
 async fn write_the_backup_fixture() {
+    let format = HUNTS.len();
     let cluster = Cluster::prepare(1, RETENTION).and_then(|it| it.with_partitions(2));
     let mut cluster = cluster.expect("files");
     start(&mut cluster).await;
@@ -107,30 +122,48 @@ async fn write_the_backup_fixture() {
         .await
         .done();
     delete_history(&cluster).await;
-    for hunt in ["second", "third"] {
+    ask(
+        &cluster.endpoints(),
+        &["pool", "add", "extra", "--partitions", "2"],
+    )
+    .await
+    .done();
+    for hunt in &HUNTS[format - 1][1..] {
         play(&cluster, hunt).await;
         back_up(&cluster, &dir, &[]).await.done();
     }
-    fs::create_dir_all(backup_fixture("")).expect("made");
+    fs::create_dir_all(backup_fixture(format, "")).expect("made");
     tar(
         &["--gzip", "-cf"],
-        &backup_fixture("data.tar.gz"),
+        &backup_fixture(format, "data.tar.gz"),
         cluster.dir(),
     );
-    let content = json!({"plan": verify(&dir).await.done(), "seen": seen(&cluster).await});
-    fs::write(backup_fixture("content.json"), format!("{content}\n")).expect("written");
+    let content = json!({"plan": verify(&dir).await.done(), "seen": seen(&cluster, format).await});
+    fs::write(
+        backup_fixture(format, "content.json"),
+        format!("{content}\n"),
+    )
+    .expect("written");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_each_format_restores() {
+    tokio::join!(restores(1), restores(2));
 }
 
 /// The restored node has no initial members here, so an operator forms the cluster.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_each_format_restores() {
-    let (_files, backup) = with_fixture();
-    let expected = fs::read(backup_fixture("content.json")).expect("there");
+async fn restores(format: usize) {
+    let (_files, backup) = with_fixture_of(format);
+    let expected = fs::read(backup_fixture(format, "content.json")).expect("there");
     let expected: Value = serde_json::from_slice(&expected).expect("JSON");
     let cluster = Cluster::prepare_waiting(2).and_then(|it| it.with_partitions(2));
     let mut cluster = cluster.expect("files");
     let plan = restore(&mut cluster, 1, &backup, &[]).await.done();
-    for partition in 0..2 {
+    for partition in 0..expected["plan"]["partitions"]
+        .as_array()
+        .expect("a list")
+        .len()
+    {
         for key in ["first_offset", "cut_offset", "digest", "groups"] {
             let expected = &expected["plan"]["partitions"][partition][key];
             assert_eq!(&plan["partitions"][partition][key], expected, "{key}");
@@ -144,7 +177,7 @@ async fn a_backup_of_each_format_restores() {
     let init = ["cluster", "init", &members[0], &members[1]];
     ask(&cluster.endpoints(), &init).await.done();
     cluster.wait_ready().await.expect("ready");
-    assert_eq!(seen(&cluster).await, expected["seen"]);
+    assert_eq!(seen(&cluster, format).await, expected["seen"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,7 +11,9 @@ use tonic_types::StatusExt as _;
 use super::callers::{Callers, SOLUTION, assert_refusal, call_method, positions, running_hunt};
 
 /// The administrative methods that can change something, or copy the log.
-const CHANGING: [&str; 12] = [
+const CHANGING: [&str; 14] = [
+    "SetPlacement",
+    "AddPool",
     "ReadLog",
     "RecordBackup",
     "ReloadNode",

@@ -15,7 +15,7 @@ use tonic_types::StatusExt as _;
 
 use crate::failover::accepted_offset;
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// The right answer to the clue `c` of every hunt.
 pub(super) const SOLUTION: &str = "lighthouse";
 /// Raft timeouts that are long enough to avoid spurious elections on a busy machine. Raw gRPC calls
@@ -27,16 +27,16 @@ pub(super) type Headers<'a> = &'a [(&'static str, &'a str)];
 type Identities<'a> = &'a [(&'a str, &'a str)];
 
 /// A running cluster. Each of its identities has a certificate, and the token `hlt_NAME`.
-pub(super) struct Callers {
-    pub(super) cluster: Cluster,
+pub(crate) struct Callers {
+    pub(crate) cluster: Cluster,
     pub(super) secrets: Secrets,
-    pub(super) leader: u64,
+    pub(crate) leader: u64,
     /// Another node than the leader, if there is one.
     pub(super) follower: u64,
 }
 
 impl Callers {
-    pub(super) async fn start(count: u64, identities: Identities<'_>) -> Self {
+    pub(crate) async fn start(count: u64, identities: Identities<'_>) -> Self {
         Self::start_with(count, identities, STEADY).await
     }
 
@@ -81,7 +81,7 @@ impl Callers {
     }
 
     /// Returns a patient client of `node` alone, with the certificate `name`.
-    pub(super) fn client(&self, node: u64, name: &str) -> Client {
+    pub(crate) fn client(&self, node: u64, name: &str) -> Client {
         let options = ClientOptions {
             tls: Some(self.secrets.tls(Some(name))),
             follow_leader: false,
@@ -118,7 +118,7 @@ impl Callers {
     }
 
     /// Appends `events` as `root`. All must be accepted.
-    pub(super) async fn append_events(&self, events: Vec<v1::Event>) {
+    pub(crate) async fn append_events(&self, events: Vec<v1::Event>) {
         let root = self.client(self.leader, "root");
         let producer = root.session("organiser").await.expect("opened");
         let ticket = producer.append_batch(events).await.expect("room");
@@ -153,7 +153,7 @@ pub(super) fn access_tables(identities: Identities<'_>) -> String {
 }
 
 /// Returns the four events that start `hunt` with the player `ann`.
-pub(super) fn running_hunt(hunt: &str) -> Vec<v1::Event> {
+pub(crate) fn running_hunt(hunt: &str) -> Vec<v1::Event> {
     let clue = v1::Clue {
         id: "c".into(),
         answers: vec![SOLUTION.into()],

@@ -81,6 +81,9 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.AdminService/RemoveMember", &["admin"], Members),
     ("huntlog.v1.AdminService/FinalizeUpgrade", &["admin"], Members),
     ("huntlog.v1.AdminService/AcceptTime", &["admin"], Members),
+    ("huntlog.v1.AdminService/SetPlacement", &["admin"], Members),
+    ("huntlog.v1.AdminService/GetPlacement", EVERYONE, Members),
+    ("huntlog.v1.AdminService/AddPool", &["admin"], Members),
     ("huntlog.v1.AdminService/ReadLog", &["backup"], Members),
     ("huntlog.v1.AdminService/RecordBackup", &["backup"], Members),
     ("huntlog.v1.DebugService/GetDiagnostics", &["operator"], Nothing),
@@ -99,6 +102,8 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.peer.v1.PeerService/CompareAccess", &[], Nodes),
     ("huntlog.peer.v1.PeerService/CompareLog", &[], Nodes),
     ("huntlog.peer.v1.PeerService/Hello", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/Announce", &[], Members),
+    ("huntlog.peer.v1.PeerService/ReservePool", &[], Members),
     ("huntlog.peer.v1.PeerService/Adopt", &[], Members),
 ];
 

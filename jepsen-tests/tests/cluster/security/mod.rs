@@ -2,7 +2,7 @@
 
 mod admin_port;
 mod audit;
-mod callers;
+pub(crate) mod callers;
 mod connections;
 mod exemption;
 mod handshakes;

@@ -43,7 +43,7 @@ pub(in crate::cluster) struct Facts {
 
 /// The reason for a decision, in the order in which they are considered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
+pub(in crate::cluster) enum Reason {
     /// The target of a move has failed.
     Retarget,
     /// The partition has another number of replicas than wanted.
@@ -62,7 +62,7 @@ pub enum Reason {
 
 impl Reason {
     /// Every reason, the most urgent first.
-    pub const ALL: [Self; 7] = [
+    pub(in crate::cluster) const ALL: [Self; 7] = [
         Self::Retarget,
         Self::Replicas,
         Self::Heal,
@@ -73,7 +73,7 @@ impl Reason {
     ];
 
     /// Returns the label in the metrics, and the reason in words.
-    pub fn texts(self) -> (&'static str, &'static str) {
+    pub(in crate::cluster) fn texts(self) -> (&'static str, &'static str) {
         match self {
             Self::Retarget => (
                 "retarget",
@@ -94,7 +94,7 @@ impl Reason {
 
 /// One change of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Decision {
+pub(in crate::cluster) struct Decision {
     partition: PartitionId,
     from: Option<NodeId>,
     to: Option<NodeId>,

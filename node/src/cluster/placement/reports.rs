@@ -15,7 +15,7 @@ use crate::partition::{Elsewhere, Partition};
 
 /// A partition's members, as its leader has reported them. Later reports compare greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LeaderReport {
+pub(crate) struct LeaderReport {
     /// The leader's term and id, and the log index of its newest membership.
     pub position: LogId,
     /// Whether that membership is committed and not joint, and the partition is founded.

@@ -146,6 +146,10 @@ impl State {
         std::iter::once(self).chain(&self.others)
     }
 
+    #[allow(
+        dead_code,
+        reason = "the tests of huntctl share this file, and add no pool"
+    )]
     pub(crate) fn add_pool(&mut self, name: &str, partition_count: u32) {
         self.pools.push(proto::Pool {
             name: name.to_owned(),

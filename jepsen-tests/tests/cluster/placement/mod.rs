@@ -7,9 +7,11 @@ mod recovery;
 
 use std::time::Duration;
 
+use huntlog_client::CallError;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
 use huntlog_client::proto::{
-    GetPlacementRequest, GetPlacementResponse, NodeAddress, PartitionPlacement, SetPlacementRequest,
+    ErrorReason, GetPlacementRequest, GetPlacementResponse, NodeAddress, PartitionPlacement,
+    SetPlacementRequest,
 };
 use huntlog_jepsen::Cluster;
 
@@ -92,7 +94,27 @@ pub(crate) async fn add_node(cluster: &mut Cluster, id: u64, settings: Settings<
     }
     cluster.node(id).start().expect("started");
     waits(cluster, id).await;
-    client.add_member(address, false).await.expect("added");
+    let added = persist(|| client.add_member(address.clone(), false)).await;
+    added.expect("added");
+}
+
+/// Repeats a change of the members while it is refused because of a step of a move, or of a node
+/// that responds late on a busy computer.
+pub(crate) async fn persist<T, F>(change: impl Fn() -> F) -> Result<T, CallError>
+where
+    F: Future<Output = Result<T, CallError>>,
+{
+    let deadline = tokio::time::Instant::now() + SETTLES_WITHIN;
+    loop {
+        let result = change().await;
+        let passing = [ErrorReason::ChangeInProgress, ErrorReason::NodeUnreachable];
+        let is_passing = matches!(&result, Err(CallError::Refused(refusal))
+            if passing.iter().any(|reason| refusal.reason == *reason));
+        if !is_passing || tokio::time::Instant::now() >= deadline {
+            return result;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
 }
 
 /// Asks the node `id` for the placement; `None` when it does not answer.

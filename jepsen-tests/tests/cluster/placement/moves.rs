@@ -14,11 +14,12 @@ use huntlog_client::proto::{
 use huntlog_client::{Client, ClientOptions, event};
 use huntlog_jepsen::{Cluster, LoopDisk};
 use serde_json::Value;
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::{
-    SETTLES_WITHIN, ZONE, add_node, place, placement_at, settled, settled_so, start_placed,
-    start_unplaced,
+    POOLS, SETTLES_WITHIN, ZONE, add_node, persist, place, placement_at, settled, settled_so,
+    start_placed, start_unplaced,
 };
 use crate::catch_up::fill;
 use crate::disk_faults::is_possible;
@@ -50,6 +51,15 @@ async fn even_among(cluster: &Cluster, ids: &[u64]) -> GetPlacementResponse {
             && shares.clone().max() <= shares.min().map(|least| least + 1)
     })
     .await
+}
+
+/// Starts a task that ends once the node `id` is removed.
+fn start_removal(cluster: &Cluster, id: u64) -> JoinHandle<()> {
+    let client = patient_client(cluster);
+    tokio::spawn(async move {
+        let removed = persist(|| client.remove_member(id, false)).await;
+        removed.expect("removed in time");
+    })
 }
 
 /// Waits until the removed node has exited, and takes it out of `cluster`.
@@ -138,7 +148,7 @@ async fn a_cluster_grows_and_shrinks_with_all_retained_history() {
     load.progress(&cluster, 20).await;
     let planner = cluster.leader().await.expect("a leader");
     let leaving = if planner <= 3 { planner } else { 1 };
-    client.remove_member(leaving, false).await.expect("removed");
+    start_removal(&cluster, leaving).await.expect("removed");
     forget_removed(&mut cluster, leaving).await;
     even_among(
         &cluster,
@@ -249,10 +259,9 @@ async fn a_kill_at_any_step_of_a_move_loses_nothing() {
     for leaving in 1.. {
         assert!(leaving <= 10, "never seen: {cases:?}");
         add_node(&mut cluster, leaving + 3, &[]).await;
-        let client = patient_client(&cluster);
-        let removal = tokio::spawn(async move { client.remove_member(leaving, false).await });
+        let removal = start_removal(&cluster, leaving);
         kill_at_steps(&mut cluster, leaving, &mut cases).await;
-        removal.await.expect("no panic").expect("removed");
+        removal.await.expect("removed");
         forget_removed(&mut cluster, leaving).await;
         load.progress(&cluster, 4).await;
         if cases.is_empty() {
@@ -340,7 +349,7 @@ async fn a_move_to_a_node_that_dies_is_given_up() {
 
     // A learner of partition 0 has its log already, so only partition 1 is copied.
     add_node(&mut cluster, 4, &[]).await;
-    let removal = tokio::spawn(async move { client.remove_member(1, false).await });
+    let removal = start_removal(&cluster, 1);
     let copying = async || {
         let leader = cluster.leader_of(1).await.ok()?;
         let members = cluster.replica(leader, 1).await?.members;
@@ -356,7 +365,7 @@ async fn a_move_to_a_node_that_dies_is_given_up() {
     cluster.node(4).kill().await.expect("killed");
 
     add_node(&mut cluster, 5, &[]).await;
-    removal.await.expect("no panic").expect("removed");
+    removal.await.expect("removed");
     let decisions = decisions(&cluster).await;
     forget_removed(&mut cluster, 1).await;
     assert_eq!(
@@ -380,8 +389,7 @@ async fn a_node_with_a_full_disk_gets_replicas_only_once_there_is_room() {
     let filling = cluster.disk(4).fill(500 << 20).expect("filled");
     add_node(&mut cluster, 4, &[]).await;
 
-    let client = patient_client(&cluster);
-    let removal = tokio::spawn(async move { client.remove_member(1, false).await });
+    let removal = start_removal(&cluster, 1);
     let blocked = async || {
         let placement = placement_at(&cluster, 2).await?;
         Some(placement).filter(|it| it.partitions.iter().all(|it| it.blocked.contains("disk")))
@@ -394,7 +402,7 @@ async fn a_node_with_a_full_disk_gets_replicas_only_once_there_is_room() {
     load.progress(&cluster, 4).await;
 
     std::fs::remove_file(filling).expect("removed");
-    removal.await.expect("no panic").expect("removed");
+    removal.await.expect("removed");
     forget_removed(&mut cluster, 1).await;
     even_among(&cluster, &[2, 3, 4]).await;
     check_load(&cluster, load).await;
@@ -447,6 +455,7 @@ async fn a_generated_stub_works_through_a_node_without_the_replica() {
     let open = OpenSessionRequest {
         partition: PARTITION,
         session: "stub".to_owned(),
+        nonce: vec![1; 8].into(),
         ..OpenSessionRequest::default()
     };
     let epoch = events
@@ -498,4 +507,16 @@ async fn a_generated_stub_works_through_a_node_without_the_replica() {
         .await;
     assert_eq!(scoreboard.expect("a scoreboard").into_inner().total, 1);
     no_node_logged_an_error(&cluster);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn dedicated_nodes_get_their_pool_and_nothing_else() {
+    let dedicated: &[_] = &[(POOLS, "gps")];
+    let cluster = start_placed(6, 2, &[dedicated; 3]).await;
+    let added = patient_client(&cluster).add_pool("gps", 2, false).await;
+    added.expect("added");
+    let placement = settled_so(&cluster, |it| it.partitions.len() == 4).await;
+    let (others, own) = ([4, 5, 6], [1, 2, 3]);
+    assert_eq!(voters(&placement), [others, others, own, own]);
 }

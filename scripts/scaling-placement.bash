@@ -1,10 +1,12 @@
 # shellcheck shell=bash disable=SC2154,SC2034 # The variables are shared with scripts/scaling.
 # The measurements of `scripts/scaling --placement`, each on clusters of its own. They take about
-# five minutes and 6 GB of disk. HEALED_MB sets the size of the node that dies.
+# five minutes and 6 GB of disk. For a trial with slow binaries, QUOTA_PERCENT sets each node's share
+# of a core, and HEALED_MB the size of the node that dies.
 
 # Node N has the address $network.N, which keeps this run apart from others and from the tests.
 network=127.$((128 + $$ / 256 % 127)).$(($$ % 256))
 healed_mb=${HEALED_MB:-1000}
+quota=${QUOTA_PERCENT:-20}
 heal_after_s=5
 nodes=()
 saturating=(append --batch 128 --sessions 4 --in-flight 32)
@@ -63,7 +65,8 @@ start_cluster() {
     for ((id = 1; id <= $1; id++)); do start_node "$id" "$1" "$2" "${dedications[id]:-}"; done
     cluster=(--endpoints "$network.1:7650,$network.2:7650,$network.3:7650")
     await "the cluster" huntctl cluster health
-    huntctl placement set --replicas 3 --heal-after "${heal_after_s}s" >/dev/null
+    # A new cluster is healthy before it has activated its highest feature level.
+    await "placement" huntctl placement set --replicas 3 --heal-after "${heal_after_s}s"
     settle
 }
 
@@ -93,13 +96,13 @@ measure_nodes() {
         for count in 3 6; do
             start_cluster "$count" 12
             await "even leaders" placement_is '[.nodes[].partitions_led] | add == 12 and max - min <= 1'
-            set_quota 20
+            set_quota "$quota"
             measure "nodes$count-$pair" "${saturating[@]}" "${briefly[@]}"
             stop_cluster
         done
     done
     for count in 3 6; do
-        row "$count nodes of 0.2 cores, 12 partitions, 3 replicas" "$(median "nodes$count" rate_per_second)" events/s
+        row "$count nodes with $quota% of a core each, 12 partitions, 3 replicas" "$(median "nodes$count" rate_per_second)" events/s
     done
     row "6 nodes against 3, median of the pairs" "$(ratio nodes3 nodes6)" times ">=" 1.5
 }
@@ -108,14 +111,14 @@ measure_track() {
     local pair shards
     start_cluster 6 1
     add_pool
-    set_quota 20
+    set_quota "$quota"
     for pair in 1 2 3; do
         for shards in 1 4; do
             measure "shards$shards-$pair" "${saturating[@]}" "${briefly[@]}" --pool positions --shards "$shards"
         done
     done
     stop_cluster
-    row "One hunt on 6 nodes of 0.2 cores" "$(median shards1 rate_per_second)" events/s
+    row "One hunt on 6 nodes with $quota% of a core each" "$(median shards1 rate_per_second)" events/s
     row "A track of 4 shards there" "$(median shards4 rate_per_second)" events/s
     row "The track against the hunt, median of the pairs" "$(ratio shards1 shards4)" times ">=" 2
 }
@@ -125,7 +128,7 @@ measure_isolation() {
     local pair positions guesses=(append --batch 1 --event-bytes 32 --rate 100 "${briefly[@]}")
     start_cluster 6 1 default{,,} positions{,,}
     add_pool
-    set_quota 20
+    set_quota "$quota"
     for pair in 1 2 3; do
         measure "alone-$pair" "${guesses[@]}"
         measure "positions-$pair" "${saturating[@]}" --pool positions --shards 4 --warm-up 0s --duration 8s &
@@ -134,7 +137,7 @@ measure_isolation() {
         wait "$positions"
     done
     stop_cluster
-    row "Guesses at 100 a second on 3 nodes of 0.2 cores, p99" "$(median alone p99_ms)" ms
+    row "Guesses at 100 a second on 3 nodes with $quota% of a core each, p99" "$(median alone p99_ms)" ms
     row "The same while positions saturate 3 dedicated nodes" "$(median beside p99_ms)" ms
     row "Those positions" "$(median positions rate_per_second)" events/s
 }

@@ -162,8 +162,38 @@ groups:
           description: "These partitions keep their old members, and may still need a removed node. Keep old and new nodes running. The change finishes by itself once each partition has a leader, and a new voter has caught up in it."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#partitions_behind
+      - alert: HuntlogUnderReplicated
+        expr: 'max by (job) (huntlog_health{code="under_replicated"} == 1)'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A partition has fewer reachable replicas than placement asks for"
+          description: "The partition survives fewer failures until the node returns or is healed. Start the missing node, or wait for the healing delay. Healing needs a reachable node that has no replica of the partition yet."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#under_replicated
+      - alert: HuntlogMoveBlocked
+        expr: 'max by (job) (huntlog_health{code="move_blocked"} == 1)'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A replica cannot be moved or rebuilt"
+          description: "A removal, a repair or a rebalancing waits. Nothing is lost. Remove the cause that the message names: start or add a node, or free disk space. The move then continues by itself."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#move_blocked
+      - alert: HuntlogOldConsumers
+        expr: 'huntlog_health{code="old_consumers"} == 1'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A reader, subscriber or worker does not cover the pools"
+          description: "It misses the events of all hunts in pools. Upgrade the client that the message names. A program with generated stubs must cover the pools' partitions, and send the header `huntlog-knows-pools`."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#old_consumers
       - alert: HuntlogNoQuorum
-        expr: 'min by (job) (huntlog:failure_tolerance) < 0 or max by (job) (huntlog:up) == 0 or max by (job) (last_over_time(huntlog:up[15m])) unless on (job) huntlog:up'
+        expr: 'min by (job) (huntlog:failure_tolerance) < 0 or max by (job) (huntlog:up) == 0 or huntlog:partitions_unseen > 0 and on (job) huntlog_placement_replicas > 0 or max by (job) (last_over_time(huntlog:up[15m])) unless on (job) huntlog:up'
         for: 1m
         labels:
           severity: critical
@@ -253,12 +283,12 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#leader_changes
       - alert: HuntlogLeadersUneven
-        expr: 'max by (job) (huntlog:partitions_led) - min by (job) (huntlog:partitions_led) > 1'
+        expr: 'max by (job) (max by (job, partition) ((huntlog:leads == 1) * on (job, instance) group_left huntlog:partitions_led) - min by (job, partition) (0 * huntlog_failure_tolerance + on (job, instance) group_left huntlog:partitions_led)) > 1 unless on (job) huntlog_partitions > on (job, instance) huntlog_setting{key="cluster.partitions"}'
         for: 10m
         labels:
           severity: info
         annotations:
-          summary: "A voter leads at least two partitions more than another voter"
+          summary: "A leader leads at least two partitions more than another voter of its partition"
           description: "That node reaches its limits first, and its failure holds up more hunts. If `cluster.balance_after_seconds` is 0, set it or move leaders with `huntctl leader transfer`. Otherwise check whether the node that leads the fewest partitions is lagging."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#leaders_uneven
@@ -283,7 +313,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#peer_slow
       - alert: HuntlogReplicaLagging
-        expr: 'max by (job, peer) (huntlog:replication_lag_entries) > 1000 or max by (job, instance) (huntlog:apply_lag_entries) > 1000'
+        expr: 'max by (job, peer) (huntlog:replication_lag_entries unless on (job, partition) (huntlog_learners{partition!="0"} > 0 and on (job) huntlog_placement_moves > 0)) > 1000 or max by (job, instance) (huntlog:apply_lag_entries) > 1000'
         for: 2m
         labels:
           severity: warning
@@ -303,7 +333,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#even_voters
       - alert: HuntlogLearnerWaiting
-        expr: 'max by (job) (huntlog_learners) > 0'
+        expr: 'max by (job) (huntlog_learners) > 0 unless on (job) huntlog_placement_replicas > 0'
         for: 1h
         labels:
           severity: info
@@ -333,7 +363,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#upgrade_not_finalized
       - alert: HuntlogSettingsDiffer
-        expr: 'max by (job, key) (huntlog_setting{key=~"raft.heartbeat_ms|raft.election_min_ms|raft.election_max_ms|retention.max_age_seconds|retention.max_bytes"}) != min by (job, key) (huntlog_setting)'
+        expr: 'max by (job, key) (huntlog_setting{key=~"raft.heartbeat_ms|raft.election_min_ms|raft.election_max_ms|retention.max_age_seconds|retention.max_bytes"}) != min by (job, key) (huntlog_setting) unless on (job, key) (huntlog_setting{key=~"retention.*"} and on (job) huntlog_placement_replicas > 0) or max by (job, key) (max by (job, key, partition) (huntlog:retention) != min by (job, key, partition) (huntlog:retention))'
         for: 1h
         labels:
           severity: warning

@@ -108,7 +108,10 @@ async fn create(
         if partition == client.layout().await?.total() {
             break;
         }
-        let position = settled.get(&partition).copied().map(Position::Offset);
+        // The earlier group has settled nothing in a pool that it does not cover yet.
+        let is_new = earlier.is_some() && partition >= client.partitions().await?;
+        let start = settled.get(&partition).copied().or(is_new.then_some(0));
+        let position = start.map(Position::Offset);
         let request = proto::CreateGroupRequest {
             group: name(endpoint),
             policy: Some(proto::GroupPolicy {

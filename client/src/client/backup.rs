@@ -101,12 +101,16 @@ impl Client {
     pub async fn read_log(&self, mut request: v1::ReadLogRequest) -> Result<LogStream, CallError> {
         self.fill_consistency(&mut request.consistency);
         let timeout = self.timeout();
-        let call = self
-            .cluster
-            .call(request.partition, timeout, Repeat::Idempotent, |attempt| {
+        let call = self.cluster.call(
+            request.partition,
+            timeout,
+            Repeat::Idempotent,
+            |mut attempt| {
+                attempt.cover_pools();
                 let request = attempt.request_without_deadline(request);
                 async move { attempt.admin().read_log(request).await }
-            });
+            },
+        );
         let stream = call.await?;
         Ok(LogStream { stream, timeout })
     }

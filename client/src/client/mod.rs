@@ -116,6 +116,7 @@ impl Client {
     /// # Errors
     /// As [`Self::partitions`].
     pub async fn layout(&self) -> Result<Layout, CallError> {
+        self.cluster.note_covers_pools();
         self.cluster.refresh_layout(self.timeout()).await
     }
 
@@ -127,7 +128,7 @@ impl Client {
     /// As [`Self::partitions`].
     pub async fn locate(&self, hunt: &str) -> Result<u32, CallError> {
         if self.cluster.is_undecided(hunt) {
-            self.layout().await?;
+            self.cluster.refresh_layout(self.timeout()).await?;
         }
         self.likely_partition(hunt).await
     }

@@ -56,6 +56,8 @@ pub(crate) struct Cluster {
     plain_names: Mutex<HashSet<String>>,
     /// Whether the cluster keeps each partition on only some of its nodes.
     is_placed: AtomicBool,
+    /// Whether the program has made a call that covers pools, which its streams then announce.
+    covers_pools: AtomicBool,
     /// Whether the nodes are asked for their status at intervals.
     polling: AtomicBool,
     /// The partitions that nodes have reported for hunts whose ids are not ASCII.
@@ -95,6 +97,7 @@ impl Cluster {
             total_partitions: AtomicU32::new(1),
             plain_names: Mutex::default(),
             is_placed: AtomicBool::new(false),
+            covers_pools: AtomicBool::new(false),
             polling: AtomicBool::new(false),
             locations: tokio::sync::Mutex::default(),
             watching: AtomicBool::new(false),

@@ -27,6 +27,17 @@ impl Cluster {
         self.total_partitions.load(Ordering::Acquire)
     }
 
+    /// Records that the program covers pools. A loop over the original partitions never gets here.
+    pub(crate) fn note_covers_pools(&self) {
+        self.covers_pools.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether a consumer of `partition` misses no pool by mistake.
+    pub(crate) fn covers_pools(&self, partition: u32) -> bool {
+        self.covers_pools.load(Ordering::Relaxed)
+            || self.partitions.get().is_some_and(|it| partition >= *it)
+    }
+
     /// Waits until more than `total` partitions are known. Cancel safe.
     pub(crate) async fn grown_beyond(&self, total: u32) {
         let mut layouts = self.layout.subscribe();

@@ -157,8 +157,8 @@ impl<M> Pages<M> {
             self.cluster.find_replicas(self.partition).await;
             self.address = self.cluster.target(self.partition);
             self.attempts += 1;
-            // Only a stream that reads partition 0 by default can miss a pool by mistake.
-            let covers_pools = self.pinned || self.partition != 0 || self.located_among > 0;
+            let covers_pools = self.located_among > 0
+                || (self.pinned && self.cluster.covers_pools(self.partition));
             let (cluster, channels, address) = (&self.cluster, &self.channels, &self.address);
             let made = async {
                 cluster.introduce(address, wait).await?;

@@ -124,6 +124,7 @@ impl SubscriptionAll {
     ) -> Result<Self, CallError> {
         let layout = cluster.refresh_layout(cluster.options.timeout).await?;
         cluster.poll_status();
+        cluster.note_covers_pools();
         let mut offsets = match &from {
             StartAll::Cursor(cursor) => offsets_in(cursor, &layout, cluster.id())?,
             StartAll::Beginning | StartAll::End => vec![0; layout.total() as usize],

@@ -223,6 +223,7 @@ impl Worker {
         let mut covered = cluster.total();
         if pin.is_none() {
             cluster.poll_status();
+            cluster.note_covers_pools();
         }
         cluster.watch_leaders();
         let twice = u32::try_from(options.concurrency.saturating_mul(2)).unwrap_or(u32::MAX);

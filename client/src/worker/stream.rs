@@ -41,7 +41,9 @@ impl WorkerStream {
         let (cluster, node) = (cluster.clone(), address.clone());
         let opening = async move {
             let mut attempt = cluster.attempt(&node, cluster.options.answer_timeout);
-            attempt.cover_pools();
+            if cluster.covers_pools(partition) {
+                attempt.cover_pools();
+            }
             let request = attempt.request_without_deadline(UnboundedReceiverStream::new(queued));
             let response = attempt.groups().work(request).await;
             let response = response.map_err(|status| cluster.refusal_of(&node, &status))?;

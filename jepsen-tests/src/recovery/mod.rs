@@ -249,5 +249,8 @@ async fn copy(
         ..Settings::default()
     };
     let summary = back_up(client, options, medium, &settings, &|_| ()).await?;
+    if !summary.missing.is_empty() {
+        return Err(CopyError::NoReplica(summary.missing));
+    }
     Ok(summary.manifest)
 }

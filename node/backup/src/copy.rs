@@ -59,6 +59,8 @@ pub struct Progress {
 pub struct Summary {
     /// The backup's manifest now.
     pub manifest: Manifest,
+    /// The partitions of which a stale run has found no replica. The backup is then incomplete.
+    pub missing: Vec<u32>,
     /// The size by which the backup has grown.
     pub added_bytes: u64,
     /// The backup's size.
@@ -193,7 +195,9 @@ pub async fn back_up(
     }
     if !missing.is_empty() {
         run.manifest.save(medium)?;
-        return Err(CopyError::NoReplica(missing));
+        if !settings.is_stale || missing.contains(&0) {
+            return Err(CopyError::NoReplica(missing));
+        }
     }
     let total_bytes = run.manifest.check_sizes(medium)?;
     let mut unreachable = client.known_nodes();
@@ -214,6 +218,7 @@ pub async fn back_up(
         added_bytes: total_bytes - bytes_before,
         total_bytes,
         unreachable,
+        missing,
     })
 }
 

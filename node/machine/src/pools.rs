@@ -1,4 +1,4 @@
-//! What a partition knows of pools, and the commands that change it.
+//! A partition's knowledge of pools, and the commands that change it.
 //!
 //! Partition 0 lists all pools, and a pool's partition knows its own. The other original partitions
 //! only reserve a pool's name, before it is added. So no hunt with that prefix exists outside the

@@ -56,6 +56,11 @@ impl RequestBudgets {
         reserve(&self.forwarded_reads, Resource::ForwardedReads)
     }
 
+    /// Whether [`Self::reserve_forwarded_read`] has a permit left.
+    pub(crate) fn can_relay_read(&self) -> bool {
+        self.forwarded_reads.available_permits() > 0
+    }
+
     /// Whether a subscription may take a permit of [`Self::reserve_forwarded_read`].
     pub(crate) fn can_relay_subscription(&self) -> bool {
         self.forwarded_reads.available_permits() > limits::FORWARDED_READS_SPARE

@@ -44,9 +44,13 @@ pub(super) fn host(
     kind: StreamKind,
     error: ApiError,
 ) -> Result<Holder, ApiError> {
-    match kind == StreamKind::Subscription && !context.budgets().can_relay_subscription() {
-        true => Err(error),
-        false => context.find_host(error, call).map(Holder::Host),
+    let has_room = match kind {
+        StreamKind::Subscription => context.budgets().can_relay_subscription(),
+        StreamKind::Read { .. } => context.budgets().can_relay_read(),
+    };
+    match has_room {
+        true => context.find_host(error, call).map(Holder::Host),
+        false => Err(error),
     }
 }
 

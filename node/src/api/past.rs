@@ -343,6 +343,10 @@ where
     let failed = |error: ApiError| error.into_status(Operation::Read);
     let (holder, host) = match answered {
         Ok(answer) => return Ok(Response::new(answer)),
+        // Without room to relay, the error sends the client to a node that has a replica.
+        Err(QueryError::Failed(error)) if !context.budgets().can_relay_read() => {
+            return Err(failed(error));
+        }
         Err(QueryError::Failed(error)) => {
             let host = context.find_host(error, call).map_err(failed)?;
             (host.1.clone(), Some(host))

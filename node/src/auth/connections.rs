@@ -29,6 +29,8 @@ pub(crate) struct ConnectionAuth {
     used: Mutex<Vec<(Proof, Arc<Identity>)>>,
     /// Whether the peer has forwarded client requests, which only members may do.
     has_forwarded: AtomicBool,
+    /// The identities whose rights this node has applied to requests that the peer relayed.
+    relayed: Mutex<Vec<Arc<Identity>>>,
 }
 
 /// A completed TLS handshake.
@@ -56,6 +58,7 @@ impl ConnectionAuth {
             usage,
             used: Mutex::default(),
             has_forwarded: AtomicBool::new(false),
+            relayed: Mutex::default(),
         })
     }
 
@@ -94,6 +97,13 @@ impl ConnectionAuth {
     /// Records that the other end has forwarded a client's request.
     pub(crate) fn note_forwarding(&self) {
         self.has_forwarded.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that a relayed request has been given this `identity`.
+    pub(crate) fn note_relayed(&self, identity: &Arc<Identity>) {
+        let mut relayed = self.relayed.lock();
+        relayed.retain(|then| then.name != identity.name || !has_same_rights(identity, then));
+        relayed.push(identity.clone());
     }
 
     /// Checks that the other end is still a member, if it has forwarded requests.
@@ -145,6 +155,12 @@ impl ConnectionAuth {
             }
         }
         used.dedup();
+        for then in self.relayed.lock().iter() {
+            let now = policy.access.identities().get(&then.name);
+            if !now.is_some_and(|now| Arc::ptr_eq(now, then) || has_same_rights(now, then)) {
+                return Err(format!("the rights of `{}` have changed", then.name));
+            }
+        }
         Ok(())
     }
 }

@@ -69,10 +69,21 @@ impl MemberChanger {
     ) -> Result<AddedPool, MemberError> {
         let (permit, members) = self.begin(&first).await?;
         self.require_level(&first, RELEASE_0_10).await?;
+        // An earlier attempt's entry may still be in flight. This one changes nothing in partition 0,
+        // and is applied after it, so the founders of a listed pool are never chosen again.
+        if let Err(cause) = change_pools(&first, &PoolCommand::Release(name.clone())).await {
+            return Err(MemberError::PoolPending { pool: name, cause });
+        }
         let layout = self.state().partitions().refresh_layout();
         let mut warnings = Vec::new();
         let (pool, change) = match layout.pool(&name) {
-            Some(pool) if pool.count == count => (pool.clone(), Change::AlreadyMade),
+            Some(pool) if pool.count == count => {
+                // A partition that a restore has given up as lost has lost its reservation too.
+                match self.reserve(&name, false).await {
+                    Ok(_) => (pool.clone(), Change::AlreadyMade),
+                    Err(cause) => return Err(MemberError::PoolPending { pool: name, cause }),
+                }
+            }
             Some(pool) => return Err(MemberError::PoolExists(pool.clone())),
             None if count > PARTITIONS_MAX - layout.total() => {
                 return Err(MemberError::TooManyPartitions {
@@ -138,8 +149,7 @@ impl MemberChanger {
         lines.collect()
     }
 
-    /// Takes the steps up to the entry in partition 0. The caller holds the permit until that has an
-    /// outcome, since the founders must not change once the pool is listed.
+    /// Takes the steps up to the entry in partition 0. The caller holds the permit.
     async fn list_pool(
         &self,
         first: &Partition,

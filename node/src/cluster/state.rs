@@ -15,7 +15,7 @@ use super::peer_memory::PeerMemory;
 use crate::partition::{Absent, Partition, Partitions};
 use crate::telemetry::{Condition, Health, Metrics};
 
-/// What placement needs of this node, besides its identity.
+/// The facts about this node that placement needs, besides its identity.
 pub struct OwnNode {
     /// Its `node.zone`.
     pub zone: String,
@@ -37,7 +37,7 @@ impl OwnNode {
             zone: self.zone.clone(),
             pools: self.pools.clone(),
             is_fit: health.is_ready() && !health.warnings.contains_key(&Condition::DiskHangs),
-            disk_nearly_full: health.warnings.contains_key(&Condition::DiskNearlyFull),
+            has_storage_fault: health.has_storage_fault(),
         }
     }
 }

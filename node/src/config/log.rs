@@ -41,9 +41,10 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 const LIBRARIES: &str = "warn,openraft=error";
 /// The filter for the errors that openraft logs after its core has stopped. It logs one for
 /// each message that still comes from a peer, even during a normal shutdown. The reason for
-/// the stop is logged elsewhere.
+/// the stop is logged elsewhere. It also logs each membership change that a change of leader
+/// interrupts, although it returns that error.
 const ECHOES: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,\
-                      openraft::core::heartbeat=off";
+                      openraft::core::heartbeat=off,openraft::raft::api::management=off";
 
 impl LogLevel {
     /// Returns the filter for the subscriber.

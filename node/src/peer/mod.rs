@@ -399,7 +399,7 @@ impl PeerService for PeerServer {
             fit_to_lead: report.is_fit,
             zone: report.zone,
             dedicated_pools: report.pools,
-            disk_nearly_full: report.disk_nearly_full,
+            has_storage_fault: report.has_storage_fault,
             leaders: self.state.liveness().reports_to_pass_on(),
             pools: Vec::from_iter(layout.pools.iter().map(|pool| peer::Pool {
                 name: pool.name.clone(),

@@ -49,6 +49,9 @@ pub(crate) enum ApiError {
         partition: PartitionId,
         partitions: u32,
     },
+    /// A client that does not know pools wants to copy the log of a cluster that has some.
+    #[error("the cluster has pools, which this client's backup would omit")]
+    BackupOmitsPools,
     /// This node's replica of the partition is dormant.
     #[error("this node has no replica of partition {partition}")]
     NotHosted {

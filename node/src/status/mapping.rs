@@ -66,6 +66,7 @@ impl ErrorMapping {
                 partition,
                 partitions,
             } => Self::not_here(hunt, *partition, *partitions),
+            ApiError::BackupOmitsPools => table::BACKUP_OMITS_POOLS.into(),
             ApiError::NotHosted { partition, host } => table::NOT_HOSTED
                 .with("partition", partition)
                 .with_any("leader_id", host.as_ref().map(|it| it.0))

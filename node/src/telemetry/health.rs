@@ -43,6 +43,14 @@ impl HealthState {
         self.dormant.keys().copied()
     }
 
+    /// Returns whether the disk is nearly full or hangs, or a replica is quarantined, dormant or not.
+    pub fn has_storage_fault(&self) -> bool {
+        let mut reports = self.dormant.values().chain([&self.unready]).flatten();
+        self.warnings.contains_key(&Condition::DiskNearlyFull)
+            || self.warnings.contains_key(&Condition::DiskHangs)
+            || reports.any(|(it, _)| it.kind == Condition::PartitionQuarantined)
+    }
+
     /// Returns the reports that `trouble` belongs to, and whether they count.
     fn reports_of(
         &mut self,

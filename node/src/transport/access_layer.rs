@@ -142,6 +142,7 @@ impl AccessLayer {
                 let why = Unauthenticated::UnknownToLeader(name.to_owned());
                 return Err(refused(caller.refuse(why.into()), method));
             };
+            auth.note_relayed(&listed);
             caller.identity = listed;
         }
         auth.note_forwarding();

@@ -89,6 +89,12 @@ pub(crate) async fn run(
         true => warn_of_omissions(&summary),
         false => record(&client).await,
     }
+    if !summary.missing.is_empty() {
+        return Err(Failure::Unavailable(format!(
+            "{}; the other partitions were copied; if no replica is left, `huntlog-node restore` takes what earlier runs have copied, and needs --accept-loss if that is nothing",
+            CopyError::NoReplica(summary.missing)
+        )));
+    }
     print(format, &summary)
 }
 
@@ -123,11 +129,6 @@ async fn record(client: &Client) {
 }
 
 fn explain_stale(error: CopyError) -> Failure {
-    if matches!(&error, CopyError::NoReplica(missing) if !missing.contains(&0)) {
-        return Failure::Unavailable(format!(
-            "{error}; the other partitions were copied; if no replica is left, `huntlog-node restore` takes what earlier runs have copied, and needs --accept-loss if that is nothing"
-        ));
-    }
     match explain(error) {
         Failure::Unavailable(words) => {
             Failure::Unavailable(format!("{words}; if it fails again, {FROM_DIRECTORY}"))

@@ -36,6 +36,7 @@ class WorkStream:
         self._cluster, self._attach, self._process = cluster, attach, process
         # All of a worker's streams share this, so one partition's outage does not end the others.
         self._has_attached = has_attached
+        self._is_of_new_pool = has_attached.is_set()
         self._label = f"worker {attach.worker} of {attach.group}, partition {attach.partition}"
         self._jobs: dict[_Job, asyncio.Task[None]] = {}
         self._unconfirmed: deque[pb.Settlement] = deque()
@@ -65,7 +66,13 @@ class WorkStream:
                 try:
                     return await self._serve()
                 except Error as error:
-                    if not error.transient:
+                    # A group that was created while a pool was being added reaches it a little later.
+                    awaits_group = (
+                        error.reason == "GROUP_UNKNOWN"
+                        and self._is_of_new_pool
+                        and time.monotonic() - since <= self._cluster.timeout
+                    )
+                    if not (error.transient or awaits_group):
                         raise
                     if self._is_attached:
                         backoff, is_failing, since = Backoff(), False, time.monotonic()

@@ -350,8 +350,8 @@ async fn a_caller_sees_the_same_at_a_node_without_the_replica() {
             );
             let seen = seen.concat();
             assert_eq!(
-                seen.contains("lighthouse"),
-                name == "root",
+                seen.contains("windmill"),
+                name == "root" || (name == "scoped" && hunt == "@p/own"),
                 "{name}: {seen}"
             );
             let sees_foreign = name == "root" || (name == "public" && hunt == "@p/foreign");

@@ -181,6 +181,7 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
         }
         assert_eq!(client.placement().await.expect("known").replicas, 0);
         play_in_pool(&cluster, "third").await;
+        ask(&endpoints, &["group", "create", "mailer"]).await.done();
         ask(&endpoints, &["group", "resume", "mailer"]).await.done();
 
         // The cuts are known also when no node has all partitions any more.

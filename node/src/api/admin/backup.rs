@@ -27,6 +27,9 @@ impl AdminApi {
         call: Call,
     ) -> Result<LogStream, ApiError> {
         let partition = self.context.to_read(PartitionId(request.partition))?;
+        if !call.knows_pools && !self.context.partitions().refresh_layout().pools.is_empty() {
+            return Err(ApiError::BackupOmitsPools);
+        }
         let permit = self.context.budgets().reserve_backup_read()?;
         let mut copy = partition.copy_log();
         let level = consistency_from_proto(request.consistency);

@@ -31,14 +31,14 @@ pub(crate) struct Liveness {
     news: watch::Sender<()>,
 }
 
-/// What a node says of itself for placement.
+/// A node's report of itself, for placement.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeReport {
     pub zone: String,
     pub pools: Vec<String>,
     /// Whether it is ready, and its disk works.
     pub is_fit: bool,
-    pub disk_nearly_full: bool,
+    pub has_storage_fault: bool,
 }
 
 #[derive(Default)]
@@ -65,7 +65,7 @@ impl Liveness {
             zone: answer.zone.clone(),
             pools: answer.dedicated_pools.clone(),
             is_fit: answer.fit_to_lead,
-            disk_nearly_full: answer.disk_nearly_full,
+            has_storage_fault: answer.has_storage_fault,
         };
     }
 

@@ -219,7 +219,7 @@ pub enum MemberError {
         id: NodeId,
         /// The replicas that have yet to move.
         replicas: usize,
-        /// What blocks a move, if anything does.
+        /// The obstacle to a move, if there is one.
         obstacle: Option<String>,
     },
     /// The pool exists with another size.

@@ -21,7 +21,7 @@ pub(in crate::cluster) enum Standing {
     Ready,
     /// It responds, but is starting or drained.
     Unready,
-    /// It responds, and its disk is nearly full.
+    /// It responds, and its disk is nearly full, hangs, or has a quarantined replica.
     Full,
     /// It has just stopped responding.
     Silent,
@@ -31,7 +31,7 @@ pub(in crate::cluster) enum Standing {
     Dead,
 }
 
-/// What the planner knows besides the table.
+/// The planner's input besides the table.
 #[derive(Debug, Clone)]
 pub(in crate::cluster) struct Facts {
     pub layout: Layout,
@@ -77,7 +77,7 @@ impl Reason {
         match self {
             Self::Retarget => (
                 "retarget",
-                "the target of the move is silent, full or leaving",
+                "a node that the move needs is silent, full or leaving",
             ),
             Self::Replicas => (
                 "replicas",
@@ -212,9 +212,15 @@ impl<'a> Choice<'a> {
         let is_moving = self.hosts.iter().any(|id| !self.holds(*id));
         match reason {
             Reason::Retarget if planted!(NeverRetargeted) => None,
-            Reason::Retarget => hosts
-                .filter(|id| !self.holds(*id) && self.has_failed(*id))
-                .find_map(replace),
+            Reason::Retarget => {
+                // The old voter stays until all others respond, so a move can also fail after the copy.
+                let is_unfinished = !self.facts.holders[&self.partition].is_subset(&self.hosts);
+                let has_failed = |id: &NodeId| match self.holds(*id) {
+                    true => is_unfinished && self.standing(*id) == Standing::Missing,
+                    false => self.has_failed(*id),
+                };
+                hosts.filter(has_failed).find_map(replace)
+            }
             Reason::Replicas if self.hosts.len() > self.table.replicas as usize => {
                 let need = |id: &NodeId| {
                     let is_gone = self.standing(*id) >= Standing::Missing || self.is_leaving(*id);

@@ -124,6 +124,17 @@ fn a_move_to_a_node_that_fails_is_given_up() {
 }
 
 #[test]
+fn a_move_whose_target_fails_after_its_promotion_goes_to_another_node() {
+    let mut model = Model::new(&[""; 5], Layout::new(1));
+    model.table.row_mut(NodeId(1)).leaving = true;
+    model.plan();
+    model.facts.holders = [(PartitionId(0), [1, 2, 3, 4].map(NodeId).into())].into();
+    model.set(4, Standing::Missing);
+    assert_eq!(model.settle(), [Reason::Retarget]);
+    assert_eq!(model.counts(), [0, 1, 1, 0, 1]);
+}
+
+#[test]
 fn dedicated_nodes_get_their_pool_and_nothing_else() {
     let pools = vec![Pool {
         name: "gps".to_owned(),

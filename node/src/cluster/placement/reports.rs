@@ -108,13 +108,12 @@ impl ClusterState {
         else {
             return;
         };
-        let (own, report) = (
-            partition.raft().state().members(),
-            self.liveness().report_of(id),
-        );
+        let (own, report) = (partition.raft().state(), self.liveness().report_of(id));
+        let newest = own.members();
         let voters = match &report {
-            Some(report) if Some(report.position) >= own.log_id => &report.voters,
-            _ => &own.voters,
+            Some(report) if Some(report.position) >= newest.log_id => report.voters.clone(),
+            // A leader whose demotion is not committed yet still has to serve.
+            _ => &newest.voters | &own.committed_members().voters,
         };
         let is_dormant = !voters.contains(&partition.raft().node_id());
         let elsewhere = is_dormant.then(|| {

@@ -27,7 +27,7 @@ pub(in crate::cluster) struct Survey {
 fn standing(report: Option<&NodeReport>, silence: Duration, heal_after: Duration) -> Standing {
     let is_over = silence >= heal_after || planted!(HealsAtOnce);
     match report {
-        Some(report) if report.disk_nearly_full => Standing::Full,
+        Some(report) if report.has_storage_fault => Standing::Full,
         Some(report) if report.is_fit => Standing::Ready,
         Some(_) => Standing::Unready,
         None if is_over && !heal_after.is_zero() => Standing::Dead,
@@ -231,7 +231,9 @@ impl Survey {
             return Some("partition 0 has no quorum".to_owned());
         }
         if let Some(id) = hosts.difference(&voters).find(is_full) {
-            return Some(format!("the disk of node {id} is nearly full"));
+            return Some(format!(
+                "the disk of node {id} is nearly full, hangs, or has a quarantined replica"
+            ));
         }
         let has_target = staying
             .difference(&hosts)

@@ -125,7 +125,9 @@ impl PartitionLog {
         entries.reverse();
         // A reader may be about to use an old location.
         live.generation += 1;
-        self.queue_entries(live, entries, done);
+        self.queue_entries(live, entries, Box::new(drop));
+        // This drops no entry, but makes the writer look for segments to delete.
+        self.release_history(0, done);
     }
 
     /// Calls `room` when the write queue holds at most [`crate::limits::QUEUE_BYTES_MAX`]

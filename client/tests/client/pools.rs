@@ -191,16 +191,26 @@ async fn a_subscription_follows_its_hunt_into_a_new_pool_unless_it_is_pinned() {
 }
 
 #[tokio::test]
-async fn only_a_subscription_that_chooses_its_partition_claims_to_know_pools() {
+async fn only_a_pinned_subscription_of_a_program_that_has_the_layout_claims_to_know_pools() {
     let (peers, client) = cluster(true).await;
-    for client in [client.clone(), client.at(0)] {
+    for (client, asks_layout) in [
+        (client.at(0), false),
+        (client.clone(), true),
+        (client.at(0), false),
+    ] {
+        if asks_layout {
+            client.layout().await.expect("a layout");
+        }
         client
             .subscribe(Start::End, None)
             .next_page()
             .await
             .expect("a page");
     }
-    assert_eq!(peers.state().subscriptions, [(0, false), (0, true)]);
+    assert_eq!(
+        peers.state().subscriptions,
+        [(0, false), (0, false), (0, true)]
+    );
 }
 
 #[tokio::test]
@@ -213,7 +223,7 @@ async fn a_subscription_prefers_a_replica_even_without_a_leader() {
     let client = Client::connect(peers.addresses(), ClientOptions::default()).expect("valid");
     // On a slow host the first subscriptions can begin before the watch has reported.
     let at_replica = async {
-        while peers.state().subscriptions.last() != Some(&(2, true)) {
+        while peers.state().subscriptions.last() != Some(&(2, false)) {
             client
                 .at(1)
                 .subscribe(Start::End, None)

@@ -197,6 +197,8 @@ fn all_metrics() -> Metrics {
     metrics.set_setting("", 0);
     metrics.set_health(&Health::starting().state());
     (metrics.rpc).observe(RpcPort::Client, Method::APPEND, 0, Duration::ZERO);
+    (metrics.node.placement_decisions).get_or_create_owned(&[("reason", "")]);
+    (metrics.node.port_bytes).get_or_create_owned(&[("port", ""), ("direction", "")]);
     let it = &metrics.security;
     (it.handshakes).get_or_create_owned(&[("port", ""), ("result", "")]);
     (it.certificate_not_after_seconds).get_or_create_owned(&[("which", "")]);

@@ -113,7 +113,7 @@ pub use log::Timestamp;
 pub use machine::{ApplyError, Counters, Machine};
 pub use outcome::{
     Applied, BatchOutcome, BatchResult, CommandResult, EventOutcome, Outcomes, Refusal,
-    SessionRefusal,
+    SessionRefusal, partition_among,
 };
 pub use pools::{PoolCommand, PoolRefusal};
 pub use record::RecordHeader;

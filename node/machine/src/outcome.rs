@@ -174,14 +174,15 @@ pub enum Refusal {
     /// An event or an expected revision names a hunt of another partition. The sequence is
     /// used up: a retry gets the same answer.
     #[error(
-        "hunt {hunt} belongs to partition {partition} of {partitions}; the batch was not applied, and its sequence is used up; send the hunt's events in a session of that partition"
+        "hunt {hunt} belongs to partition {}; the batch was not applied, and its sequence is used up; send the hunt's events in a session of that partition",
+        partition_among(*partition, *partitions)
     )]
     NotHere {
         /// The first such hunt of the batch.
         hunt: String,
         /// The hunt's partition.
         partition: PartitionId,
-        /// The cluster's number of partitions.
+        /// The number of partitions that the cluster was formed with.
         partitions: u32,
     },
     /// An acknowledgement is void. The sequence is used up: a retry gets the same answer.
@@ -413,6 +414,14 @@ impl<'a> Iterator for Outcomes<'a> {
                 })
             }
         }
+    }
+}
+
+/// Names a partition in a message. A pool's partitions come after the `original` ones.
+pub fn partition_among(partition: PartitionId, original: u32) -> String {
+    match partition.0 < original {
+        true => format!("{partition} of {original}"),
+        false => format!("{partition}, in a pool"),
     }
 }
 

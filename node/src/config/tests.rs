@@ -343,6 +343,8 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
     let values = [
         "4",
         "/data",
+        "rack-1",
+        "default,gps",
         "quay",
         members,
         "12",
@@ -387,6 +389,8 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
     assert_eq!(config, by_flag.config());
     assert_eq!(config.node.id, 4);
     assert_eq!(config.node.data_dir, Path::new("/data"));
+    assert_eq!(config.node.zone, "rack-1");
+    assert_eq!(config.node.pools, ["default", "gps"]);
     assert_eq!(config.cluster.name, "quay");
     assert_eq!(this_member(&config).client_address.to_string(), "a:2");
     assert_eq!(config.listen.admin.port(), 3);

@@ -289,9 +289,16 @@ impl Partition {
     /// Finds another member that keeps the events from `offset` on, when this node does
     /// not.
     pub fn history_elsewhere(&self, offset: u64) -> HistoryElsewhere {
-        let mut others = self.group.state().members().nodes;
-        others.remove(&self.group.node_id());
-        self.peer_history.lock().find_holder(offset, &others)
+        let (members, peers) = (self.group.state().members(), self.peer_history.lock());
+        // With placement, a dead node stays a learner of partition 0 after its replicas are rebuilt.
+        let is_replaced = |id: &NodeId| {
+            members.is_placed()
+                && !members.voters.contains(id)
+                && peers.is_silent(*id, Instant::now())
+        };
+        let mut others = members.nodes.clone();
+        others.retain(|id, _| *id != self.group.node_id() && !is_replaced(id));
+        peers.find_holder(offset, &others)
     }
 
     /// Waits until a quorum of voters reports digests that differ from this node's (I7).

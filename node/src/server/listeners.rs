@@ -101,7 +101,9 @@ impl GrpcServers {
             .layer(RpcLayer::new(context.clone()))
             .add_routes(public);
         let incoming = connections(
-            Acceptor::new(client_port, capacity.clients).for_clients(context.metrics().clone()),
+            Acceptor::new(client_port, capacity.clients)
+                .for_clients(context.metrics().clone())
+                .counting(context.metrics().node.traffic("client")),
             Port::Client,
             security.clone(),
         );
@@ -135,7 +137,8 @@ impl GrpcServers {
             .layer(access(RpcPort::Peer))
             .add_routes(peers);
         let incoming = connections(
-            Acceptor::new(peer_port, capacity.peers),
+            Acceptor::new(peer_port, capacity.peers)
+                .counting(context.metrics().node.traffic("peer")),
             Port::Peer,
             security.clone(),
         );

@@ -42,7 +42,8 @@ pub(crate) enum ApiError {
     Quarantined(PartitionId),
     /// A filter names hunts of other partitions. `hunt` is the first of them.
     #[error(
-        "the filter names a hunt of another partition: `{hunt}` belongs to partition {partition} of {partitions}"
+        "the filter names a hunt of another partition: `{hunt}` belongs to partition {}",
+ huntlog_machine::partition_among(*partition, *partitions)
     )]
     NotHere {
         hunt: String,
@@ -169,7 +170,8 @@ pub(crate) enum ApiError {
     PastElsewhere,
     /// A moment names an offset of another partition than the hunt's.
     #[error(
-        "the moment is in another partition: `{hunt}` belongs to partition {partition} of {partitions}"
+        "the moment is in another partition: `{hunt}` belongs to partition {}",
+ huntlog_machine::partition_among(*partition, *partitions)
     )]
     MomentNotHere {
         hunt: String,

@@ -50,6 +50,8 @@ metric_set! {
             "This node's clock minus the median of the voters' clocks";
         peer_messages: Counter = "peer_messages",
             "Messages with entries or heartbeats that this node has received, and its responses to them";
+        port_bytes: Counters<2> = "port" in Unit::Bytes,
+            "Bytes received and sent on the connections that this node has accepted, without TLS framing";
         feature_level_max: Level = "feature_level_max",
             "The highest feature level that this node's release reads";
         ready: Level = "ready",
@@ -162,6 +164,23 @@ metric_set! {
             "The limit of the gauge huntlog_<what>; memory_bytes limits the resident memory";
         setting: Levels<1> = "setting",
             "The value of a numeric key of the configuration";
+    }
+}
+
+/// The byte counters of a port.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Traffic {
+    pub received: Counter,
+    pub sent: Counter,
+}
+
+impl NodeMetrics {
+    pub(crate) fn traffic(&self, port: &'static str) -> Traffic {
+        let [received, sent] = ["received", "sent"].map(|direction| {
+            let labels = [("port", port), ("direction", direction)];
+            self.port_bytes.get_or_create_owned(&labels)
+        });
+        Traffic { received, sent }
     }
 }
 

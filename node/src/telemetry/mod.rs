@@ -17,6 +17,7 @@ pub use self::{
     rpc::{Method, RpcMetrics},
     slow::{AppendTrace, SlowLog, Stage},
 };
+pub(crate) use metrics::Traffic;
 
 pub use old_consumers::{OldConsumer, OldConsumers};
 pub(crate) use warned::Warned;

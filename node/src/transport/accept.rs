@@ -17,7 +17,7 @@ use super::ConnectionInfo;
 use crate::admission::{ConnectionAppends, ConnectionSlot, ConnectionSlots};
 use crate::auth::{ConnectionAuth, Handshake};
 use crate::platform::{ByteStream, Listen};
-use crate::telemetry::{Metrics, Warned};
+use crate::telemetry::{Metrics, Traffic, Warned};
 
 /// The pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -31,6 +31,7 @@ pub(crate) struct Acceptor {
     arrived: Option<(Box<dyn ByteStream>, SocketAddr)>,
     /// The metrics that count client connections; `None` on other ports.
     clients: Option<Arc<Metrics>>,
+    traffic: Traffic,
     warned: Warned,
 }
 
@@ -44,6 +45,7 @@ impl Acceptor {
             slots: ConnectionSlots::new(slots),
             arrived: None,
             clients: None,
+            traffic: Traffic::default(),
             warned: Warned::default(),
         }
     }
@@ -52,6 +54,12 @@ impl Acceptor {
     /// and has a limited share of the node's appends in flight.
     pub(crate) fn for_clients(mut self, metrics: Arc<Metrics>) -> Self {
         self.clients = Some(metrics);
+        self
+    }
+
+    /// Counts the bytes of all connections in `traffic`.
+    pub(crate) fn counting(mut self, traffic: Traffic) -> Self {
+        self.traffic = traffic;
         self
     }
 
@@ -78,7 +86,10 @@ impl Acceptor {
             }
             let place = self.slots.take_slot().await;
             if let Some((stream, address)) = self.arrived.take() {
-                return Connection::new(stream, Some(address), place, self.clients.clone());
+                let mut connection =
+                    Connection::new(stream, Some(address), place, self.clients.clone());
+                connection.traffic = self.traffic.clone();
+                return connection;
             }
         }
     }
@@ -96,6 +107,7 @@ pub(crate) struct Connection {
     pub(crate) auth: Arc<ConnectionAuth>,
     share: Option<ConnectionAppends>,
     counted: Option<Arc<Metrics>>,
+    traffic: Traffic,
     /// A channel that carries no messages. Its receivers see it close when the connection ends.
     end: watch::Sender<()>,
     place: ConnectionSlot,
@@ -127,6 +139,7 @@ impl Connection {
             auth: ConnectionAuth::new(remote, None, place.usage.clone()),
             share: counted.is_some().then(ConnectionAppends::default),
             counted,
+            traffic: Traffic::default(),
             end: watch::Sender::default(),
             place,
         }
@@ -188,6 +201,9 @@ impl Connection {
     }
 
     fn answered(&mut self, written: &Poll<io::Result<usize>>) {
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.traffic.sent.inc_by(*bytes as u64);
+        }
         if let Some(silence) = &mut self.silence
             && matches!(written, Poll::Ready(Ok(1..)))
         {
@@ -243,8 +259,10 @@ impl AsyncRead for Connection {
         }
         let room = buffer.remaining();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        let received = room - buffer.remaining();
+        self.traffic.received.inc_by(received as u64);
         if let Some((bytes, over)) = &mut self.expected {
-            *bytes = bytes.saturating_sub(room - buffer.remaining());
+            *bytes = bytes.saturating_sub(received);
             if *bytes == 0 {
                 self.expected = None;
             } else if over.as_mut().poll(context).is_ready() {

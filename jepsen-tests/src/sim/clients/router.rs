@@ -111,7 +111,10 @@ async fn append_value(producer: &Producer, home: &Shared, round: u64) -> bool {
         }
         Err(error) => {
             home.judge_append(error);
-            if is_refused(error, ErrorReason::NotHere) {
+            // During faults, no node that knows a new pool may respond within the time-out.
+            let may_lack_pool =
+                home.partition >= home.layout.original && home.phase() == Phase::Chaos;
+            if is_refused(error, ErrorReason::NotHere) && !may_lack_pool {
                 home.violation(format!("I13: a routed batch went elsewhere: {error}"));
             }
             match error.disposition() {

@@ -102,8 +102,8 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.peer.v1.PeerService/CompareAccess", &[], Nodes),
     ("huntlog.peer.v1.PeerService/CompareLog", &[], Nodes),
     ("huntlog.peer.v1.PeerService/Hello", &[], Nodes),
-    ("huntlog.peer.v1.PeerService/Announce", &[], Members),
-    ("huntlog.peer.v1.PeerService/ReservePool", &[], Members),
+    ("huntlog.peer.v1.PeerService/Announce", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/ReservePool", &[], Nodes),
     ("huntlog.peer.v1.PeerService/Adopt", &[], Members),
 ];
 

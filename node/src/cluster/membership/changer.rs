@@ -319,7 +319,15 @@ impl MemberChanger {
         id: NodeId,
         force: bool,
     ) -> Result<Change, MemberError> {
-        let (permit, members) = self.begin(partition).await?;
+        let (permit, members) = match self.begin(partition).await {
+            // The steps of a removal under placement are changes too, and must not end the wait for it.
+            Err(MemberError::InProgress) => {
+                return Err(self
+                    .leaving(partition, id)
+                    .unwrap_or(MemberError::InProgress));
+            }
+            begun => begun?,
+        };
         if members.has_removed(id) {
             drop(permit);
             self.state.wait_for_stage(id, Stage::Removed).await?;
@@ -388,7 +396,12 @@ impl MemberChanger {
                 }
             }
         };
-        match tokio::time::timeout(limits::HELLO_TIMEOUT, begun).await {
+        // With placement, the planner's changes come first, which the operator cannot foresee.
+        let patience = match partition.raft().state().members().is_placed() {
+            true => limits::MEMBER_CHANGE_TIMEOUT / 2,
+            false => limits::HELLO_TIMEOUT,
+        };
+        match tokio::time::timeout(patience, begun).await {
             Ok(begun) => begun.map_err(|_: Stopped| MemberError::NotLeader(partition.id())),
             Err(_) => Err(MemberError::InProgress),
         }

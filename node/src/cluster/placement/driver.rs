@@ -142,8 +142,20 @@ impl MemberChanger {
         if let Ok(Ok(())) = tokio::time::timeout(limits::HELLO_TIMEOUT, removed).await {
             return Ok(Change::Made);
         }
-        let survey = self.state().survey(&first.raft().state().members());
-        Err(MemberError::Leaving {
+        // Without a row, the removal itself is about to be committed.
+        Err(self.leaving(first, id).unwrap_or(MemberError::Leaving {
+            id,
+            replicas: 0,
+            obstacle: None,
+        }))
+    }
+
+    /// Describes how far the removal of `id` is; `None` if it is not marked as leaving.
+    pub(in crate::cluster) fn leaving(&self, first: &Partition, id: NodeId) -> Option<MemberError> {
+        let members = first.raft().state().committed_members();
+        let survey = members.is_placed().then(|| self.state().survey(&members))?;
+        let is_leaving = survey.table.rows.get(&id)?.leaving;
+        is_leaving.then(|| MemberError::Leaving {
             id,
             replicas: survey.replicas_of(id),
             obstacle: survey.first_obstacle(),

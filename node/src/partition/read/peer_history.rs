@@ -9,6 +9,8 @@ use std::time::Instant;
 
 use huntlog_raft::{MemberNode, NodeId};
 
+use crate::limits;
+
 /// A member's last answer.
 #[derive(Debug, Clone, Copy)]
 struct LastResponse {
@@ -50,6 +52,12 @@ impl PeerHistory {
             at,
         };
         self.known.insert(id, known);
+    }
+
+    /// Whether `id` has not answered lately.
+    pub(in crate::partition) fn is_silent(&self, id: NodeId, now: Instant) -> bool {
+        let is_old = |known: &LastResponse| now - known.at > limits::PLACEMENT_SILENCE_MAX;
+        self.known.get(&id).is_none_or(is_old)
     }
 
     /// Finds a member that has the events from `offset` on. Prefers the member that answered

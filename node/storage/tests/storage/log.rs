@@ -371,7 +371,10 @@ fn entries_that_are_copied_forward_give_their_segment_back() {
                 ..Default::default()
             },
         );
-        assert_eq!(found.unwrap().findings, []);
+        // The test has purged without taking snapshots.
+        let mut findings = found.unwrap().findings;
+        findings.retain(|it| !it.what.contains("no readable snapshot"));
+        assert_eq!(findings, []);
         if rebuilds_index {
             std::fs::remove_dir_all(dir.path().join("index")).unwrap();
         }

@@ -31,7 +31,9 @@ impl WorldKind {
         const KINDS: [WorldKind; 7] = [Moving, Pooled, Retaining, Growing, Calm, Moving, Pooled];
         match asked {
             None if !seed.is_multiple_of(SCALED_EVERY) => Plain,
-            None | Some(Scaled) => KINDS[(seed % KINDS.len() as u64) as usize],
+            None | Some(Scaled) => {
+                KINDS[usize::try_from(seed % KINDS.len() as u64).expect("below a length")]
+            }
             Some(kind) => kind,
         }
     }

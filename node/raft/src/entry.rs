@@ -114,13 +114,15 @@ mod tests {
             peer_address: format!("127.0.0.1:{}", 7651 + n),
             client_address: format!("127.0.0.1:{}", 7650 + n),
             retired_ids: (100..100 + n).map(NodeId).collect(),
-            assignment: (n > 1).then(|| crate::Assignment {
-                replicas: 3,
-                heal_after: std::time::Duration::from_millis(n),
-                partitions: [crate::PartitionId(63)].into(),
-                zone: "a".to_owned(),
-                pools: vec!["gps".to_owned()],
-                leaving: n == 2,
+            assignment: (n > 1).then(|| {
+                Box::new(crate::Assignment {
+                    replicas: 3,
+                    heal_after: std::time::Duration::from_millis(n),
+                    partitions: [crate::PartitionId(63)].into(),
+                    zone: "a".to_owned(),
+                    pools: vec!["gps".to_owned()],
+                    leaving: n == 2,
+                })
             }),
             founded_partitions: [crate::PartitionId(7)].into(),
         };

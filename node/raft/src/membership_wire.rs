@@ -43,13 +43,15 @@ pub fn member_from_proto(member: peer::MemberNode) -> (NodeId, MemberNode) {
             peer_address: member.peer_address,
             client_address: member.client_address,
             retired_ids: member.retired_node_ids.into_iter().map(NodeId).collect(),
-            assignment: member.assignment.map(|row| Assignment {
-                replicas: row.replicas,
-                heal_after: Duration::from_millis(row.heal_after_ms),
-                partitions: row.partitions.into_iter().map(PartitionId).collect(),
-                zone: row.zone,
-                pools: row.pools,
-                leaving: row.leaving,
+            assignment: member.assignment.map(|row| {
+                Box::new(Assignment {
+                    replicas: row.replicas,
+                    heal_after: Duration::from_millis(row.heal_after_ms),
+                    partitions: row.partitions.into_iter().map(PartitionId).collect(),
+                    zone: row.zone,
+                    pools: row.pools,
+                    leaving: row.leaving,
+                })
             }),
             founded_partitions: member
                 .founded_partitions

@@ -20,7 +20,7 @@ pub struct MemberNode {
     /// Ids of removed members; see [`retired_ids`].
     pub retired_ids: BTreeSet<NodeId>,
     /// The member's row of the placement table; only in partition 0, once placement is on.
-    pub assignment: Option<Assignment>,
+    pub assignment: Option<Box<Assignment>>,
     /// The new partitions whose first membership includes this member, until they have one; only
     /// in partition 0.
     pub founded_partitions: BTreeSet<PartitionId>,

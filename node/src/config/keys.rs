@@ -363,7 +363,7 @@ fn pool_names(raw: &RawValue<'_>, findings: &mut Findings) -> Option<Vec<String>
     let pools = pools.filter(|pools| pools.len() <= PARTITIONS_MAX as usize);
     pools.or_else(|| {
         raw.must_be(
-            &format!("a list of pools' names, each {POOL_NAME_RULE}"),
+            format!("a list of pools' names, each {POOL_NAME_RULE}"),
             findings,
         )
     })

@@ -252,7 +252,7 @@ async fn tail(
             print(
                 format,
                 &event,
-                count.max(subscription.cursor().offsets().len() as u32),
+                count.max(u32::try_from(subscription.cursor().offsets().len()).unwrap_or(u32::MAX)),
             )?;
         }
         Ok(())

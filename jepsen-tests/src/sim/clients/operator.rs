@@ -204,7 +204,8 @@ impl Operator {
                 client.remove_member(*node, false).await.map(drop)
             }
             Order::Place { heal_after } => {
-                let set = client.set_placement(REPLICAS as u32, Some(*heal_after));
+                let set = client
+                    .set_placement(u32::try_from(REPLICAS).expect("a few"), Some(*heal_after));
                 set.await.map(drop)
             }
             Order::Finalize => {

@@ -78,7 +78,9 @@ async fn bad_input_is_refused_with_its_reason() {
 
     // Generated stubs do not announce that they know pools.
     let leader = cluster.leader().await.expect("a leader");
-    let channel = cluster.channel(&all[leader as usize - 1]).await;
+    let channel = cluster
+        .channel(&all[usize::try_from(leader).expect("small") - 1])
+        .await;
     let request = proto::SubscribeRequest {
         start: Some(proto::subscribe_request::Start::FromEnd(())),
         ..Default::default()
@@ -165,7 +167,7 @@ async fn every_command_covers_all_partitions_from_a_node_that_has_only_some() {
     let placement = settled_so(&cluster, |it| it.partitions.len() == 4).await;
     let id = (1..=4).find(|id| !placement.partitions[3].voter_ids.contains(id));
     let id = id.expect("three of four");
-    let one = &all[id as usize - 1..][..1];
+    let one = &all[usize::try_from(id).expect("small") - 1..][..1];
 
     run(one, "cluster health").await.done();
     run(one, "cluster upgrade-check").await.done();

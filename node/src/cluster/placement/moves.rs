@@ -207,7 +207,7 @@ mod tests {
                 partitions: [ID].into(),
                 ..Assignment::default()
             };
-            cluster.nodes.get_mut(&id).expect("a member").assignment = Some(row);
+            cluster.nodes.get_mut(&id).expect("a member").assignment = Some(Box::new(row));
         }
         let peers = Peers {
             own: NodeId(1),

@@ -26,7 +26,7 @@ impl Table {
             replicas: settings.replicas,
             heal_after: settings.heal_after,
             rows: rows
-                .map(|(id, node)| (*id, node.assignment.clone().unwrap_or_default()))
+                .map(|(id, node)| (*id, *node.assignment.clone().unwrap_or_default()))
                 .collect(),
         })
     }
@@ -62,11 +62,11 @@ impl Table {
     /// Writes the table into `members`.
     pub(in crate::cluster) fn store(&self, members: &mut Members) {
         for (id, node) in &mut members.nodes {
-            node.assignment = Some(Assignment {
+            node.assignment = Some(Box::new(Assignment {
                 replicas: self.replicas,
                 heal_after: self.heal_after,
                 ..self.rows[id].clone()
-            });
+            }));
         }
     }
 }

@@ -71,7 +71,8 @@ start_cluster() {
 }
 
 kill_node() {
-    kill -KILL "${nodes[$1]}"
+    # A removed node has exited by itself.
+    kill -KILL "${nodes[$1]}" 2>/dev/null || true
     wait "${nodes[$1]}" 2>/dev/null || true
     unset "nodes[$1]"
 }

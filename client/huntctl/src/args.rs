@@ -27,6 +27,7 @@ use crate::group::args::GroupCommand;
 use crate::group::handler::VARIABLES;
 use crate::local::args::LocalCommand;
 use crate::output::Format;
+use crate::plan::{PlanArguments, ProfileArguments};
 use crate::security::args::{
     AccessCommand, AuditCommand, CertCommand, ContextCommand, TokenCommand,
 };
@@ -105,7 +106,9 @@ impl Arguments {
                 CATCH_UP_TIMEOUT
             }
             Command::Doctor(_) | Command::Top(_) | Command::Debug(_) => DIAGNOSIS_TIMEOUT,
-            Command::Bench(BenchCommand::Cluster(Connect(_))) => STORM_TIMEOUT,
+            Command::Bench(AnyBenchCommand::Figures(BenchCommand::Cluster(Connect(_)))) => {
+                STORM_TIMEOUT
+            }
             Command::Pool(PoolCommand::Add { .. }) => POOL_TIMEOUT,
             _ => TIMEOUT,
         };
@@ -221,7 +224,9 @@ pub(crate) enum Command {
     Play(PlayArguments),
     /// Measure a cluster's throughput, latency and use of resources.
     #[command(subcommand)]
-    Bench(BenchCommand),
+    Bench(AnyBenchCommand),
+    /// Predict a load's bottleneck, recommend a cluster for it, and try it.
+    Plan(PlanArguments),
     /// Read everything back from each node and compare it with a ledger.
     Verify {
         /// The file that `replay` or `play` wrote with --ledger.
@@ -247,6 +252,16 @@ pub(crate) enum AnyClusterCommand {
     Remote(ClusterCommand),
     #[command(flatten)]
     Local(LocalCommand),
+}
+
+/// The subcommands of `bench`: those that report figures, and the one that writes a profile.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AnyBenchCommand {
+    #[command(flatten)]
+    Figures(BenchCommand),
+    /// Measure what each kind of work costs on this hardware, for `plan`. It writes several GB of
+    /// events, which stay in a running cluster.
+    Profile(ProfileArguments),
 }
 
 /// Returns the completion script of `shell`.

@@ -16,6 +16,7 @@ mod load;
 mod local;
 mod output;
 mod past;
+mod plan;
 mod progress;
 mod security;
 mod stderr;
@@ -27,7 +28,7 @@ use anyhow::Context;
 use clap::CommandFactory as _;
 use tracing_subscriber::EnvFilter;
 
-use args::{AnyClusterCommand, Arguments, Command};
+use args::{AnyBenchCommand, AnyClusterCommand, Arguments, Command};
 use command::args::HuntCommand;
 use command::{
     backup, cluster, event, hunt, leader, member, node, placement, player, pool, session, snapshot,
@@ -147,7 +148,27 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Debug(command) => interruptible(debug::run(sampler()?, format, command)).await,
         Command::Replay(replay) => interruptible(load::replay(&client()?, format, replay)).await,
         Command::Play(play) => interruptible(load::play(&client()?, format, play)).await,
-        Command::Bench(bench) => {
+        Command::Plan(plan) => {
+            interruptible(plan::run(
+                destination,
+                endpoints_given,
+                &options,
+                format,
+                plan,
+            ))
+            .await
+        }
+        Command::Bench(AnyBenchCommand::Profile(profile)) => {
+            interruptible(plan::profile(
+                destination,
+                endpoints_given,
+                &options,
+                format,
+                profile,
+            ))
+            .await
+        }
+        Command::Bench(AnyBenchCommand::Figures(bench)) => {
             let work = load::bench::run(destination, endpoints_given, &options, format, bench);
             interruptible(work).await
         }

@@ -1,6 +1,6 @@
 //! Load on a huntlog cluster, and the checks of its results: benchmarks ([`mod@bench`]), replayed
 //! and generated hunts ([`replay`], [`play`]), and the comparison of all nodes with a run's ledger
-//! ([`verify`]).
+//! ([`verify`]). [`plan`] predicts what a load will cost.
 //!
 //! Each tool returns a report and prints nothing. [`nodes`], [`exposition`] and [`scoreboard`]
 //! observe a cluster, for these tools and for their callers. [`launch`] starts nodes on this machine.
@@ -16,6 +16,7 @@ mod ledger;
 mod monitor;
 pub mod nodes;
 mod pace;
+pub mod plan;
 pub mod play;
 mod recording;
 pub mod replay;

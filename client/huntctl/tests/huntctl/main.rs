@@ -6,6 +6,7 @@ mod commands;
 mod local;
 #[path = "../../../tests/client/peer/mod.rs"]
 mod peer;
+mod plan;
 mod security;
 
 use tokio::process::Command;

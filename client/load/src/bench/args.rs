@@ -106,8 +106,47 @@ pub struct CommonArguments {
     pub assert: Option<String>,
 }
 
+/// The cluster of a profile or of a trial.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+pub struct TargetArguments {
+    /// Start a cluster of this many nodes, and remove it at the end.
+    #[arg(long, value_parser = parse_nodes, value_name = "NODES")]
+    pub spawn: Option<u16>,
+    /// Make the spawned cluster require mutual TLS.
+    #[arg(long, requires = "spawn")]
+    pub spawn_tls: bool,
+    /// The directory for the spawned nodes' files, on the disk to measure [default: the system's
+    /// directory for temporary files].
+    #[arg(long, requires = "spawn", value_name = "DIRECTORY")]
+    pub spawn_dir: Option<PathBuf>,
+    /// The admin addresses of all nodes of a running cluster [default: each member's host, at its
+    /// client port + 2].
+    #[arg(
+        long,
+        conflicts_with = "spawn",
+        value_delimiter = ',',
+        value_name = "ADDRESSES"
+    )]
+    pub metrics: Vec<String>,
+}
+
+impl TargetArguments {
+    pub(super) fn common(&self, partitions: Option<u32>) -> CommonArguments {
+        CommonArguments {
+            spawn: self.spawn,
+            partitions,
+            spawn_tls: self.spawn_tls,
+            spawn_port: None,
+            spawn_dir: self.spawn_dir.clone(),
+            metrics: self.metrics.clone(),
+            runs: 1,
+            assert: None,
+        }
+    }
+}
+
 /// The load: the events, and how they are appended.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct LoadArguments {
     /// The size of an event's payload, in bytes.
     #[arg(long, default_value_t = 256, value_parser = event_bytes())]

@@ -55,9 +55,10 @@ impl LoadRun {
 }
 
 impl Load {
-    /// Opens the sessions.
+    /// Opens the sessions, whose names begin with `prefix`.
     pub(super) async fn open(
         target: &Target,
+        prefix: &str,
         arguments: &LoadArguments,
     ) -> Result<Self, LoadError> {
         let client = target.client()?;
@@ -65,7 +66,7 @@ impl Load {
         let spread = if sessions < partitions { partitions } else { 1 };
         let places = (0..sessions * spread).zip(target.partitions.iter().copied().cycle());
         let openings = places.map(|(session, partition)| {
-            let (client, name) = (client.at(partition), format!("{}-{session}", target.name));
+            let (client, name) = (client.at(partition), format!("{prefix}-{session}"));
             async move { client.session(&name).await }
         });
         let producers: Vec<Producer> = futures::stream::iter(openings)

@@ -16,9 +16,11 @@ mod figures;
 mod group;
 mod history;
 mod load;
+mod mixed;
 mod observe;
 mod past;
 mod payload;
+mod profile;
 mod readers;
 mod recorder;
 mod report;
@@ -26,6 +28,7 @@ mod schedule;
 mod spawn;
 mod subscribers;
 mod target;
+mod trial;
 mod under_load;
 
 use crate::error::LoadError;
@@ -37,10 +40,12 @@ pub use assertion::Assertions;
 pub use check::Findings;
 pub use figures::{Kind, Unit};
 pub use observe::NodeUsage;
+pub use profile::profile;
 pub use recorder::Interval;
 pub use report::{Report, RunReport};
 pub use spawn::Cluster;
 use target::Target;
+pub use trial::{Compared, Trial, TrialOptions, trial};
 
 /// Runs a benchmark. Unless it [needs a cluster](BenchCommand::needs_cluster), only the time limits
 /// in `cluster` are used.

@@ -120,6 +120,10 @@ impl Observer {
         })
     }
 
+    pub(super) fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
     /// Fetches the metrics of all nodes. If any node does not answer, the metrics of all nodes
     /// are left out, because partial sums would mislead.
     pub(super) async fn observe(&self) -> Observation {
@@ -171,19 +175,25 @@ impl Usages<'_> {
         nodes.filter(move |_| complete)
     }
 
+    /// Returns the increase of each node's metrics.
+    pub(super) fn increases(&self) -> Vec<Exposition> {
+        Vec::from_iter(self.pairs().map(|(before, after)| after.since(before)))
+    }
+
+    /// Returns the CPU time that this process has used.
+    pub(super) fn generator_cpu_seconds(&self) -> f64 {
+        self.after.generator.cpu_seconds - self.before.generator.cpu_seconds
+    }
+
     /// Adds the figures of the nodes and of this process.
     pub(super) fn add_to(&self, figures: &mut Figures) {
         let events = self.events as f64;
-        let (before, after) = (self.before.generator, self.after.generator);
-        figures.insert("generator_memory", after.resident_bytes);
+        figures.insert("generator_memory", self.after.generator.resident_bytes);
         if self.events > 0 {
-            let cpu = after.cpu_seconds - before.cpu_seconds;
-            figures.insert("generator_cpu", cpu / events * 1e6);
+            figures.insert("generator_cpu", self.generator_cpu_seconds() / events * 1e6);
         }
         let mut added = Exposition::default();
-        for (before, after) in self.pairs() {
-            added.add(&after.since(before));
-        }
+        self.increases().iter().for_each(|node| added.add(node));
         self.add_costs_of_entry(&added, figures);
         let nodes = self.pairs().count() as f64;
         if nodes == 0.0 {

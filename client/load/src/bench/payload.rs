@@ -35,6 +35,8 @@ pub(super) struct Payloads {
     /// The number that identifies this run in the stamps of its events; `None` if they are
     /// not stamped.
     run: Option<u64>,
+    /// Whether a batch is of one hunt and many players, instead of one player and many hunts.
+    is_by_players: bool,
 }
 
 impl Payloads {
@@ -57,7 +59,14 @@ impl Payloads {
             batch: usize::from(batch),
             filler: filler.collect(),
             run,
+            is_by_players: false,
         }
+    }
+
+    /// Fills each batch with events of one hunt, by its players in turn, as a game server would.
+    pub(super) fn by_players(mut self) -> Self {
+        self.is_by_players = true;
+        self
     }
 
     /// Keeps only the players whose shard in `track`, if there is one, is the generator's hunt.
@@ -75,6 +84,15 @@ impl Payloads {
     pub(super) fn batch(&self, request: u64, session: usize, due: Duration) -> Vec<proto::Event> {
         let count = self.hunts.len() as u64;
         let first = usize::try_from(request % count).expect("below a length");
+        if self.is_by_players {
+            let turn = usize::try_from(request / count).unwrap_or(0) * self.batch;
+            let players =
+                (turn..turn + self.batch).map(|it| &self.players[it % self.players.len()]);
+            let event = |player: &String| {
+                event::custom(&self.hunts[first], player, TYPE, self.filler.clone())
+            };
+            return players.map(event).collect();
+        }
         // Over time every player of every hunt has a turn.
         let turn = session as u64 + request / count;
         let turn = usize::try_from(turn % self.players.len() as u64).expect("below a length");

@@ -64,7 +64,7 @@ pub struct Interval {
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// The latencies of the requests that began within the window.
-    times_us: Latencies,
+    pub times_us: Latencies,
     /// The number of events acknowledged within the window.
     pub events: u64,
     rejected: u64,

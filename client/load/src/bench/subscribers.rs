@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use huntlog_client::{Start, Subscription};
+use huntlog_client::{Start, Subscription, proto};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -43,6 +43,7 @@ impl Subscribers {
     pub(super) async fn start(
         count: u16,
         cluster: &Target,
+        filter: Option<proto::Filter>,
         run: u64,
         origin: Instant,
         window: Window,
@@ -51,7 +52,7 @@ impl Subscribers {
         let client = cluster.client()?;
         let partitions = (0..count).flat_map(|_| cluster.partitions.clone());
         let starting = partitions.map(async |partition| {
-            let mut subscription = client.at(partition).subscribe(Start::End, None);
+            let mut subscription = client.at(partition).subscribe(Start::End, filter.clone());
             subscription.next_page().await?;
             Ok::<_, LoadError>((partition, subscription))
         });

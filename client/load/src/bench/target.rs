@@ -133,6 +133,19 @@ impl Target {
         Ok(())
     }
 
+    /// Returns whether all nodes run on this machine.
+    pub(super) fn is_local(&self) -> bool {
+        let is_loopback = |address: &String| {
+            let socket = address.parse::<std::net::SocketAddr>();
+            socket.is_ok_and(|it| it.ip().is_loopback()) || address.starts_with("localhost:")
+        };
+        // Admin ports alone may be tunnelled.
+        self.endpoints
+            .iter()
+            .chain(self.observer.addresses())
+            .all(is_loopback)
+    }
+
     /// Creates a client with connections of its own.
     pub(super) fn client(&self) -> Result<Client, LoadError> {
         Ok(Client::connect(&self.endpoints, self.options.clone())?)

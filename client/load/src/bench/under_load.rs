@@ -33,7 +33,7 @@ pub(super) async fn run(
     let (hunts, from_offsets) = target
         .create_hunts(arguments.hunts, arguments.players)
         .await?;
-    let load = Load::open(target, arguments).await?;
+    let load = Load::open(target, &target.name, arguments).await?;
     let names = load
         .producers
         .iter()
@@ -92,7 +92,7 @@ impl UnderLoad<'_> {
             end: start + self.arguments.duration,
         };
         let subscribers =
-            Subscribers::start(self.subscribers, self.target, stamp, origin, window).await?;
+            Subscribers::start(self.subscribers, self.target, None, stamp, origin, window).await?;
         sleep_until(origin).await;
 
         let recorder = Arc::new(Recorder::new(window, self.arguments.verify));

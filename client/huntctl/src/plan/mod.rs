@@ -1,0 +1,210 @@
+//! `huntctl plan` and `huntctl bench profile`.
+
+mod configs;
+mod plot;
+mod report;
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use huntlog_client::ClientOptions;
+use huntlog_json::input;
+use huntlog_json::time::parse_duration;
+use huntlog_load::LoadError;
+use huntlog_load::bench::args::TargetArguments;
+use huntlog_load::bench::{self, Cluster, TrialOptions};
+use huntlog_load::plan::{HuntLoad, Plan, Profile};
+use serde_json::json;
+use tempfile::NamedTempFile;
+
+use crate::destination::Destination;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+use crate::progress::FEEDBACK;
+
+#[derive(Debug, Args)]
+pub(crate) struct ProfileArguments {
+    /// The file to write.
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    /// About how long to measure, from 20s to 1h.
+    #[arg(long, default_value = "5m", value_parser = |text: &str| duration_from(20, text))]
+    duration: Duration,
+    #[command(flatten)]
+    target: TargetArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PlanArguments {
+    /// The load file, in TOML.
+    load: PathBuf,
+    /// The costs, from `bench profile` [default: the built-in profile].
+    #[arg(long, value_name = "FILE")]
+    profile: Option<PathBuf>,
+    /// Write a configuration for each node into this directory.
+    #[arg(long, value_name = "DIRECTORY")]
+    write: Option<PathBuf>,
+    /// Draw each resource's use against the load into this SVG file.
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
+    /// Run the peak load on a spawned cluster, and compare it with the predictions.
+    #[arg(long)]
+    verify: bool,
+    /// Run it on the cluster of the context instead, where its events stay. --endpoints implies this.
+    #[arg(long, requires = "verify", conflicts_with = "spawn")]
+    running: bool,
+    /// How long to run it, from 1s to 1h.
+    #[arg(long, requires = "verify", default_value = "30s", value_parser = |text: &str| duration_from(1, text))]
+    duration: Duration,
+    /// Kill the spawned cluster's leader half way.
+    #[arg(long, requires = "verify", conflicts_with = "find_limit")]
+    kill_leader: bool,
+    /// Then overload the cluster in steps, to find its highest rate and its bottleneck.
+    #[arg(long, requires = "verify")]
+    find_limit: bool,
+    #[command(flatten)]
+    target: TargetArguments,
+}
+
+fn duration_from(seconds_min: u64, text: &str) -> Result<Duration, String> {
+    let duration = parse_duration(text).map_err(|error| error.to_string())?;
+    let fits = (Duration::from_secs(seconds_min)..=Duration::from_hours(1)).contains(&duration);
+    fits.then_some(duration)
+        .ok_or(format!("it must be from {seconds_min}s to 1h"))
+}
+
+fn usage<T>(words: &str) -> Result<T, Failure> {
+    Err(Failure::Usage(words.to_owned()))
+}
+
+fn read<T>(path: &Path, parse: fn(&[u8]) -> Result<T, LoadError>) -> Result<T, Failure> {
+    let name = path.display().to_string();
+    let bytes = input::read(path).map_err(Failure::input(&name))?;
+    parse(&bytes).map_err(|error| Failure::from(error).during(&name))
+}
+
+/// Returns the running cluster, or only the time limits if one is to be spawned.
+fn cluster_of(
+    target: &TargetArguments,
+    destination: impl FnOnce() -> Result<Destination, Failure>,
+    endpoints_given: bool,
+    options: &ClientOptions,
+) -> Result<Cluster, Failure> {
+    match target.spawn {
+        None => destination()?.into_cluster(),
+        Some(_) if endpoints_given => {
+            usage("--spawn starts a cluster of its own: leave --endpoints out")
+        }
+        Some(_) => Ok(Cluster {
+            options: options.clone(),
+            ..Cluster::default()
+        }),
+    }
+}
+
+pub(crate) async fn profile(
+    destination: impl FnOnce() -> Result<Destination, Failure>,
+    endpoints_given: bool,
+    options: &ClientOptions,
+    format: Format,
+    ProfileArguments {
+        out,
+        duration,
+        target,
+    }: ProfileArguments,
+) -> Result<(), Failure> {
+    if target.spawn == Some(1) {
+        return usage("a profile measures followers too, so --spawn needs at least 3 nodes");
+    }
+    if out.is_dir() {
+        return usage("--out is a directory; name a file");
+    }
+    // Made first, so that a wrong path does not cost the measurement. An older profile stays until then.
+    let unwritten = || Failure::io(format!("writing {}", out.display()));
+    let staged = NamedTempFile::new_in(out.with_file_name("."));
+    let mut file = staged.map_err(unwritten())?;
+    let cluster = cluster_of(&target, destination, endpoints_given, options)?;
+    let profile = bench::profile(&target, cluster, duration, FEEDBACK).await?;
+    writeln!(file, "{:#}", json!(profile)).map_err(unwritten())?;
+    file.persist(&out).map_err(|it| unwritten()(it.error))?;
+    match format {
+        Format::Json => output::json(&json!(profile)),
+        Format::Table => report::print_profile(&profile),
+    }
+}
+
+pub(crate) async fn run(
+    destination: impl FnOnce() -> Result<Destination, Failure>,
+    endpoints_given: bool,
+    options: &ClientOptions,
+    format: Format,
+    mut arguments: PlanArguments,
+) -> Result<(), Failure> {
+    let load = read(&arguments.load, HuntLoad::parse)?;
+    let given = arguments.profile.as_deref();
+    let profile = given.map_or_else(|| Ok(Profile::built_in()), |it| read(it, Profile::parse))?;
+    let plan = Plan::new(load, profile);
+    let target = &mut arguments.target;
+    if !arguments.verify && *target != TargetArguments::default() {
+        return usage("the options for a cluster need --verify");
+    }
+    if !(arguments.running || endpoints_given) {
+        if !target.metrics.is_empty() {
+            return usage("--metrics is for a running cluster: give --endpoints or --running");
+        }
+        // More nodes than replicas would add nothing on one machine.
+        target
+            .spawn
+            .get_or_insert([1, 3, 5][plan.deployment.survives() as usize]);
+    }
+    if arguments.kill_leader && target.spawn < Some(3) {
+        return usage("--kill-leader needs a spawned cluster of at least 3 nodes");
+    }
+
+    let (mut json, mut misses) = (report::plan_json(&plan, given.is_none()), plan.misses());
+    if format == Format::Table {
+        report::print_plan(&plan, given.is_none())?;
+    }
+    if let Some(file) = &arguments.plot {
+        let svg = plot::draw(&plan)
+            .map_err(|error| Failure::Other(format!("drawing the plot: {error}")))?;
+        std::fs::write(file, svg).map_err(Failure::io(format!("writing {}", file.display())))?;
+    }
+    if let Some(directory) = &arguments.write {
+        let files = configs::write(&plan, directory)?;
+        if format == Format::Table {
+            let count = output::counted(files.len(), "configuration");
+            output::lines(&format!(
+                "\nWrote {count} into {}; node1.toml has the next steps.",
+                directory.display()
+            ))?;
+        }
+        json["written"] = json!(files);
+    }
+    if arguments.verify {
+        let cluster = cluster_of(target, destination, endpoints_given, options)?;
+        let options = TrialOptions {
+            duration: arguments.duration,
+            kills_leader: arguments.kill_leader,
+            finds_limit: arguments.find_limit,
+        };
+        let trial = bench::trial(&plan, target, cluster, options, FEEDBACK).await?;
+        if format == Format::Table {
+            report::print_trial(&plan, &trial, options)?;
+        }
+        misses.extend(trial.misses.iter().map(|miss| format!("measured: {miss}")));
+        json["trial"] = json!(trial);
+    }
+    if format == Format::Json {
+        output::json(&json)?;
+    }
+    match misses.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::Refused(format!(
+            "the targets are not met:\n{}",
+            misses.join("\n")
+        ))),
+    }
+}

@@ -105,12 +105,14 @@ def test_a_track_spreads_players_over_a_pool(node):
 
 
 def test_one_endpoint_serves_partitions_that_its_node_lacks(tmp_path):
-    with Nodes(tmp_path, 3) as nodes, huntlog.Client(nodes.addresses[1], timeout=30) as client:
-        nodes.ctl("placement", "set", "--replicas", "1")
-        nodes.ctl("pool", "add", "p", "--partitions", "3")
-        hunts = [f"@p/pier#{n}" for n in range(3)]
+    with Nodes(tmp_path, 4) as nodes, huntlog.Client(nodes.addresses[1], timeout=30) as client:
+        nodes.ctl("placement", "set", "--replicas", "3")
+        # Each node lacks one of these.
+        nodes.ctl("pool", "add", "p", "--partitions", "4")
+        nodes.ctl("placement", "show", "--wait")
+        hunts = [f"@p/pier#{n}" for n in range(4)]
         for hunt in hunts:
             client.producer().append(events.hunt_created(hunt, DEFINITION))
         with huntlog.Client(nodes.addresses[2], timeout=30) as reader:
-            assert sorted(it.partition for it in reader.read()) == [1, 2, 3]
+            assert sorted(it.partition for it in reader.read()) == [1, 2, 3, 4]
             assert [reader.hunt(it).id for it in hunts] == hunts

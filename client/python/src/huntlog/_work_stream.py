@@ -66,7 +66,7 @@ class WorkStream:
                 try:
                     return await self._serve()
                 except Error as error:
-                    # A group that was created while a pool was being added reaches it a little later.
+                    # A group created while a pool was being added reaches it a little later.
                     awaits_group = (
                         error.reason == "GROUP_UNKNOWN"
                         and self._is_of_new_pool

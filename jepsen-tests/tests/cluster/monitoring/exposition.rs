@@ -13,8 +13,8 @@ use crate::hostile::{create_hunt, open, request};
 use crate::support::get;
 
 /// All allowed labels. Each has low cardinality. Only `group` has values that an operator chooses.
-const LABELS: &str = "cluster cluster_id code file_system group hash key kind le limit method \
-    node_id partition peer port reason result side task version what which";
+const LABELS: &str = "cluster cluster_id code direction file_system group hash key kind le limit \
+    method node_id partition peer port reason result side task version what which";
 
 /// Returns the ways in which an exposition breaks the conventions of Prometheus, or ours.
 fn lint(text: &str) -> Vec<String> {

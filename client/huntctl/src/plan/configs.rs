@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use huntlog_load::plan::{Deployment, Plan};
+use huntlog_load::plan::{Deployment, Plan, TRACK_POOL};
 
 use crate::failure::Failure;
 
@@ -28,10 +28,12 @@ fn next_steps(plan: &Plan) -> Vec<String> {
         let [client, peer, _] = addresses(id);
         format!("huntctl member add {id} --peer-address {peer} --client-address {client}")
     }));
-    if plan.load.hunts < partitions {
-        steps.push(format!("huntctl pool add tracks --partitions {partitions}"));
+    if plan.has_track() {
         steps.push(format!(
-            "huntctl track create tracks HUNT --shards {partitions}"
+            "huntctl pool add {TRACK_POOL} --partitions {partitions}"
+        ));
+        steps.push(format!(
+            "huntctl track create {TRACK_POOL} HUNT --shards {partitions}"
         ));
     }
     steps
@@ -56,11 +58,7 @@ fn configuration(plan: &Plan, id: u32) -> String {
         );
     }
     // A track's partitions come with its pool.
-    let partitions = if plan.load.hunts < partitions {
-        1
-    } else {
-        partitions
-    };
+    let partitions = if plan.has_track() { 1 } else { partitions };
     let [client, peer, admin] = addresses(id);
     let _ = write!(
         text,

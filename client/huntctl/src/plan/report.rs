@@ -130,6 +130,7 @@ pub(super) fn plan_json(plan: &Plan, is_built_in: bool) -> Value {
         .zip(&plan.workers)
         .map(|(group, count)| (group.name.clone(), json!(count)));
     let mut recommended = json!(plan.recommended);
+    recommended["has_headroom"] = json!(plan.has_headroom);
     recommended["workers"] = Value::Object(workers.collect());
     recommended["retention_max_seconds"] = json!(plan.retention_max().as_secs());
     json!({
@@ -167,6 +168,10 @@ fn retention(plan: &Plan) -> String {
         (Some(wanted), _) if wanted <= most => format!(
             "{}, as wanted; a disk holds up to {}",
             time(wanted),
+            time(most)
+        ),
+        (None, None) => format!(
+            "set one of at most {}, since this load does not end and will fill the disks",
             time(most)
         ),
         _ => format!("at most {}, or larger disks", time(most)),
@@ -249,6 +254,11 @@ pub(super) fn print_plan(plan: &Plan, is_built_in: bool) -> Result<(), Failure> 
     ))?;
 
     output::lines(&format!("\nRecommended: {}", describe(&plan.recommended)))?;
+    if !plan.has_headroom {
+        output::line(
+            "  No cluster of these machines carries 1.5 times the peak; this one comes closest.",
+        )?;
+    }
     if load.hunts < plan.recommended.partitions {
         output::line(
             "  There are fewer hunts than partitions, so put the frequent events on a track.",

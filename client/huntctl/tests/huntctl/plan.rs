@@ -21,6 +21,10 @@ subscribers = 1
 name = 'guess'
 rate = '30/min'
 size = '50 B'
+[[events]]
+name = 'photo'
+rate = '1/h'
+size = '100 B'
 [[groups]]
 name = '<b>&'
 events = ['guess']
@@ -66,6 +70,8 @@ fn number(value: &Value, pointer: &str) -> f64 {
 async fn bad_input_is_refused_before_anything_runs() {
     let dir = directory(&SMALL.replace("'2/s'", "2"));
     fs::write(dir.path().join("node2.toml"), "mine").expect("written");
+    let keys = "players = 900\nhunts = 900\nevents = [{ name = 'a', rate = '1/s', size = '9 B' }]\ngroups = [{ name = 'g', handler = '500ms' }]";
+    fs::write(dir.path().join("keys.toml"), keys).expect("written");
     for (line, words) in [
         (
             "plan load.toml",
@@ -78,6 +84,10 @@ async fn bad_input_is_refused_before_anything_runs() {
         ),
         ("plan city.toml --write .", "node2.toml exists"),
         ("plan city.toml --kill-leader", "--verify"),
+        (
+            "plan keys.toml --verify",
+            "at most 128 hunts, and the group g needs more",
+        ),
         ("plan city.toml --spawn 3", "need --verify"),
         (
             "plan city.toml --verify --kill-leader --endpoints 127.0.0.1:1",

@@ -37,6 +37,8 @@ pub(super) struct Load {
     /// the total in flight does not depend on the number of partitions.
     spread: usize,
     arguments: LoadArguments,
+    /// The events per second of an open loop.
+    pub rate: Option<f64>,
 }
 
 /// One run of a load.
@@ -77,13 +79,14 @@ impl Load {
             producers: producers.into(),
             spread,
             arguments: arguments.clone(),
+            rate: arguments.rate.map(|it| it as f64),
         })
     }
 
     /// Appends from the run's origin to the end of its window, and waits for
     /// the last answers.
     pub(super) async fn run(&self, run: LoadRun) -> Result<(), LoadError> {
-        match self.arguments.rate {
+        match self.rate {
             Some(rate) => {
                 let schedule = Schedule::new(run.origin, rate, self.arguments.batch);
                 self.run_open(Arc::new(run), schedule).await

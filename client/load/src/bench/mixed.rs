@@ -87,8 +87,10 @@ struct Handled {
 
 /// The result of a step.
 pub(super) struct Measured {
-    /// The acknowledged events per second, of each kind.
+    /// The acknowledged events per second of each kind, while resources were measured.
     pub rates: Vec<f64>,
+    /// The same of all kinds, in the whole step.
+    pub rate: f64,
     /// For each group: the events that it handled per second, and the busy share of its handlers.
     pub groups: Vec<(f64, f64)>,
     /// Whether the appends and the subscribers kept up with the load.
@@ -120,8 +122,7 @@ impl Measured {
     clippy::cast_possible_truncation,
     reason = "rates are bounded, and casts saturate"
 )]
-fn arguments_of(kind: &EventKind, multiple: Option<f64>, partitions: usize) -> LoadArguments {
-    let rate = multiple.map(|multiple| (kind.peak * multiple).round().max(1.0));
+fn arguments_of(kind: &EventKind, rate: Option<f64>, partitions: usize) -> LoadArguments {
     let sessions = match rate {
         Some(rate) => {
             (rate / f64::from(kind.batch) / REQUESTS_PER_SESSION).clamp(1.0, 1_024.0) as usize
@@ -133,7 +134,7 @@ fn arguments_of(kind: &EventKind, multiple: Option<f64>, partitions: usize) -> L
         batch: kind.batch,
         sessions: sessions.next_multiple_of(partitions) as u32,
         in_flight: Some(32),
-        rate: rate.map(|rate| rate as u64),
+
         ..LoadArguments::default()
     }
 }
@@ -244,8 +245,12 @@ async fn measure(
 ) -> Result<Measured, LoadError> {
     let mut loads = Vec::new();
     for (number, kind) in load.kinds.iter().enumerate() {
-        let arguments = arguments_of(kind, step.multiple, target.partitions.len());
-        loads.push(Load::open(target, &format!("{}-{number}", target.name), &arguments).await?);
+        let rate = step.multiple.map(|multiple| kind.peak * multiple);
+        let arguments = arguments_of(kind, rate, target.partitions.len());
+        let mut appender =
+            Load::open(target, &format!("{}-{number}", target.name), &arguments).await?;
+        appender.rate = rate;
+        loads.push(appender);
     }
     let victim = match target.spawned.as_mut().filter(|_| step.kills_leader) {
         Some(cluster) => Some(cluster.even_leaders(&target.options).await?[0]),
@@ -315,22 +320,23 @@ async fn measure(
         if let Some((cluster, victim)) = target.spawned.as_mut().zip(victim) {
             cluster.kill(victim)?;
         }
-        Ok((before, after))
+        tokio::time::sleep_until(window.end.into()).await;
+        Ok((before, after, counts()))
     };
-    let (_, ((before, (began, events_before, groups_before)), (after, (ended, events, groups)))) =
+    let (_, ((before, (began, events_before, groups_before)), (after, observed), last)) =
         futures::try_join!(try_join_all(appending), observing)?;
 
     // Events count until the window's end, and the metrics arrive a little later.
-    let (seconds, counted) = (
-        (ended - began).as_secs_f64(),
-        (ended.min(window.end).saturating_duration_since(began)).as_secs_f64(),
-    );
-    let rates = Vec::from_iter(
-        events
-            .iter()
-            .zip(events_before)
-            .map(|(after, before)| (after - before) / counted.max(1e-3)),
-    );
+    let rates_until = |(at, events, _): &(Instant, Vec<f64>, _)| {
+        let counted = window
+            .end
+            .min(*at)
+            .saturating_duration_since(began)
+            .as_secs_f64();
+        let counts = events.iter().zip(&events_before);
+        Vec::from_iter(counts.map(|(after, before)| (after - before) / counted.max(1e-3)))
+    };
+    let (rates, seconds, groups) = (rates_until(&last), (last.0 - began).as_secs_f64(), &last.2);
     let groups = Vec::from_iter(groups.iter().zip(groups_before).zip(&load.groups).map(
         |((after, before), group)| {
             let handlers = f64::from(group.workers.unwrap_or(1) * group.concurrency);
@@ -377,13 +383,14 @@ async fn measure(
         events: 0,
     };
     Ok(Measured {
-        rates,
+        rates: rates_until(&observed),
+        rate: rates.iter().sum(),
         groups,
         is_carried,
         lagging_group,
         latencies_us,
         errors,
-        seconds,
+        seconds: (observed.0 - began).as_secs_f64(),
         nodes: usages.increases(),
         generator_cpu_seconds: usages.generator_cpu_seconds(),
         memory_bytes: after.largest_memory().unwrap_or_default(),

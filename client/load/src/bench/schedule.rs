@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Schedule {
     start: Instant,
-    events_per_second: u64,
+    events_per_second: f64,
     batch: u16,
 }
 
@@ -20,7 +20,7 @@ pub(super) struct Schedule {
 const GRANULARITY: Duration = Duration::from_micros(50);
 
 impl Schedule {
-    pub(super) fn new(start: Instant, events_per_second: u64, batch: u16) -> Self {
+    pub(super) fn new(start: Instant, events_per_second: f64, batch: u16) -> Self {
         Self {
             start,
             events_per_second,
@@ -31,9 +31,10 @@ impl Schedule {
     /// Returns the time at which request number `request`, from 0, is due. It is computed
     /// from the start, so that rounding errors do not add up.
     pub(super) fn due(&self, request: u64) -> Instant {
-        let events = u128::from(request) * u128::from(self.batch);
-        let nanos = events * 1_000_000_000 / u128::from(self.events_per_second);
-        self.start + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+        let nanos = request as f64 * f64::from(self.batch) * 1e9 / self.events_per_second;
+        #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+        let after = Duration::from_nanos(nanos.round() as u64);
+        self.start + after
     }
 
     /// Blocks the thread until `due`. The runtime's timers are too coarse: they have a
@@ -56,7 +57,7 @@ mod tests {
     #[test]
     fn the_rate_is_kept_exactly_over_hours() {
         let start = Instant::now();
-        let schedule = Schedule::new(start, 99_999, 128);
+        let schedule = Schedule::new(start, 99_999.0, 128);
         assert_eq!(schedule.due(0), start);
         let hour = Duration::from_hours(1);
         // An hour at 99,999 events/s is 2,812,471.875 requests of 128 events.

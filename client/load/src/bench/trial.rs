@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::args::TargetArguments;
+use super::args::{LoadArguments, TargetArguments};
 use super::mixed::{self, HUNTS_MAX, Hunts, Measured, Step};
 use super::spawn::Cluster;
 use super::target::Target;
 use crate::error::LoadError;
 use crate::feedback::Feedback;
-use crate::plan::{Deployment, HuntLoad, Model, Plan, Resource};
+use crate::plan::{Deployment, HuntLoad, Model, Plan, Resource, TRACK_POOL};
 
 /// The steps of the search for the highest rate. Each halves the range, on a logarithmic scale.
 const SEARCH_STEPS: u32 = 6;
@@ -18,8 +18,7 @@ const SEARCH_STEPS: u32 = 6;
 const SEARCH_FACTOR: f64 = 4.0;
 /// The busy share of the cores, of a group's handlers or of the log's writer that counts as exhausted.
 const EXHAUSTED: f64 = 0.85;
-/// The most workers of a group, and the slowest handler, that a trial runs.
-const WORKERS_MAX: u32 = 256;
+/// The slowest handler that a trial runs.
 const HANDLER_MAX: Duration = Duration::from_mins(1);
 
 /// The options of a trial.
@@ -140,19 +139,29 @@ async fn find_limit(
     Ok((high.and(low), resource))
 }
 
-fn check(load: &HuntLoad, partitions: u32) -> Result<(), LoadError> {
-    let fault = if !load.groups.is_empty() && load.kinds.len() * partitions as usize > HUNTS_MAX {
+/// Returns a plan's load with as many hunts as a trial on these `partitions` has for each kind.
+fn fitted(plan: &Plan, partitions: u32) -> Result<HuntLoad, LoadError> {
+    let mut load = plan.load.clone();
+    let room = u32::try_from(HUNTS_MAX / load.kinds.len()).expect("a few") / partitions;
+    load.hunts = room.max(1).min(load.hunts.div_ceil(partitions)) * partitions;
+    let model = Model {
+        load: &load,
+        ..plan.model(0)
+    };
+    let lacks_keys = |group| model.lacks_keys(group) && !plan.model(0).lacks_keys(group);
+    let fault = if !load.groups.is_empty() && room == 0 {
         format!(
             "with groups, the kinds of events times the {partitions} partitions must be at most {HUNTS_MAX}"
         )
-    } else if load
-        .groups
-        .iter()
-        .any(|it| it.workers > Some(WORKERS_MAX) || it.handler > HANDLER_MAX)
-    {
-        format!("a group may have at most {WORKERS_MAX} workers, and a handler of at most a minute")
+    } else if load.groups.iter().any(|it| it.handler > HANDLER_MAX) {
+        "a handler may take at most a minute".to_owned()
+    } else if let Some(group) = plan.load.groups.iter().find(|it| lacks_keys(it)) {
+        format!(
+            "a trial has at most {} hunts, and the group {} needs more",
+            load.hunts, group.name
+        )
     } else {
-        return Ok(());
+        return Ok(load);
     };
     Err(LoadError::Usage(format!(
         "--verify cannot run this load: {fault}"
@@ -170,15 +179,25 @@ pub async fn trial(
     options: TrialOptions,
     feedback: Feedback,
 ) -> Result<Trial, LoadError> {
-    check(&plan.load, plan.deployment.partitions)?;
+    // Before a cluster is spawned for it.
+    fitted(plan, plan.deployment.partitions)?;
     let mut target = Target::prepare(
         cluster,
         &arguments.common(Some(plan.deployment.partitions)),
         feedback,
     )
     .await?;
-    let (status, partitions) = (target.client()?.status().await?, target.layout.original);
-    check(&plan.load, partitions)?;
+    if plan.has_track() && target.layout.pool(TRACK_POOL).is_some() {
+        let pool = Some(TRACK_POOL.to_owned());
+        target
+            .aim(&LoadArguments {
+                pool,
+                ..LoadArguments::default()
+            })
+            .await?;
+    }
+    let partitions = u32::try_from(target.partitions.len()).expect("a few");
+    let (load, status) = (fitted(plan, partitions)?, target.client()?.status().await?);
     let nodes = status.partitions.first().map_or(0, |it| it.members.len());
     let unobserved = || {
         LoadError::Failed(
@@ -202,17 +221,24 @@ pub async fn trial(
         is_shared: target.is_local(),
     };
 
-    let mut load = plan.load.clone();
-    let room = (HUNTS_MAX / load.kinds.len() / partitions as usize).max(1);
-    let per_partition = room.min(load.hunts.div_ceil(partitions) as usize);
-    load.hunts = u32::try_from(per_partition).expect("a few") * partitions;
     if load.hunts != plan.load.hunts {
         (feedback.notice)(&format!(
             "the trial has {} hunts for each kind of event, and is predicted for those",
             load.hunts
         ));
     }
-    let hunts = Hunts::create(&target, load.kinds.len(), per_partition).await?;
+    for group in load.groups.iter().filter(|it| it.kinds.len() > 1) {
+        (feedback.notice)(&format!(
+            "each kind has hunts of its own, so the group {} has more keys than in a real hunt",
+            group.name
+        ));
+    }
+    let hunts = Hunts::create(
+        &target,
+        load.kinds.len(),
+        (load.hunts / partitions) as usize,
+    )
+    .await?;
     let model = Model {
         load: &load,
         profile: &plan.profile,
@@ -245,14 +271,14 @@ pub async fn trial(
     }
     let rate: f64 = run.rates.iter().sum();
     let mut measured = Compared {
-        rate_per_second: rate,
+        rate_per_second: run.rate,
         cpu_per_event_us: run.total("process_cpu_seconds_total") / rate * 1e6,
         log_per_event_bytes: run.total("huntlog_storage_sync_written_bytes_sum") / rate,
         written_per_event_bytes: run.total("process_disk_written_bytes_total") / rate,
         network_per_event_bytes: run.total("huntlog_port_bytes_total") / rate,
         ..Compared::default()
     };
-    if options.finds_limit {
+    if options.finds_limit && limit.multiple.is_finite() {
         let (multiple, resource) = find_limit(
             &mut target,
             &hunts,

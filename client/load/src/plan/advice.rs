@@ -5,11 +5,13 @@ use std::time::Duration;
 use huntlog_client::limits;
 
 use super::load::HuntLoad;
-use super::model::{Deployment, Model, NODES_MAX, Resource};
+use super::model::{Deployment, Model, NODES_MAX, Resource, WORKERS_MAX};
 use super::profile::{Profile, Terms};
 
 /// The multiple of the peak that a recommended cluster carries. It covers the model's error.
 const HEADROOM: f64 = 1.5;
+/// The pool that a plan adds for a track.
+pub const TRACK_POOL: &str = "tracks";
 
 /// A cluster for a load.
 #[derive(Debug)]
@@ -22,6 +24,8 @@ pub struct Plan {
     pub deployment: Deployment,
     /// The smallest cluster that has headroom, or the one that comes closest.
     pub recommended: Deployment,
+    /// Whether it has headroom.
+    pub has_headroom: bool,
     /// The recommended workers of each group.
     pub workers: Vec<u32>,
 }
@@ -44,13 +48,14 @@ impl Deployment {
     }
 }
 
-/// Chooses the fewest nodes, and then the fewest partitions, unless they are given.
+/// Chooses the fewest nodes, and then the fewest partitions, unless they are given. Also returns
+/// whether that cluster has headroom.
 fn choose(
     load: &HuntLoad,
     profile: &Profile,
     nodes: Option<u32>,
     partitions: Option<u32>,
-) -> Deployment {
+) -> (Deployment, bool) {
     // Two nodes survive no more failures than one.
     let counts = (2 * load.failures + 1..=NODES_MAX).filter(|count| *count != 2);
     let counts = nodes.map_or_else(|| counts.collect(), |given| vec![given]);
@@ -76,32 +81,35 @@ fn choose(
             .filter(|it| !matches!(it.resource, Resource::Handlers(_)));
         let share = of_nodes.map(|it| it.share).fold(0.0, f64::max);
         if share <= 1.0 {
-            return healthy;
+            return (healthy, true);
         }
         // A larger cluster has to be worth its size.
         if best.is_none_or(|(least, _)| share < 0.95 * least) {
             best = Some((share, healthy));
         }
     }
-    best.expect("there is at least one candidate").1
+    (best.expect("there is at least one candidate").1, false)
 }
 
 impl Plan {
     /// Plans a cluster for `load`.
     pub fn new(mut load: HuntLoad, profile: Profile) -> Self {
         let rates = load.peak_rates(HEADROOM);
-        let workers = Vec::from_iter(load.groups.iter_mut().map(|group| {
-            let handlers = group.rate(&rates) * group.handler.as_secs_f64();
-            #[expect(clippy::cast_possible_truncation, reason = "at most a million")]
-            let workers = (handlers / f64::from(group.concurrency))
-                .ceil()
-                .clamp(1.0, 1e6) as u32;
-            group.workers.get_or_insert(workers);
-            workers
+        let workers = Vec::from_iter(load.groups.iter().map(|group| {
+            let busy = group.rate(&rates) * group.handler.as_secs_f64();
+            let handlers = busy.min(f64::from(load.keys(group)));
+            #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+            let workers = (handlers / f64::from(group.concurrency)).ceil() as u32;
+            workers.clamp(1, WORKERS_MAX)
         }));
+        for (group, workers) in load.groups.iter_mut().zip(&workers) {
+            group.workers.get_or_insert(*workers);
+        }
+        let (recommended, has_headroom) = choose(&load, &profile, None, None);
         Self {
-            deployment: choose(&load, &profile, load.nodes, load.partitions),
-            recommended: choose(&load, &profile, None, None),
+            deployment: choose(&load, &profile, load.nodes, load.partitions).0,
+            recommended,
+            has_headroom,
             load,
             profile,
             workers,
@@ -119,6 +127,11 @@ impl Plan {
             profile: &self.profile,
             deployment,
         }
+    }
+
+    /// Returns whether there are too few hunts to load all partitions without a track.
+    pub fn has_track(&self) -> bool {
+        self.load.hunts < self.deployment.partitions
     }
 
     /// Returns the number of dead nodes to plan for: at least one, if the cluster survives that.
@@ -149,22 +162,25 @@ impl Plan {
             ));
         }
         let model = self.model(load.failures.min(survives));
-        for limit in model.limits().into_iter().filter(|it| it.multiple < 1.0) {
+        let limits = model.limits().into_iter().zip(self.model(0).limits());
+        for (limit, healthy) in limits.filter(|(it, _)| it.multiple < 1.0) {
             let group = load
                 .groups
                 .iter()
                 .find(|it| limit.resource == Resource::Handlers(it.name.clone()));
-            let capacities = group.map(|group| {
-                (
-                    model.group_capacities(group),
-                    group.rate(&load.peak_rates(1.0)),
-                )
-            });
-            let why = match capacities {
-                Some(((_, keys), rate)) if keys < rate => {
-                    "; more workers do not help, since a key has one event in a handler at a time: order by player, or shorten the handler"
+            let why = match group {
+                Some(group) if model.lacks_keys(group) => match group.is_by_hunt {
+                    true => {
+                        "; more workers do not help, since a hunt has one event in a handler at a time: order by player, or shorten the handler"
+                    }
+                    false => {
+                        "; more workers do not help, since a player has one event in a handler at a time: shorten the handler"
+                    }
+                },
+                Some(group) if group.workers == Some(WORKERS_MAX) => {
+                    "; a group can have no more workers, so raise the concurrency"
                 }
-                None if model.deployment.down > 0 => " while nodes are down",
+                None if healthy.multiple >= 1.0 => " while nodes are down",
                 _ => "",
             };
             misses.push(format!(

@@ -162,6 +162,17 @@ fn workers_and_retention_have_headroom() {
 }
 
 #[test]
+fn advice_that_does_not_suffice_is_marked() {
+    assert!(plan("", 10, "").has_headroom);
+    assert!(!plan("", 10_000, "").has_headroom);
+    // One hunt keeps one handler busy.
+    assert_eq!(
+        plan("", 10, "[[groups]]\nname = 'g'\nhandler = '1s'").workers,
+        [1]
+    );
+}
+
+#[test]
 fn each_missed_target_is_named() {
     for (top, rate, rest, miss) in [
         (
@@ -175,7 +186,19 @@ fn each_missed_target_is_named() {
             "",
             340,
             "[cluster]\nnodes = 3\npartitions = 1\n[machine]\nnetwork = '9 GB/s'",
-            "CPU: enough for 0.50 times the peak while nodes are down",
+            "CPU: enough for 0.50 times the peak",
+        ),
+        (
+            "",
+            190,
+            "[cluster]\nnodes = 3\npartitions = 3\n[machine]\ncores = 1.7\nnetwork = '9 GB/s'",
+            "CPU: enough for 0.88 times the peak while nodes are down",
+        ),
+        (
+            "",
+            1,
+            "[[groups]]\nname = 'g'\norder = 'player'\nhandler = '512ms'\nconcurrency = 1",
+            "handlers of g: enough for 0.50 times the peak; a group can have no more workers",
         ),
         ("retention = '365d'", 10, "", "disk space: enough for 0.0"),
         (

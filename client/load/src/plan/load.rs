@@ -95,6 +95,15 @@ impl HuntLoad {
         Vec::from_iter(self.kinds.iter().map(|kind| kind.peak * multiple))
     }
 
+    /// Returns the number of events that a group can have in its handlers at a time.
+    pub(crate) fn keys(&self, group: &Group) -> u32 {
+        if group.is_by_hunt {
+            self.hunts
+        } else {
+            self.players
+        }
+    }
+
     /// Returns the events per second of all kinds at their peaks.
     pub fn peak(&self) -> f64 {
         self.kinds.iter().map(|kind| kind.peak).sum()

@@ -11,7 +11,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::load::{EventKind, Group, HuntLoad, Machine};
-use super::model::NODES_MAX;
+use super::model::{NODES_MAX, WORKERS_MAX};
 use crate::bench::args::most_in_a_batch;
 use crate::error::LoadError;
 
@@ -21,11 +21,13 @@ const SECTIONS_MAX: usize = 32;
 const NAME_CHARS_MAX: usize = 48;
 /// The highest rate of one kind of event, per second.
 const RATE_MAX: f64 = 1e9;
+/// The longest duration, which is the longest retention that a node takes.
+const TIME_MAX: Duration = Duration::from_hours(36_600 * 24);
 
 const RATE: &str = r#"a rate for each player, such as "10/s", "6/min" or "2/h""#;
 const SIZE: &str = r#"a size such as "200 B", "4 KiB" or "100 GB""#;
 const SPEED: &str = r#"a speed such as "200 MB/s" or "1 Gbit/s""#;
-const TIME: &str = r#"a duration above zero, such as "20ms", "4h" or "30d""#;
+const TIME: &str = r#"a duration above zero, such as "20ms", "4h" or "30d", and at most 100 years"#;
 
 const RATES: &[(&str, f64)] = &[("/s", 1.0), ("/min", 1.0 / 60.0), ("/h", 1.0 / 3_600.0)];
 const BITS: &[(&str, f64)] = &[("Mbit", 125e3), ("Gbit", 125e6)];
@@ -63,7 +65,7 @@ fn speed(text: &str) -> Option<f64> {
 }
 
 fn time(text: &str) -> Option<Duration> {
-    parse_duration(text).ok()
+    parse_duration(text).ok().filter(|it| *it <= TIME_MAX)
 }
 
 /// A table whose keys are taken out as they are read, so that the unknown ones remain.
@@ -268,7 +270,7 @@ fn read_group(section: &Section<'_>, load: &HuntLoad) -> Result<Group, String> {
         kinds,
         handler: section.required("handler", TIME, time)?,
         concurrency: section.count("concurrency", 1..=2_048)?.unwrap_or(64),
-        workers: section.count("workers", 1..=256)?,
+        workers: section.count("workers", 1..=WORKERS_MAX)?,
         // As for a real group.
         is_by_hunt: is_by_hunt.unwrap_or(true),
     })
@@ -441,6 +443,10 @@ mod tests {
             (
                 "[[groups]]\nevents = [\n'b']",
                 r#"line 8: groups.events: expected a list of some of ["a"], not 'b'"#,
+            ),
+            (
+                "[[groups]]\nname = 'g'\nhandler = '40000d'",
+                "at most 100 years, not '40000d'",
             ),
             (
                 "[groups]",

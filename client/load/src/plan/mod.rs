@@ -10,7 +10,7 @@ mod load_file;
 mod model;
 mod profile;
 
-pub use advice::Plan;
+pub use advice::{Plan, TRACK_POOL};
 pub(crate) use fit::fit_profile;
 pub use load::{EventKind, Group, HuntLoad, Machine};
 pub use model::{Deployment, Limit, Model, Resource, Use};

@@ -11,6 +11,8 @@ use super::profile::{Costs, Profile, Terms};
 
 /// The most members of a cluster.
 pub(super) const NODES_MAX: u32 = 14;
+/// The most workers of a group.
+pub(super) const WORKERS_MAX: u32 = 256;
 /// The size and the number of events at which a leader begins a new entry.
 const ENTRY_BYTES: f64 = 1_048_576.0;
 const ENTRY_EVENTS: f64 = 4_096.0;
@@ -253,19 +255,16 @@ impl Model<'_> {
         self.busiest().1 * (self.cost(&work).log_bytes + work.entry * INDEX_BYTES_PER_ENTRY)
     }
 
-    /// Returns the events per second that a group's handlers can take, and that its keys allow.
-    pub(super) fn group_capacities(&self, group: &Group) -> (f64, f64) {
-        let handler = group.handler.as_secs_f64();
-        let keys = if group.is_by_hunt {
-            self.load.hunts
-        } else {
-            self.load.players
-        };
-        (
-            f64::from(group.workers.unwrap_or(1) * group.concurrency) / handler,
-            // A key's next event is delivered once the last one's acknowledgement is committed.
-            f64::from(keys) / (handler + self.profile.append_seconds),
-        )
+    /// Returns the events per second that a group's keys allow.
+    fn key_capacity(&self, group: &Group) -> f64 {
+        // A key's next event is delivered once the last one's acknowledgement is committed.
+        f64::from(self.load.keys(group))
+            / (group.handler.as_secs_f64() + self.profile.append_seconds)
+    }
+
+    /// Returns whether a group has too few keys for the peak, however many workers it has.
+    pub(crate) fn lacks_keys(&self, group: &Group) -> bool {
+        self.key_capacity(group) < group.rate(&self.load.peak_rates(1.0))
     }
 
     /// Returns the uses that no number of entries relieves.
@@ -282,11 +281,12 @@ impl Model<'_> {
             }
         }
         uses.extend(load.groups.iter().map(|group| {
-            let (handlers, keys) = self.group_capacities(group);
+            let handlers = f64::from(group.workers.unwrap_or(1) * group.concurrency);
             use_of(
                 Resource::Handlers(group.name.clone()),
                 group.rate(rates),
-                handlers.min(keys),
+                self.key_capacity(group)
+                    .min(handlers / group.handler.as_secs_f64()),
             )
         }));
         uses

@@ -191,8 +191,8 @@ fn each_missed_target_is_named() {
         (
             "",
             190,
-            "[cluster]\nnodes = 3\npartitions = 3\n[machine]\ncores = 1.7\nnetwork = '9 GB/s'",
-            "CPU: enough for 0.88 times the peak while nodes are down",
+            "[cluster]\nnodes = 3\npartitions = 3\n[machine]\nnetwork = '9 GB/s'",
+            "CPU: enough for 0.95 times the peak while nodes are down",
         ),
         (
             "",

@@ -227,7 +227,7 @@ pub(crate) enum Command {
     Bench(AnyBenchCommand),
     /// Predict a load's bottleneck, recommend a cluster for it, and try it.
     Plan(PlanArguments),
-    /// Read everything back from each node and compare it with a ledger.
+    /// Read everything back from each replica and compare it with a ledger.
     Verify {
         /// The file that `replay` or `play` wrote with --ledger.
         #[arg(long)]

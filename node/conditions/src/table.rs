@@ -124,7 +124,7 @@ conditions! {
     }
     DiskNearlyFull = "disk_nearly_full", Critical as Warning {
         meaning: "A node's disk has less than 1 GiB left, or only minutes",
-        impact: "The node stops when the disk is full, and all nodes store the same amount of data.",
+        impact: "The node stops when the disk is full, and the other replicas grow as fast.",
         next_step: "Free space or enlarge the disk, or set `retention.max_bytes` and restart \
             the node. Delete nothing in the data directory.",
         command: "df -h {data_dir}",
@@ -241,8 +241,8 @@ conditions! {
             another.",
         next_step: "Check the address. If the process runs, its `/readyz` says whether it is \
             still starting. If it has exited, its exit status says whether a restart can help; \
-            otherwise replace the node. If it reports forked logs, keep its directory: it holds \
-            events that the others lack.",
+            otherwise replace the node, even if placement has rebuilt its replicas. If it reports \
+            forked logs, keep its directory: it holds events that the others lack.",
         command: "huntctl cluster status",
     }
     NodeRestarts = "node_restarts", Warning {
@@ -446,7 +446,7 @@ conditions! {
         meaning: "Sessions, hunts, subscribers, reads or connections are near their limit",
         impact: "At the limit new ones are refused, or displace idle ones.",
         next_step: "Reuse sessions and connections, and spread readers over the nodes. Hunts \
-            are never deleted: plan another cluster for further ones.",
+            are never deleted: add a pool for further ones.",
         command: "huntctl session list",
     }
 
@@ -544,7 +544,7 @@ conditions! {
     // A node's computer.
     DiskFilling = "disk_filling", Warning {
         meaning: "At its present rate a node's disk is full within a day",
-        impact: "The node stops when the disk is full, and all nodes store the same amount of data.",
+        impact: "The node stops when the disk is full, and the other replicas grow as fast.",
         next_step: "Enlarge the disk, or set `retention.max_bytes` and restart the node.",
         command: "df -h {data_dir}",
     }
@@ -585,7 +585,7 @@ conditions! {
     }
     MemoryNearLimit = "memory_near_limit", Warning {
         meaning: "A node uses most of the memory that its machine or cgroup has",
-        impact: "The kernel kills it at the limit, and all nodes hold the same state.",
+        impact: "The kernel kills it at the limit, and every replica holds the same state.",
         next_step: "Give the nodes more memory. Their state grows with hunts, players and \
             sessions.",
         command: "huntctl top",

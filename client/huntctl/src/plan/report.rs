@@ -266,10 +266,10 @@ pub(super) fn print_plan(plan: &Plan, is_built_in: bool) -> Result<(), Failure> 
     }
     for (group, workers) in load.groups.iter().zip(&plan.workers) {
         output::line(&format!(
-            "  Group {}: {} with {} each",
+            "  Group {}: {}, with a concurrency of {}",
             group.name,
             counted(workers, "worker"),
-            counted(group.concurrency, "handler")
+            group.concurrency
         ))?;
     }
     output::line(&format!("  Retention: {}", retention(plan)))?;

@@ -127,8 +127,8 @@ fn arguments_of(kind: &EventKind, rate: Option<f64>, partitions: usize) -> LoadA
         Some(rate) => {
             (rate / f64::from(kind.batch) / REQUESTS_PER_SESSION).clamp(1.0, 1_024.0) as usize
         }
-        // About 2,000 events are in flight.
-        None => (64 / usize::from(kind.batch)).max(1),
+        // At least 2,000 events are in flight, and enough requests for a queue at the leader.
+        None => (64 / usize::from(kind.batch)).max(4),
     };
     LoadArguments {
         batch: kind.batch,

@@ -29,7 +29,10 @@ fn profile() -> Profile {
             peer_bytes: once,
             ..Costs::default()
         },
-        most: Terms::from_values([1e7; 10]),
+        most: Terms {
+            small_byte: 1e9,
+            ..Terms::from_values([1e7; 11])
+        },
         payload_bytes_max: 1e3,
         memory_bytes: 1e8,
         player_bytes: 1e3,

@@ -55,7 +55,8 @@ pub(crate) fn fit_profile(
         false => run.used.leader_cpu_seconds,
     };
     let saturating = || runs.iter().filter(|run| run.is_saturating);
-    let saturated_cores = mean(saturating().map(cores));
+    // Large events wait for the disk before they use all cores.
+    let saturated_cores = saturating().map(cores).fold(0.0, f64::max);
     let saturated_entries = mean(saturating().map(|run| run.work.entry));
     let misfit = |entry_seconds: &f64| {
         mean(runs.iter().filter(|run| !run.is_saturating).map(|run| {

@@ -6,6 +6,9 @@ use serde::Serialize;
 
 use super::profile::Terms;
 
+/// The size up to which the log writer writes an entry twice (D80).
+const SMALL_ENTRY_BYTES: f64 = 32_768.0;
+
 /// The load of a hunt, and the conditions under which a cluster has to carry it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct HuntLoad {
@@ -140,6 +143,9 @@ impl HuntLoad {
             work.sent_byte += rates[*kind] * f64::from(self.kinds[*kind].bytes);
         }
         work.filtered = readers * work.event;
+        if work.byte < entries * SMALL_ENTRY_BYTES {
+            work.small_byte = work.byte;
+        }
         work
     }
 }

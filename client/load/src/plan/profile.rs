@@ -30,7 +30,7 @@ macro_rules! terms {
     };
 }
 
-pub(super) const TERMS: usize = 10;
+pub(super) const TERMS: usize = 11;
 
 terms! {
     second "an idle second";
@@ -38,6 +38,7 @@ terms! {
     entry "a log entry";
     event "an event";
     byte "a byte of payload";
+    small_byte "a byte in a small entry, on top";
     filtered "an event that a filter looks at";
     message "a message to a subscriber";
     subscribed "an event for a subscriber";

@@ -57,7 +57,9 @@ pub(crate) fn fit_profile(
     let saturating = || runs.iter().filter(|run| run.is_saturating);
     // Large events wait for the disk before they use all cores.
     let saturated_cores = saturating().map(cores).fold(0.0, f64::max);
-    let saturated_entries = mean(saturating().map(|run| run.work.entry));
+    let saturated_entries = saturating()
+        .map(|run| run.work.entry)
+        .fold(f64::MAX, f64::min);
     let misfit = |entry_seconds: &f64| {
         mean(runs.iter().filter(|run| !run.is_saturating).map(|run| {
             let most = (1.0 - cores(run) / saturated_cores).max(0.0) / entry_seconds;

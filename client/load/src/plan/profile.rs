@@ -139,7 +139,7 @@ pub struct Profile {
     pub entry_seconds: f64,
     /// The cores that a saturated partition kept busy on the leader's machine.
     pub saturated_cores: f64,
-    /// The entries that it still wrote each second.
+    /// The fewest entries that it still wrote in a second.
     pub saturated_entries: f64,
     /// The measurements behind all this. The planner does not read them.
     #[serde(default)]

@@ -89,7 +89,7 @@ groups:
           severity: critical
         annotations:
           summary: "A node's disk has less than 1 GiB left, or only minutes"
-          description: "The node stops when the disk is full, and all nodes store the same amount of data. Free space or enlarge the disk, or set `retention.max_bytes` and restart the node. Delete nothing in the data directory."
+          description: "The node stops when the disk is full, and the other replicas grow as fast. Free space or enlarge the disk, or set `retention.max_bytes` and restart the node. Delete nothing in the data directory."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#disk_nearly_full
       - alert: HuntlogDiskHangs
@@ -229,7 +229,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node does not respond"
-          description: "The cluster survives one failure fewer, and clients of that address have to use another. Check the address. If the process runs, its `/readyz` says whether it is still starting. If it has exited, its exit status says whether a restart can help; otherwise replace the node. If it reports forked logs, keep its directory: it holds events that the others lack."
+          description: "The cluster survives one failure fewer, and clients of that address have to use another. Check the address. If the process runs, its `/readyz` says whether it is still starting. If it has exited, its exit status says whether a restart can help; otherwise replace the node, even if placement has rebuilt its replicas. If it reports forked logs, keep its directory: it holds events that the others lack."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#node_down
       - alert: HuntlogNodeRestarts
@@ -509,7 +509,7 @@ groups:
           severity: warning
         annotations:
           summary: "Sessions, hunts, subscribers, reads or connections are near their limit"
-          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Hunts are never deleted: plan another cluster for further ones."
+          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Hunts are never deleted: add a pool for further ones."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#near_limit
       - alert: HuntlogInsecure
@@ -639,7 +639,7 @@ groups:
           severity: warning
         annotations:
           summary: "At its present rate a node's disk is full within a day"
-          description: "The node stops when the disk is full, and all nodes store the same amount of data. Enlarge the disk, or set `retention.max_bytes` and restart the node."
+          description: "The node stops when the disk is full, and the other replicas grow as fast. Enlarge the disk, or set `retention.max_bytes` and restart the node."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#disk_filling
       - alert: HuntlogSyncSlow
@@ -699,7 +699,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node uses most of the memory that its machine or cgroup has"
-          description: "The kernel kills it at the limit, and all nodes hold the same state. Give the nodes more memory. Their state grows with hunts, players and sessions."
+          description: "The kernel kills it at the limit, and every replica holds the same state. Give the nodes more memory. Their state grows with hunts, players and sessions."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#memory_near_limit
       - alert: HuntlogDescriptorsNearLimit

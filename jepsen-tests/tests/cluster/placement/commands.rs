@@ -351,11 +351,8 @@ async fn a_caller_sees_the_same_at_a_node_without_the_replica() {
                 "{name}, {hunt}"
             );
             let seen = seen.concat();
-            assert_eq!(
-                seen.contains("windmill"),
-                name == "root" || (name == "scoped" && hunt == "@p/own"),
-                "{name}: {seen}"
-            );
+            // Only root has the right to see answers.
+            assert_eq!(seen.contains("windmill"), name == "root", "{name}: {seen}");
             let sees_foreign = name == "root" || (name == "public" && hunt == "@p/foreign");
             assert_eq!(seen.contains("foreign"), sees_foreign, "{name}: {seen}");
         }

@@ -215,9 +215,12 @@ impl<'a> Choice<'a> {
             Reason::Retarget => {
                 // The old voter stays until all others respond, so a move can also fail after the copy.
                 let is_unfinished = !self.facts.holders[&self.partition].is_subset(&self.hosts);
-                let has_failed = |id: &NodeId| match self.holds(*id) {
-                    true => is_unfinished && self.standing(*id) == Standing::Missing,
-                    false => self.has_failed(*id),
+                let has_failed = |id: &NodeId| match self.standing(*id) {
+                    _ if !self.holds(*id) => self.has_failed(*id),
+                    Standing::Missing => is_unfinished,
+                    // Healing waits for the move, and the move can be waiting for this node.
+                    Standing::Dead => is_moving,
+                    _ => false,
                 };
                 hosts.filter(has_failed).find_map(replace)
             }

@@ -135,6 +135,21 @@ fn a_move_whose_target_fails_after_its_promotion_goes_to_another_node() {
 }
 
 #[test]
+fn a_dead_voter_is_replaced_while_a_move_waits_for_it() {
+    let mut model = Model::new(&[""; 5], Layout::new(1));
+    // Node 3 has yet to be demoted in favour of node 4, and node 5 is to replace node 1.
+    model.facts.holders = [(PartitionId(0), [1, 2, 3, 4].map(NodeId).into())].into();
+    for (from, to) in [(3, 4), (1, 5)] {
+        model.table.row_mut(NodeId(from)).partitions.clear();
+        model.table.row_mut(NodeId(to)).partitions = [PartitionId(0)].into();
+    }
+    model.table.row_mut(NodeId(1)).leaving = true;
+    model.set(4, Standing::Dead);
+    assert_eq!(model.settle(), [Reason::Retarget]);
+    assert_eq!(model.counts(), [0, 1, 1, 0, 1]);
+}
+
+#[test]
 fn dedicated_nodes_get_their_pool_and_nothing_else() {
     let pools = vec![Pool {
         name: "gps".to_owned(),

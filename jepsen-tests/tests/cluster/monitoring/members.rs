@@ -219,7 +219,8 @@ async fn a_placed_node_dies_without_a_spare_and_is_healed_once_there_is_one() {
         "--fast",
         "--timeout=1s",
         "--severity=warning",
-        "--ignore=unsafe_file_system,sync_slow,leader_changes",
+        // An old consumer is reported for a minute after it has left.
+        "--ignore=unsafe_file_system,sync_slow,leader_changes,old_consumers",
     ];
     let only_down = async || {
         let answer = ask(&ward.cluster.endpoints(), &words).await;

@@ -366,8 +366,8 @@ async fn a_move_to_a_node_that_dies_is_given_up() {
 
     add_node(&mut cluster, 5, &[]).await;
     removal.await.expect("removed");
-    let decisions = decisions(&cluster).await;
     forget_removed(&mut cluster, 1).await;
+    let decisions = decisions(&cluster).await;
     assert_eq!(
         voters(&settled(&cluster).await)[1],
         [2, 3, 5],

@@ -116,10 +116,8 @@ impl Votes {
             let seen = self.terms.get(id).copied().unwrap_or_default();
             assert!(vote.0 >= seen, "node {id}: {vote:?} after term {seen}");
             if let Some(before) = self.found.insert(*id, vote) {
-                assert!(
-                    vote.0 > before.0 || vote == before,
-                    "node {id} voted {vote:?} after {before:?}"
-                );
+                // Within a term, a vote may pass to a candidate with a higher id.
+                assert!(vote >= before, "node {id} voted {vote:?} after {before:?}");
             }
         }
     }

@@ -195,11 +195,13 @@ impl Reader {
     /// Finds the key's first retained entry, after retention has deleted everything before the
     /// offset `earliest`.
     async fn start_again(&self, shared: &Shared, client: &Client, key: &str, earliest: u64) {
-        let mut reader = client.read(ReadRequest {
+        let request = ReadRequest {
             from_offset: earliest,
             filter: only(key),
             ..ReadRequest::default()
-        });
+        };
+        let mut reader = client.read(request.clone());
+        let mut count = None;
         let first = loop {
             match reader.next_page().await {
                 Ok(Some(page)) => {
@@ -207,9 +209,13 @@ impl Reader {
                         break entries;
                     }
                 }
-                // All of the key's entries are deleted. Appends have stopped in this phase, so
-                // the hunt's revision tells how many entries there were.
+                // All of the key's entries are deleted, and the hunt's revision tells how many
+                // there were. An append that is still in flight can raise the revision, so it
+                // counts only if a later read finds nothing either.
                 Ok(None) if shared.phase() == Phase::Draining => {
+                    if let Some(count) = count {
+                        break count;
+                    }
                     let asked = GetHuntRequest {
                         hunt: key.to_owned(),
                         ..GetHuntRequest::default()
@@ -218,7 +224,8 @@ impl Reader {
                     let Some(hunt) = answer.ok().and_then(|answer| answer.hunt) else {
                         return;
                     };
-                    break values::entries(hunt.revision);
+                    count = Some(values::entries(hunt.revision));
+                    reader = client.read(request.clone());
                 }
                 // The next read tries again.
                 Ok(None) | Err(_) => return,

@@ -15,7 +15,7 @@ use super::effects::{EffectWriter, Fate, Handled, next_batch};
 use super::handler::{Delivery, Done, HandlerError, NotDone, handle};
 use super::starts::{Start, Starts};
 use super::stream::WorkerStream;
-use super::{Notice, Shared, Warning};
+use super::{Notice, Shared, Turn, Warning};
 use crate::backoff::Backoff;
 use crate::error::{CallError, Refusal};
 use crate::limits;
@@ -25,6 +25,8 @@ use crate::status::{is_transient, transport_refusal};
 struct InFlightDelivery {
     receipt: v1::Receipt,
     task: AbortHandle,
+    /// The task holds this lock until its handler has been dropped.
+    turn: Arc<Turn>,
     is_started: bool,
 }
 
@@ -50,6 +52,8 @@ pub(super) struct PartitionWorker {
     /// The last number given to a renewal or a delivery.
     numbers: u64,
     deliveries: BTreeMap<u64, InFlightDelivery>,
+    /// The deliveries whose tasks are aborted, but may still be running on another thread.
+    cancelled: Vec<InFlightDelivery>,
     handlers: JoinSet<Finished>,
     starts: Starts,
     /// The settlements that are not confirmed, oldest first, and how many of them are not sent.
@@ -83,6 +87,7 @@ impl PartitionWorker {
             lease_end: watch::Sender::new(None),
             numbers: 0,
             deliveries: BTreeMap::new(),
+            cancelled: Vec::new(),
             handlers: JoinSet::new(),
             unconfirmed: VecDeque::new(),
             unsent: 0,
@@ -335,13 +340,28 @@ impl PartitionWorker {
     /// Cancels every handler: other workers may have their keys by now.
     fn lose_lease(&mut self) {
         self.lease_end.send_replace(None);
-        std::mem::take(&mut self.deliveries)
-            .into_values()
-            .for_each(|in_flight| in_flight.task.abort());
+        self.cancel(|_| true);
         self.effects.clear();
         // The next stream tells the leader that nothing is in flight.
         self.stream = None;
         self.notify(Notice::LeaseLost);
+    }
+
+    fn cancel(&mut self, is_chosen: impl Fn(&v1::Receipt) -> bool) {
+        let deliveries = &mut self.deliveries;
+        for (_, in_flight) in deliveries.extract_if(.., |_, it| is_chosen(&it.receipt)) {
+            in_flight.task.abort();
+            self.cancelled.push(in_flight);
+        }
+    }
+
+    /// Returns the lock for a new handler: that of the key's cancelled handler, if there is one,
+    /// so that the two do not overlap (I18).
+    fn turn_of(&self, receipt: &v1::Receipt) -> Arc<Turn> {
+        self.cancelled
+            .iter()
+            .find(|it| it.receipt.hunt == receipt.hunt && it.receipt.player == receipt.player)
+            .map_or_else(Arc::default, |it| it.turn.clone())
     }
 
     fn take_response(&mut self, response: v1::WorkResponse) {
@@ -380,6 +400,7 @@ impl PartitionWorker {
             self.starts.note_renewal(number);
         }
         self.confirm(usize::try_from(confirmed).unwrap_or(usize::MAX));
+        self.cancelled.retain(|it| !it.task.is_finished());
         if !*self.shared.stopping.borrow() {
             response
                 .deliveries
@@ -400,9 +421,7 @@ impl PartitionWorker {
     }
 
     fn drop_void(&mut self, receipt: &v1::Receipt, why: &str) {
-        self.deliveries
-            .extract_if(.., |_, in_flight| in_flight.receipt == *receipt)
-            .for_each(|(_, in_flight)| in_flight.task.abort());
+        self.cancel(|it| it == receipt);
         for (settlement, is_refused) in &mut self.unconfirmed {
             *is_refused |= settlement.receipt.as_ref() == Some(receipt);
         }
@@ -423,7 +442,10 @@ impl PartitionWorker {
             self.partition,
             self.lease_end.subscribe(),
         );
+        let turn = self.turn_of(&receipt);
+        let taken_turn = turn.clone().lock_owned();
         let task = self.handlers.spawn(async move {
+            let _turn = taken_turn.await;
             let _place = shared.places.acquire().await;
             // After a pause of this process, the partition worker may not have seen the lease end
             // yet.
@@ -444,6 +466,7 @@ impl PartitionWorker {
             InFlightDelivery {
                 receipt,
                 task,
+                turn,
                 is_started,
             },
         );

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use huntlog_client::proto::{CreateGroupRequest, ReadRequest};
-use huntlog_client::{NotDone, event, partition_of};
+use huntlog_client::{NotDone, WorkerOptions, event, partition_of};
 use huntlog_jepsen::Cluster;
 use serde_json::json;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::{HUNTS, Handler, Stage};
+use super::{HUNTS, Handler, PATIENCE, Stage};
 use crate::members::ask;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -346,4 +348,32 @@ async fn a_repeated_request_says_that_nothing_changed_and_one_without_a_target_f
         stage.order("create one --hunt h1 --from-offset 1").await["changed"],
         2
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_waits_until_its_cancelled_handler_has_ended() {
+    struct SlowToEnd(mpsc::UnboundedSender<&'static str>);
+    impl Drop for SlowToEnd {
+        fn drop(&mut self) {
+            tokio::task::block_in_place(|| std::thread::sleep(Duration::from_secs(1)));
+            let _ = self.0.send("ended");
+        }
+    }
+    let stage = Stage::start(1, 1, "").await;
+    let (log, mut logged) = mpsc::unbounded_channel();
+    let worker = stage.client.worker("g", WorkerOptions::default());
+    let _run = AbortOnDropHandle::new(tokio::spawn(worker.run(move |_| {
+        let _ = log.send("started");
+        let resource = SlowToEnd(log.clone());
+        async move {
+            let _resource = resource;
+            std::future::pending().await
+        }
+    })));
+    let mut next = async || timeout(PATIENCE, logged.recv()).await.expect("in time");
+    stage.append(&["h0"], "one").await;
+    assert_eq!(next().await, Some("started"));
+    stage.order("reset g --beginning").await;
+    assert_eq!(next().await, Some("ended"), "I18");
+    assert_eq!(next().await, Some("started"));
 }

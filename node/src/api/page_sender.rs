@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::admission::{MessageBudget, PageQueue, Stopped, shrink};
 use crate::limits;
-use crate::partition::{AppliedMark, EventReader, Flow, ReadEventsError, Replica};
+use crate::partition::{AppliedMark, EventReader, Flow, Partition, ReadEventsError};
 use crate::status::ApiError;
 use crate::wire::Visibility;
 
@@ -138,8 +138,11 @@ impl PageSender {
     }
 
     /// Sends all applied events, then new ones as they are applied, until the client goes
-    /// away.
-    pub(super) async fn follow(&mut self, replica: &Replica) -> Result<(), Interruption> {
+    /// away. Fails once this node has been without a leader for too long: its progress messages
+    /// would otherwise keep the client here while the log grows on the other nodes.
+    pub(super) async fn follow(&mut self, partition: &Partition) -> Result<(), Interruption> {
+        let replica = partition.replica();
+        let mut last_contact = Instant::now();
         let mut marks = replica.tail().watch();
         let position = replica.track_subscriber(self.reader.next_offset());
         loop {
@@ -162,10 +165,18 @@ impl PageSender {
             }
             let progress_due = self.last_sent + limits::SUBSCRIBE_PROGRESS_INTERVAL;
             tokio::select! {
-                changed = marks.changed() => if changed.is_err() {
-                    return Err(Interruption::Failed(ApiError::Stopping));
+                changed = marks.changed() => match changed {
+                    Ok(()) => last_contact = Instant::now(),
+                    Err(_) => return Err(Interruption::Failed(ApiError::Stopping)),
                 },
-                () = tokio::time::sleep_until(progress_due) => self.flush().await?,
+                () = tokio::time::sleep_until(progress_due) => {
+                    if !partition.lead().is_silent() {
+                        last_contact = Instant::now();
+                    } else if last_contact.elapsed() >= limits::SUBSCRIBE_LEADERLESS_MAX {
+                        return Err(Interruption::Failed(ApiError::NoLeader));
+                    }
+                    self.flush().await?;
+                }
             }
         }
     }

@@ -242,7 +242,7 @@ pub(super) async fn start_subscribe(
     let from_offset = first_offset(&partition, start, &call).await?;
     let replica = partition.replica().clone();
     let filter = look_up_ids(filter, &partition)?;
-    let reader = match EventReader::new(replica.clone(), from_offset, filter).await {
+    let reader = match EventReader::new(replica, from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
             return Ok(Begun::Elsewhere {
@@ -270,7 +270,7 @@ pub(super) async fn start_subscribe(
     let context = context.clone();
     tokio::spawn(async move {
         let ended = tokio::select! {
-            ended = follower.follow(&replica) => ended,
+            ended = follower.follow(&partition) => ended,
             () = watch.abandoned() => return,
             error = context.until_gone(&partition) => Err(Interruption::Failed(error)),
             () = context.drained() => Err(Interruption::Failed(context.why_draining())),

@@ -1,4 +1,8 @@
-//! A leader whose quorum does not answer, and a cluster with only one voter.
+//! Nodes that have lost contact with their quorum, and a cluster with only one voter.
+
+use huntlog_proto::v1;
+use huntlog_proto::v1::event_service_client::EventServiceClient;
+use tonic_types::StatusExt as _;
 
 use super::*;
 use crate::telemetry::HealthState;
@@ -30,6 +34,35 @@ async fn a_leader_without_a_quorum_keeps_nobody_waiting() {
     let refused = leader.submit(opening("next")).expect("queued").await;
     let refused = refused.expect("an answer").expect_err("nobody answers");
     assert!(matches!(refused, WriteError::NoLeader), "{refused}");
+    nodes.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_without_a_leader_ends_its_subscriptions() {
+    let mut nodes = Nodes::start(3).await;
+    let (leader, followers) = (nodes.leader(), nodes.followers());
+    let channel = nodes.client_endpoint(followers[0]).connect().await;
+    let request = v1::SubscribeRequest {
+        start: Some(v1::subscribe_request::Start::FromOffset(0)),
+        ..Default::default()
+    };
+    let mut client = EventServiceClient::new(channel.expect("connected"));
+    let mut pages = client.subscribe(request).await.expect("open").into_inner();
+    let mut until_error = async || loop {
+        match pages.message().await {
+            Ok(page) => assert!(page.is_some(), "it does not end without a reason"),
+            Err(status) => break status,
+        }
+    };
+    let idle = limits::SUBSCRIBE_LEADERLESS_MAX + 2 * limits::SUBSCRIBE_PROGRESS_INTERVAL;
+    let early = tokio::time::timeout(idle, until_error()).await;
+    assert!(early.is_err(), "an idle log ends nothing: {early:?}");
+
+    nodes.stop(followers[1]).await;
+    nodes.stop(leader).await;
+    let status = tokio::time::timeout(PATIENCE, until_error()).await;
+    let info = status.expect("in time").get_details_error_info();
+    assert_eq!(info.expect("a reason").reason, "NO_LEADER");
     nodes.stop_all().await;
 }
 

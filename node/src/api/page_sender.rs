@@ -170,12 +170,14 @@ impl PageSender {
                     Err(_) => return Err(Interruption::Failed(ApiError::Stopping)),
                 },
                 () = tokio::time::sleep_until(progress_due) => {
+                    // Sent before an error too, since a client's timeout for finding another node
+                    // counts from the last message.
+                    self.flush().await?;
                     if !partition.lead().is_silent() {
                         last_contact = Instant::now();
                     } else if last_contact.elapsed() >= limits::SUBSCRIBE_LEADERLESS_MAX {
                         return Err(Interruption::Failed(ApiError::NoLeader));
                     }
-                    self.flush().await?;
                 }
             }
         }

@@ -173,7 +173,7 @@ impl PageSender {
                     // Sent before an error too, since a client's timeout for finding another node
                     // counts from the last message.
                     self.flush().await?;
-                    if !partition.lead().is_silent() {
+                    if !partition.lead().is_silent() || planted!(SubscriptionOutlivesReplica) {
                         last_contact = Instant::now();
                     } else if last_contact.elapsed() >= limits::SUBSCRIBE_LEADERLESS_MAX {
                         return Err(Interruption::Failed(ApiError::NoLeader));

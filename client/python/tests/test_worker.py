@@ -169,6 +169,26 @@ def test_worker_starts_while_a_partition_is_down(nodes, group, hunt, monkeypatch
         result.result()
 
 
+def test_renewal_may_be_granted_before_the_attachment(nodes, client, group, hunt, monkeypatch):
+    name, read, held = group([hunt], ["ada"]), _cluster.Stream.read, {}
+
+    async def grant_first(stream, timeout):
+        if stream in held:
+            return held.pop(stream)
+        response = await read(stream, timeout)
+        if hasattr(response, "attached") and response.HasField("attached"):
+            held[stream] = response
+            return type(response)(alive=100)
+        return response
+
+    monkeypatch.setattr(_cluster.Stream, "read", grant_first)
+    handled = threading.Event()
+    with running(client.worker(name), lambda _: handled.set()) as result:
+        until(lambda: handled.is_set() or result.done())
+    result.result()
+    assert handled.is_set()
+
+
 def test_permanent_refusals_end_the_worker(client, group, hunt):
     with pytest.raises(huntlog.Error, match="GROUP_UNKNOWN"):
         client.worker("missing").run(print)

@@ -156,6 +156,9 @@ class WorkStream:
             granted = max(granted, self._renewals[0][0])
             self._renewal_due = 0.0
             self._changed.set()
+        elif not self._is_attached:
+            # A renewal can be granted while the worker still joins, when its lease is unknown.
+            return
         if response.HasField("loss") and response.loss != self._loss:
             self._loss = loss = response.loss
             message = "%s: retention has deleted %d unsettled offsets and %d parked events"

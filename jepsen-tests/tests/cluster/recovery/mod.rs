@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
 use huntlog_client::{Client, ClientOptions};
@@ -119,6 +119,7 @@ async fn two_of_three_disks_are_destroyed_under_load() {
                 .expect("I22: a backup");
         }
         // The survivor misses acknowledged batches, and has entries that it cannot know to be committed.
+        let killed_at = SystemTime::now();
         cluster.node(3).kill().await.expect("killed");
         more_batches(&cluster, &recovery).await;
         recovery
@@ -130,9 +131,9 @@ async fn two_of_three_disks_are_destroyed_under_load() {
         destroy(&mut cluster, 2).await;
         is_destroyed.store(true, Ordering::Relaxed);
         cluster.node(3).start().expect("started");
-        before
+        (before, killed_at)
     };
-    let (_, before) = tokio::join!(load, faults);
+    let (_, (before, killed_at)) = tokio::join!(load, faults);
 
     let refused = back_up(&cluster, &backup, &["--timeout", "2s"]).await;
     assert!(
@@ -152,8 +153,11 @@ async fn two_of_three_disks_are_destroyed_under_load() {
     let survivor = cluster.node(3).spec().data_dir();
     fs::rename(&survivor, &aside).expect("moved");
 
-    // The second restore is from the survivor's directory, and to a time.
-    let time = before[0][before[0].len() / 4].committed_at.expect("a time");
+    // The second restore is from the survivor's directory, and to a time that it covers.
+    let survived = before[0].partition_point(|event| {
+        SystemTime::try_from(event.committed_at.expect("a time")).expect("valid") < killed_at
+    });
+    let time = before[0][survived / 2].committed_at.expect("a time");
     let time_ms =
         time.seconds.unsigned_abs() * 1_000 + u64::from(time.nanos.unsigned_abs()) / 1_000_000;
     let to_time = ["--to-time", &time.to_string()];

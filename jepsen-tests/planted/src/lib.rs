@@ -152,11 +152,17 @@ pub enum Bug {
     QuorumlessLeaderBeats,
     /// A node takes any heartbeat as proof that it receives what its partition commits.
     HeartbeatProvesCurrent,
+    /// A replica moves to a node that keeps less of its history.
+    MoveIgnoresHistory,
+    /// A replica is copied to a node whose disk has no room for it.
+    CopyIgnoresRoom,
+    /// A node that responds keeps its replicas, although they make no progress.
+    StallIgnored,
 }
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 67] = [
+    pub const ALL: [Self; 70] = [
         Self::AcknowledgeBeforeSync,
         Self::NoDedup,
         Self::SnapshotWithoutSessions,
@@ -224,6 +230,9 @@ impl Bug {
         Self::SlowStreamDropped,
         Self::QuorumlessLeaderBeats,
         Self::HeartbeatProvesCurrent,
+        Self::MoveIgnoresHistory,
+        Self::CopyIgnoresRoom,
+        Self::StallIgnored,
     ];
 
     /// Returns the bug's name on a command line.
@@ -297,6 +306,9 @@ impl Bug {
             Self::SlowStreamDropped => "slow-stream-dropped",
             Self::QuorumlessLeaderBeats => "quorumless-leader-beats",
             Self::HeartbeatProvesCurrent => "heartbeat-proves-current",
+            Self::MoveIgnoresHistory => "move-ignores-history",
+            Self::CopyIgnoresRoom => "copy-ignores-room",
+            Self::StallIgnored => "stall-ignored",
         }
     }
 }

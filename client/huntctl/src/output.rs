@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use bytesize::ByteSize;
 use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
 use huntlog_json::text::printable;
 use serde_json::Value;
@@ -120,6 +121,12 @@ pub(crate) fn counted(number: impl std::fmt::Display, noun: &str) -> String {
         one if one == "1" => format!("1 {noun}"),
         several => format!("{several} {noun}s"),
     }
+}
+
+/// Formats a size in a suitable unit, such as `1.5 GB`.
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+pub(crate) fn bytes(count: f64) -> String {
+    ByteSize(count as u64).display().si().to_string()
 }
 
 /// Formats a boolean for a column.

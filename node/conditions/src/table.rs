@@ -199,17 +199,28 @@ conditions! {
         command: "huntctl member list",
     }
     UnderReplicated = "under_replicated", Warning as Warning {
-        meaning: "A partition has fewer reachable replicas than placement asks for",
-        impact: "The partition survives fewer failures until the node returns or is healed.",
-        next_step: "Start the missing node, or wait for the healing delay. Healing needs a \
-            reachable node that has no replica of the partition yet.",
+        meaning: "A partition has fewer working replicas than it should have",
+        impact: "The partition survives fewer failures. A replica that makes no progress does not \
+            count, even if its node responds.",
+        next_step: "Start the missing node, repair the disk or link of a stalled replica, or wait \
+            for the healing delay. Healing needs a node that has no replica of the partition yet. \
+            If a cluster has grown with `--replicas 1`, set 3 once it has three nodes.",
         command: "huntctl placement show",
     }
     MoveBlocked = "move_blocked", Warning as Warning {
         meaning: "A replica cannot be moved or rebuilt",
         impact: "A removal, a repair or a rebalancing waits. Nothing is lost.",
-        next_step: "Remove the cause that the message names: start or add a node, or free disk \
-            space. The move then continues by itself.",
+        next_step: "Remove the cause that the message names, and the move continues by itself. \
+            The target must make progress, keep at least as much history as the node that the \
+            replica leaves, and have 1 GiB of disk left after the copy. `huntctl member remove ID \
+            --cancel` ends a removal.",
+        command: "huntctl placement show",
+    }
+    ZoneMajority = "zone_majority", Warning as Warning {
+        meaning: "One zone has a majority of a partition's voters, although there are enough zones",
+        impact: "The partition stops if that zone fails.",
+        next_step: "Wait for the moves in progress. Otherwise give each zone a working node that \
+            can take the replica: one for the same pools, with enough retention and disk space.",
         command: "huntctl placement show",
     }
     OldConsumers = "old_consumers", Warning as Warning {
@@ -562,6 +573,13 @@ conditions! {
         meaning: "At its present rate a node's disk is full within a day",
         impact: "The node stops when the disk is full, and the other replicas grow as fast.",
         next_step: "Enlarge the disk, or set `retention.max_bytes` and restart the node.",
+        command: "df -h {data_dir}",
+    }
+    DormantReplicas = "dormant_replicas", Info {
+        meaning: "Replicas that have left a node still take up space on its disk",
+        impact: "The space is not available to the node's other replicas, or to new ones.",
+        next_step: "Only the node's retention frees this space. If the disk gets short, enlarge it, \
+            or replace the node with `huntctl member replace`. Delete nothing in the data directory.",
         command: "df -h {data_dir}",
     }
     SyncSlow = "sync_slow", Warning {

@@ -30,6 +30,8 @@ pub const LIMIT_RATIO: f64 = 0.8;
 pub const CLIENT_CONNECTIONS_MIN: f64 = 1_024.0;
 /// Time until a disk is full.
 pub const DISK_FULL_SECONDS: f64 = 86_400.0;
+/// The share of a disk that dormant replicas take up. The doctor reports any amount.
+pub const DORMANT_RATIO: f64 = 0.25;
 /// Age of a snapshot, as a multiple of `snapshot.every_seconds`.
 pub const SNAPSHOT_FACTOR: f64 = 4.0;
 /// Time without progress of the scrub, which rests for a day after each pass.

@@ -41,7 +41,9 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
     match condition {
         Failed | Starting | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
         | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind | UnderReplicated
-        | MoveBlocked | CommitStalled | ReplicaStalled => nodes(&|it| it.report_of(condition)),
+        | MoveBlocked | ZoneMajority | CommitStalled | ReplicaStalled => {
+            nodes(&|it| it.report_of(condition))
+        }
         PartitionQuarantined => nodes(&node::quarantined),
         LeaderSilent => nodes(&|it| it.report_of_any(node::LEADERLESS)),
         Draining => nodes(&node::draining),
@@ -110,6 +112,7 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         RequestsDenied => lately("huntlog_requests_denied_total", REFUSALS, "denied"),
         QuotaRefused => lately("huntlog_quota_refusals_total", 0.0, "refused"),
         DiskFilling => nodes(&node::disk_filling),
+        DormantReplicas => nodes(&node::dormant_replicas),
         SyncSlow => nodes(&|it| node::sync_slow(it, sample)),
         UnsafeFileSystem => nodes(&node::unsafe_file_system),
         SnapshotStale => nodes(&node::snapshot_stale),

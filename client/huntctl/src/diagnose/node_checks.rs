@@ -10,6 +10,7 @@ use huntlog_load::exposition::Exposition;
 
 use super::partitions::about_partitions;
 use super::sample::{NodeSample, Sample, in_seconds};
+use crate::output;
 
 /// The typical latency above which appends count as slow. It is higher than [`APPEND_SECONDS`],
 /// which even a healthy cluster exceeds under full load.
@@ -321,6 +322,11 @@ pub(super) fn disk_filling(node: &NodeSample) -> Option<String> {
             "{taken:.0} MiB used in {seconds:.0} s; the free {free:.0} MiB last {hours:.1} hours"
         )
     })
+}
+
+pub(super) fn dormant_replicas(node: &NodeSample) -> Option<String> {
+    let bytes = node.metrics.sum("huntlog_dormant_bytes")?;
+    (bytes > 0.0).then(|| format!("{} on disk", output::bytes(bytes)))
 }
 
 pub(super) fn sync_slow(node: &NodeSample, sample: &Sample) -> Option<String> {

@@ -104,6 +104,17 @@ fn transfers_that_even_out_the_leaders_are_no_flapping() {
 }
 
 #[test]
+fn dormant_replicas_are_reported_only_above_zero_and_with_a_unit() {
+    let mut sample = healthy_sample();
+    sample.nodes[0].metrics = Exposition::parse("huntlog_dormant_bytes 0");
+    sample.nodes[1].metrics = Exposition::parse("huntlog_dormant_bytes 1500000000");
+    assert_eq!(found_in(&sample), [Condition::DormantReplicas]);
+    let findings = examine_sample(&sample);
+    let texts = Vec::from_iter(findings[0].evidence.iter().map(|it| it.text.as_str()));
+    assert_eq!(texts, ["1.5 GB on disk"]);
+}
+
+#[test]
 fn digests_of_different_indexes_are_not_compared() {
     let mut sample = healthy_sample();
     let replica = &mut sample.nodes[1].status.partitions[0];

@@ -2,20 +2,14 @@
 
 use std::time::Duration;
 
-use bytesize::ByteSize;
 use huntlog_load::bench::{Compared, Trial, TrialOptions};
 use huntlog_load::plan::{Deployment, Limit, Plan, Profile, Resource, Terms, Use};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::output::{self, counted};
+use crate::output::{self, bytes, counted};
 
 const DAY_SECONDS: f64 = 86_400.0;
-
-#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
-fn bytes(count: f64) -> String {
-    ByteSize(count as u64).display().si().to_string()
-}
 
 fn time(duration: Duration) -> String {
     match duration.as_secs_f64() {

@@ -16,6 +16,8 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         PartitionQuarantined => ("0m", &reported),
         // The delay lets a rolling restart pass.
         UnderReplicated | MoveBlocked => ("5m", &format!("max by (job) ({reported})")),
+        // The delay lets the moves after the return of a zone finish.
+        ZoneMajority => ("30m", &format!("max by (job) ({reported})")),
         OldConsumers => ("1m", &reported),
         PartitionsBehind => ("5m", &format!("max by (job) ({reported})")),
         // Alert on the trend too, because under load the last GiB fills within seconds.
@@ -216,6 +218,13 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
                 "predict_linear(huntlog_disk_free_bytes[6h], {DISK_FULL_SECONDS}) < 0 \
                  and predict_linear(huntlog_disk_free_bytes[30m], {DISK_FULL_SECONDS}) < 0 \
                  and huntlog_disk_free_bytes offset 30m"
+            ),
+        ),
+        DormantReplicas => (
+            "1h",
+            &format!(
+                "huntlog_dormant_bytes > on (job, instance) \
+                 {DORMANT_RATIO} * huntlog_disk_size_bytes"
             ),
         ),
         SyncSlow => (

@@ -77,6 +77,9 @@ const CLUSTER: &[PanelRow] = &[
             .runbook(MoveBlocked),
         graph("Placement decisions in ten minutes", "none", "{{reason}}",
             "sum by (reason) (increase(huntlog_placement_decisions_total{@}[10m]))"),
+        graph("Dormant replicas on disk", "bytes", "{{instance}}",
+            "huntlog_dormant_bytes{@}")
+            .runbook(DormantReplicas),
         graph("Quarantined replicas", "none", "partition {{partition}}",
             "sum by (partition) (huntlog_quarantined{@})")
             .above(1.0).runbook(PartitionQuarantined),

@@ -121,6 +121,10 @@ pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// The HTTP/2 window of a connection, in bytes.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
+/// The longest wait of a new producer for the only original partition, if pools can serve it
+/// meanwhile. It outlasts an election.
+pub(crate) const HOME_OPENING: Duration = Duration::from_secs(3);
+
 /// The interval at which a client asks for the members.
 pub const MEMBERS_INTERVAL: Duration = Duration::from_secs(2);
 

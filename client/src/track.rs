@@ -67,8 +67,8 @@ impl Client {
     ///
     /// # Errors
     /// NOT_FOUND for an unknown pool or hunt. INVALID unless there are 1 to
-    /// [`limits::TRACK_SHARDS`] shards, if a shard's id would be too long, or if the track exists
-    /// with another number of shards. No answer in time.
+    /// [`limits::TRACK_SHARDS`] shards, if a shard's id would be too long or belongs to another
+    /// hunt, or if the track exists with another number of shards. No answer in time.
     pub async fn create_track(
         &self,
         pool: &str,
@@ -92,6 +92,8 @@ impl Client {
             Some(found) => found,
             None => {
                 self.title_of(hunt).await?;
+                // An existing hunt counts as a shard only if an interrupted attempt has left it.
+                try_join_all(track.hunts[1..].iter().map(|id| self.find_shard(id))).await?;
                 let name = format!("track-{:016x}", self.cluster.next_seed());
                 let producer = self.unpinned().session(&name).await?;
                 // The first shard announces the track, so it is created once the others exist.
@@ -133,14 +135,20 @@ impl Client {
             )));
         }
         let first = shard_id(pool, &composed(hunt), 0);
-        let title = match self.title_of(&first).await {
+        let shards = self.find_shard(&first).await?;
+        Ok(shards.map(|shards| Track::new(pool, hunt, shards)))
+    }
+
+    /// Returns the number of shards in a shard's title; `None` if no hunt has that id.
+    async fn find_shard(&self, id: &str) -> Result<Option<u32>, CallError> {
+        let title = match self.title_of(id).await {
             Err(CallError::Refused(it)) if it.reason == ErrorReason::NotFound => return Ok(None),
             title => title?,
         };
         match (1..=limits::TRACK_SHARDS).find(|shards| title == track_title(*shards)) {
-            Some(shards) => Ok(Some(Track::new(pool, hunt, shards))),
+            Some(shards) => Ok(Some(shards)),
             None => Err(invalid(format!(
-                "hunt {first:?} is not the first shard of a track: its title is {title:?}"
+                "hunt {id:?} is not a shard of a track: its title is {title:?}"
             ))),
         }
     }

@@ -34,7 +34,8 @@ use crate::status::own_refusal;
 /// producer sends everything to one partition, which refuses other partitions' hunts as NOT_HERE.
 /// A routing producer asks a node for the partition of a hunt whose id is not ASCII, so its first
 /// append to that hunt can wait for a second. In a cluster that was formed with one partition, it
-/// opens the session there at once, and has that session's sequence and epoch as if it were pinned.
+/// opens the session there at once, and has that session's sequence and epoch as if it were pinned,
+/// except in the case that [`Client::session`](crate::Client::session) describes.
 ///
 /// A routing producer finds pools that are added while it runs. A batch for `@name/...` is sent
 /// alone while the client knows neither such a pool nor such a hunt: the next append to an id of that
@@ -75,6 +76,8 @@ impl Producer {
         buffer: Arc<Buffer>,
     ) -> Result<Self, CallError> {
         let opens_all = options.open_all_partitions;
+        let patience =
+            limits::HOME_OPENING.min(options.timeout.unwrap_or(cluster.options.timeout) / 2);
         let owner = Owner {
             name: Arc::clone(&name),
             options,
@@ -103,7 +106,21 @@ impl Producer {
             .await;
         claimed.ok_or(CallError::Closed)??;
         if let Some(home) = home {
-            producer.opened = producer.at(home).await?.opened;
+            // An outage of `home` must not keep a routing producer from the pools.
+            let pools_serve = async {
+                tokio::time::sleep(patience).await;
+                producer.shared.cluster.grown_beyond(1).await;
+            };
+            let opened = tokio::select! {
+                biased;
+                pinned = producer.at(home) => Some(pinned?.opened),
+                () = pools_serve, if pin.is_none() && !opens_all => None,
+            };
+            match opened {
+                Some(opened) => producer.opened = opened,
+                // Fixed sequences are refused then, because the last sequence is unknown.
+                None => producer.home = None,
+            }
         }
         if opens_all && pin.is_none() {
             let partitions = 0..producer.shared.cluster.total();

@@ -145,10 +145,27 @@ impl Client {
         node: v1::NodeAddress,
         force: bool,
     ) -> Result<v1::AddMemberResponse, CallError> {
+        self.replace_member(0, node, force).await
+    }
+
+    /// Adds a node as [`Self::add_member`] does, in the place of the member `old_node_id`, whose
+    /// addresses it may have; 0 names no member. With placement, that member's removal begins too,
+    /// and its replicas move to the new node. Without placement, or with a leader of a release
+    /// before 0.11.0, go on with [`Self::promote_member`] and [`Self::remove_member`]. Idempotent.
+    ///
+    /// # Errors
+    /// As [`Self::add_member`].
+    pub async fn replace_member(
+        &self,
+        old_node_id: u64,
+        node: v1::NodeAddress,
+        force: bool,
+    ) -> Result<v1::AddMemberResponse, CallError> {
         let message = v1::AddMemberRequest {
             partition: MEMBERS_PARTITION,
             node: Some(node),
             force,
+            replaces_node_id: old_node_id,
         };
         self.at(MEMBERS_PARTITION)
             .ask(Repeat::Idempotent, message, rpc!(admin.add_member))
@@ -192,6 +209,21 @@ impl Client {
         };
         self.at(MEMBERS_PARTITION)
             .ask(Repeat::Idempotent, message, rpc!(admin.remove_member))
+            .await
+    }
+
+    /// With placement, ends a removal that has not finished: the member stays. Idempotent. A call of
+    /// [`Self::remove_member`] that is still waiting begins the removal anew, so drop it first.
+    ///
+    /// # Errors
+    /// Refused; no answer in time; or UNIMPLEMENTED from a release before 0.11.0.
+    pub async fn cancel_removal(
+        &self,
+        node_id: u64,
+    ) -> Result<v1::CancelRemovalResponse, CallError> {
+        let message = v1::CancelRemovalRequest { node_id };
+        self.at(MEMBERS_PARTITION)
+            .ask(Repeat::Idempotent, message, rpc!(admin.cancel_removal))
             .await
     }
 

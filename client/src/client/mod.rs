@@ -155,6 +155,12 @@ impl Client {
     /// in each partition when it is first needed there, unless
     /// [`SessionOptions::open_all_partitions`] is set. See [`Producer`].
     ///
+    /// In a cluster with one original partition and with pools, the call waits for that partition
+    /// for only 3 s, or half of the time-out if that is less, so that the pools stay usable while it
+    /// has no quorum. The producer is then as in a cluster with several partitions: its
+    /// [`epoch`](Producer::epoch) is 0, and [`Producer::append_at`] is refused. A client from
+    /// [`Self::at`], or `open_all_partitions`, waits for the whole time-out instead.
+    ///
     /// # Errors
     /// When no node opens the session in time, its name is refused, or this client has it open
     /// already.

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use huntlog_client::proto::{self, ErrorReason, Filter};
-use huntlog_client::{CallError, Client, ClientOptions, Producer, Start, StartAll, event};
+use huntlog_client::{
+    AppendError, CallError, Cause, Client, ClientOptions, InvalidBatch, Producer, SessionOptions,
+    Start, StartAll, event,
+};
 use tonic::Code;
 
 use crate::peer::Peers;
@@ -261,11 +264,11 @@ async fn a_track_is_created_once_and_bad_requests_create_nothing() {
     assert!(error.to_string().contains("has no track"), "{error}");
 
     // An interrupted attempt has left a shard.
-    append(
-        &producer,
-        event::hunt_created("@gps/pier#2", Default::default()),
-    )
-    .await;
+    let definition = proto::HuntDefinition {
+        title: "Track of 3 shards".to_owned(),
+        ..Default::default()
+    };
+    append(&producer, event::hunt_created("@gps/pier#2", definition)).await;
     let track = client
         .create_track("gps", "pier", 3)
         .await
@@ -285,5 +288,55 @@ async fn a_track_is_created_once_and_bad_requests_create_nothing() {
 
     append(&producer, message("@gps/reef#0", 0)).await;
     let error = client.track("gps", "reef").await.expect_err("another hunt");
-    assert!(error.to_string().contains("not the first shard"), "{error}");
+    assert!(error.to_string().contains("not a shard"), "{error}");
+}
+
+#[tokio::test]
+async fn create_track_adopts_no_unrelated_hunt_and_creates_nothing() {
+    let (peers, client) = cluster(true).await;
+    let producer = other_producer(&peers).await;
+    peers.state().add_pool("gps", 1);
+    append(&producer, message("pier", 0)).await;
+    append(&producer, message("@gps/pier#1", 0)).await;
+    let created = client.create_track("gps", "pier", 3).await;
+    let error = created.expect_err("another hunt").to_string();
+    assert!(error.contains("\"@gps/pier#1\" is not a shard"), "{error}");
+    assert_eq!(events_in(&peers, 1), [message("@gps/pier#1", 0)]);
+}
+
+#[tokio::test]
+async fn session_without_a_leader_in_partition_0_appends_to_a_pool() {
+    let peers = Peers::start(3);
+    peers.state().add_pool("gps", 1);
+    let client = Client::connect(peers.addresses(), ClientOptions::default()).expect("valid");
+    let healthy = client.session("healthy").await.expect("opens");
+    assert_ne!(healthy.epoch(), 0);
+
+    peers.change(|state| state.leader = None);
+    let producer = client.session("s").await.expect("the pool serves");
+    append(&producer, message("@gps/a", 0)).await;
+    assert_eq!(events_in(&peers, 1), [message("@gps/a", 0)]);
+    let numbered = producer.append_at(1, vec![message("pier", 0)], Vec::new());
+    assert!(matches!(
+        numbered.await,
+        Err(AppendError::NotApplied {
+            cause: Cause::Invalid(InvalidBatch::NotPinned)
+        })
+    ));
+
+    // Callers that ask for partition 0 wait for it.
+    for (client, open_all_partitions) in [(client.at(0), false), (client.clone(), true)] {
+        let options = SessionOptions {
+            timeout: Some(Duration::from_millis(500)),
+            open_all_partitions,
+            ..SessionOptions::default()
+        };
+        let name = format!("waits-{open_all_partitions}");
+        let opened = client.session_with(&name, options).await;
+        assert!(matches!(opened, Err(CallError::Unavailable { .. })));
+    }
+
+    peers.change(|state| state.leader = Some(0));
+    append(&producer, message("pier", 1)).await;
+    assert_eq!(events_in(&peers, 0), [message("pier", 1)]);
 }

@@ -33,6 +33,7 @@ pub const METHODS: &[(&str, Rule)] = &[
     ("huntlog.v1.AdminService/AcceptTime", Rule(Administer, Neither)),
     ("huntlog.v1.AdminService/AddMember", Rule(Administer, Neither)),
     ("huntlog.v1.AdminService/AddPool", Rule(Administer, Neither)),
+    ("huntlog.v1.AdminService/CancelRemoval", Rule(Administer, Neither)),
     ("huntlog.v1.AdminService/DrainNode", Rule(Operate, Neither)),
     ("huntlog.v1.AdminService/FinalizeUpgrade", Rule(Administer, Neither)),
     ("huntlog.v1.AdminService/GetPlacement", Rule(Connect, Neither)),

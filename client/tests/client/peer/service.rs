@@ -713,7 +713,12 @@ impl proto::admin_service_server::AdminService for Service {
         &self,
         _: Request<proto::GetPlacementRequest>,
     ) -> Result<Response<proto::GetPlacementResponse>, Status> {
-        Err(unscripted())
+        let mut state = self.shared.state();
+        let next = match state.placements.len() {
+            1 => state.placements.front().cloned(),
+            _ => state.placements.pop_front(),
+        };
+        next.map(Response::new).ok_or_else(unscripted)
     }
 
     async fn add_pool(
@@ -727,6 +732,14 @@ impl proto::admin_service_server::AdminService for Service {
         &self,
         _: Request<proto::RemoveMemberRequest>,
     ) -> Result<Response<proto::RemoveMemberResponse>, Status> {
+        // With placement, a node responds so until the member's replicas have moved.
+        Err(status(&failure(Code::Unavailable, "CATCHING_UP", true)))
+    }
+
+    async fn cancel_removal(
+        &self,
+        _: Request<proto::CancelRemovalRequest>,
+    ) -> Result<Response<proto::CancelRemovalResponse>, Status> {
         Err(unscripted())
     }
 }

@@ -71,6 +71,8 @@ pub(crate) struct State {
     pub lagging_statuses: u32,
     /// The nodes that have a replica; empty if all have.
     pub replica_ids: Vec<u64>,
+    /// The responses to the next requests for the placement. The last one is repeated.
+    pub placements: VecDeque<proto::GetPlacementResponse>,
     /// The node of each subscription so far, and whether it has announced that it knows pools.
     pub subscriptions: Vec<(usize, bool)>,
     pub leader: Option<usize>,
@@ -117,6 +119,7 @@ impl State {
             pools: Vec::new(),
             lagging_statuses: 0,
             replica_ids: Vec::new(),
+            placements: VecDeque::new(),
             subscriptions: Vec::new(),
             leader: Some(0),
             term: 0,
@@ -146,10 +149,6 @@ impl State {
         std::iter::once(self).chain(&self.others)
     }
 
-    #[allow(
-        dead_code,
-        reason = "the tests of huntctl share this file, and add no pool"
-    )]
     pub(crate) fn add_pool(&mut self, name: &str, partition_count: u32) {
         self.pools.push(proto::Pool {
             name: name.to_owned(),

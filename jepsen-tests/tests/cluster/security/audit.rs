@@ -11,7 +11,7 @@ use tonic_types::StatusExt as _;
 use super::callers::{Callers, SOLUTION, assert_refusal, call_method, positions, running_hunt};
 
 /// The administrative methods that can change something, or copy the log.
-const CHANGING: [&str; 14] = [
+const CHANGING: [&str; 15] = [
     "SetPlacement",
     "AddPool",
     "ReadLog",
@@ -23,6 +23,7 @@ const CHANGING: [&str; 14] = [
     "AddMember",
     "PromoteMember",
     "RemoveMember",
+    "CancelRemoval",
     "FinalizeUpgrade",
     "AcceptTime",
     "DrainNode",

@@ -197,6 +197,7 @@ async fn a_member_is_added_only_under_the_id_in_its_certificate() {
         partition: 0,
         node: Some(as_member(3, &second)),
         force: true,
+        ..Default::default()
     };
     // The log line shows that the handshake was refused, before node 2 could report its own id.
     let refused = async || {

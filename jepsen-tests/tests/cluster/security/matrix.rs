@@ -79,6 +79,7 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.AdminService/AddMember", &["admin"], Members),
     ("huntlog.v1.AdminService/PromoteMember", &["admin"], Members),
     ("huntlog.v1.AdminService/RemoveMember", &["admin"], Members),
+    ("huntlog.v1.AdminService/CancelRemoval", &["admin"], Members),
     ("huntlog.v1.AdminService/FinalizeUpgrade", &["admin"], Members),
     ("huntlog.v1.AdminService/AcceptTime", &["admin"], Members),
     ("huntlog.v1.AdminService/SetPlacement", &["admin"], Members),

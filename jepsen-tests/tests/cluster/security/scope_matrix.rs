@@ -41,8 +41,8 @@ fn limits_of(method: &str) -> Option<(bool, bool)> {
         | "ListParked" => (true, false),
         "WatchCluster" | "GetStatus" | "ListMembers" | "TransferLeader" | "TakeSnapshot"
         | "DrainNode" | "ReloadNode" | "InitCluster" | "AddMember" | "PromoteMember"
-        | "RemoveMember" | "FinalizeUpgrade" | "AcceptTime" | "SetPlacement" | "GetPlacement"
-        | "AddPool" | "GetDiagnostics" | "DescribeHost" => (false, false),
+        | "RemoveMember" | "CancelRemoval" | "FinalizeUpgrade" | "AcceptTime" | "SetPlacement"
+        | "GetPlacement" | "AddPool" | "GetDiagnostics" | "DescribeHost" => (false, false),
         _ => panic!("{method} has no row"),
     })
 }

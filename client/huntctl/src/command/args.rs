@@ -361,8 +361,12 @@ pub(crate) enum MemberCommand {
         /// Remove the member even if the reachable voters would no longer be a quorum.
         #[arg(long)]
         force: bool,
+        /// With placement, end a removal that has not finished: the member stays.
+        #[arg(long, conflicts_with = "force")]
+        cancel: bool,
     },
-    /// Add a new node, promote it, and remove the old node, which may be dead. Safe to repeat.
+    /// Add a new node, promote it, and remove the old node, which may be dead. The new node may
+    /// have the old one's addresses. With placement, it gets the old one's replicas. Safe to repeat.
     Replace {
         /// The id of the node to remove.
         old: u64,

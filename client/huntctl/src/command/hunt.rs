@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::args::HuntCommand;
 use super::guesses;
+use super::pool::{missing_pool_warning, shard_warning};
 use super::scoreboard::{self, note_moment};
 use crate::append::append_one;
 use crate::definition_file::{DefinitionFile, submit_definition};
@@ -30,12 +31,14 @@ pub(crate) async fn run(
             let created = event::hunt_created(&hunt, file.definition().clone());
             let expected = vec![event::expect_no_event(&hunt)];
             let appended = append_one(client, format, session, vec![created], expected);
-            return submit_definition(&file, appended).await.map_err(|failure| match failure {
+            submit_definition(&file, appended).await.map_err(|failure| match failure {
                 Failure::Conflict(_) => Failure::Conflict(format!(
                     "hunt {hunt} exists already (REVISION_MISMATCH); `hunt amend --file` changes it"
                 )),
                 other => other,
-            });
+            })?;
+            output::warn(missing_pool_warning(client, &hunt).await.as_slice());
+            return Ok(());
         }
         HuntCommand::Check { file } => return check(format, &file),
         HuntCommand::Get { hunt, at } => {
@@ -78,7 +81,12 @@ pub(crate) async fn run(
         HuntCommand::Pause { hunt } => event::hunt_paused(&hunt),
         HuntCommand::Resume { hunt } => event::hunt_resumed(&hunt),
         HuntCommand::Finish { hunt } => event::hunt_finished(&hunt),
-        HuntCommand::Cancel { hunt, reason } => event::hunt_cancelled(&hunt, &reason),
+        HuntCommand::Cancel { hunt, reason } => {
+            let cancelled = event::hunt_cancelled(&hunt, &reason);
+            append_one(client, format, session, vec![cancelled], Vec::new()).await?;
+            output::warn(shard_warning(client, &hunt).await.as_slice());
+            return Ok(());
+        }
     };
     append_one(client, format, session, vec![submitted], Vec::new()).await
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::args::{MemberCommand, NewNode};
 use super::partitions;
-use super::placement::{LOOK_INTERVAL, follow_moves};
+use super::placement::{LOOK_INTERVAL, follow_moves, has_running_move};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
@@ -28,7 +28,7 @@ pub(crate) async fn run(
         MemberCommand::List => list(client, format).await,
         MemberCommand::Add { node, force } => {
             let id = node.id;
-            let answer = add(client, node, force).await?;
+            let answer = add(client, node, None, force).await?;
             let is = match is_placed(client).await {
                 true => "is a member; replicas move to it by themselves",
                 false => "is a learner",
@@ -49,16 +49,27 @@ pub(crate) async fn run(
             let (is, was) = ("is a voter", "was a voter already");
             done(format, id, answer.already_done, [is, was])
         }
-        MemberCommand::Remove { id, force } => {
+        MemberCommand::Remove {
+            id, cancel: true, ..
+        } => {
+            let answer = client.cancel_removal(id).await.map_err(failure)?;
+            let (is, was) = ("stays; its removal is cancelled", "was not leaving");
+            done(format, id, answer.already_done, [is, was])
+        }
+        MemberCommand::Remove { id, force, .. } => {
             let already = remove(client, id, force, patience).await?;
             let (is, was) = ("is removed", "had been removed already");
             done(format, id, already, [is, was])
         }
         MemberCommand::Replace { old, node, force } => {
             let new = node.id;
-            add(client, node, force).await?;
+            let added = add(client, node, Some(old), force).await?;
             promote(client, new, false).await?;
-            let already = remove(client, old, false, patience).await?;
+            // With placement the addition begins the removal, which may be over by now.
+            let already = remove(client, old, false, patience).await? && added.already_done;
+            if is_placed(client).await {
+                follow_moves(client, patience, |it| !has_running_move(it)).await?;
+            }
             let is = format!("has taken the place of node {old}");
             let was = format!("had taken the place of node {old} already");
             done(format, new, already, [&is, &was])
@@ -84,6 +95,7 @@ fn done(format: Format, id: u64, already: bool, words: [&str; 2]) -> Result<(), 
 async fn add(
     client: &Client,
     node: NewNode,
+    replaces: Option<u64>,
     force: bool,
 ) -> Result<proto::AddMemberResponse, Failure> {
     let address = proto::NodeAddress {
@@ -91,7 +103,9 @@ async fn add(
         peer_address: node.peer_address,
         client_address: node.client_address,
     };
-    let answer = forceable(force, |force| client.add_member(address.clone(), force)).await?;
+    let old = replaces.unwrap_or(0);
+    let call = |force| client.replace_member(old, address.clone(), force);
+    let answer = forceable(force, call).await?;
     output::warn(&answer.warnings);
     Ok(answer)
 }
@@ -149,10 +163,20 @@ async fn remove(
         () = leaving => {}
     }
     output::print_message(&format!(
-        "node {id} is leaving, and its replicas move first; interrupting this command does not stop the removal"
+        "node {id} is leaving, and its replicas move first; interrupting this command does not stop the removal, but `huntctl member remove {id} --cancel` does"
     ));
-    let is_gone = |it: &proto::GetPlacementResponse| it.nodes.iter().all(|node| node.node_id != id);
-    follow_moves(client, patience, is_gone).await?;
+    let is_over = |it: &proto::GetPlacementResponse| {
+        // A node without a leader of partition 0 may not have heard of the removal.
+        let is_current = it.partitions.first().is_some_and(|it| it.leader_id != 0);
+        let node = it.nodes.iter().find(|node| node.node_id == id);
+        node.is_none_or(|node| !node.leaving && is_current)
+    };
+    let placement = follow_moves(client, patience, is_over).await?;
+    if placement.nodes.iter().any(|node| node.node_id == id) {
+        return Err(Failure::Refused(format!(
+            "node {id} stays: its removal was cancelled with `huntctl member remove {id} --cancel`"
+        )));
+    }
     call().await.map(|_| false)
 }
 

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use huntlog_client::Client;
-use huntlog_client::proto::{GetPlacementResponse as Placement, NodePlacement, PartitionPlacement};
+use huntlog_client::proto::{
+    GetPlacementResponse as Placement, NodePlacement, PartitionPlacement, PlacementState,
+};
+use huntlog_json::short_name;
 use huntlog_json::time::parse_duration;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -16,8 +19,8 @@ use crate::progress;
 
 /// The interval between two looks at the moves.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// The time without a move after which `--wait` returns. The planner decides once a second, and
-/// first has to hear from a new node.
+/// The time for which `--wait` must see a blocked placement, or no move at a node that reports no
+/// state. The planner decides once a second, and first has to hear from a new node.
 const CALM_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Subcommand)]
@@ -36,7 +39,8 @@ pub(crate) enum PlacementCommand {
     },
     /// Show the nodes and replicas of each partition, the moves in progress, and what blocks them.
     Show {
-        /// First wait until no move is left, for at most --timeout if that is given.
+        /// First wait until no move is in progress or due, for at most --timeout if that is given.
+        /// Exits with 3 if a needed move cannot begin.
         #[arg(long)]
         wait: bool,
     },
@@ -81,30 +85,61 @@ pub(crate) async fn run(
             }
         }
         PlacementCommand::Show { wait: false } => show(format, &client.placement().await?),
-        PlacementCommand::Show { wait: true } => {
-            let mut calm_since = Instant::now();
-            let is_calm = |placement: &Placement| {
-                if placement.partitions.iter().any(is_moving)
-                    || placement.nodes.iter().any(|node| node.leaving)
-                {
-                    calm_since = Instant::now();
-                }
-                placement.replicas == 0 || calm_since.elapsed() >= CALM_TIME
-            };
-            show(format, &follow_moves(client, patience, is_calm).await?)
-        }
+        PlacementCommand::Show { wait: true } => wait_and_show(client, format, patience).await,
     }
+}
+
+async fn wait_and_show(
+    client: &Client,
+    format: Format,
+    patience: Option<Duration>,
+) -> Result<(), Failure> {
+    let mut calm_since = Instant::now();
+    let is_over = |placement: &Placement| {
+        let is_busy = match placement.state() {
+            PlacementState::Done => return true,
+            PlacementState::Working => true,
+            PlacementState::Blocked => false,
+            PlacementState::Unspecified => {
+                placement.partitions.iter().any(is_moving)
+                    || placement.nodes.iter().any(|node| node.leaving)
+            }
+        };
+        if is_busy {
+            calm_since = Instant::now();
+        }
+        placement.replicas == 0 || calm_since.elapsed() >= CALM_TIME
+    };
+    let placement = follow_moves(client, patience, is_over).await?;
+    let shown = show(format, &placement);
+    if placement.state() != PlacementState::Blocked {
+        return shown;
+    }
+    let causes = placement.partitions.iter().filter_map(describe_obstacle);
+    let causes = Vec::from_iter(causes).join("\n");
+    Err(Failure::Refused(format!(
+        "a needed move cannot begin\n{causes}"
+    )))
 }
 
 fn seconds(duration: Option<prost_types::Duration>) -> i64 {
     duration.unwrap_or_default().seconds
 }
 
+/// Formats a delay in the largest unit that divides it.
+fn describe_delay(seconds: i64) -> String {
+    match seconds {
+        all if all % 86_400 == 0 => output::counted(all / 86_400, "day"),
+        all if all % 3_600 == 0 => output::counted(all / 3_600, "hour"),
+        all if all % 60 == 0 => format!("{} min", all / 60),
+        all => format!("{all} s"),
+    }
+}
+
 pub(crate) fn describe_settings(replicas: u32, delay: Option<prost_types::Duration>) -> String {
     let healing = match seconds(delay) {
         0 => "healing is off".to_owned(),
-        all if all % 60 == 0 => format!("a silent node is healed after {} min", all / 60),
-        all => format!("a silent node is healed after {all} s"),
+        all => format!("a silent node is healed after {}", describe_delay(all)),
     };
     match replicas {
         0 => "placement is off: every node has every partition".to_owned(),
@@ -127,6 +162,12 @@ fn is_moving(partition: &PartitionPlacement) -> bool {
     describe_move(partition).is_some()
 }
 
+/// Whether any move is in progress. A blocked move is not: it can last for ever.
+pub(super) fn has_running_move(placement: &Placement) -> bool {
+    let mut partitions = placement.partitions.iter();
+    partitions.any(|it| is_moving(it) && it.blocked.is_empty())
+}
+
 /// Lists ids for a column.
 pub(crate) fn listed(ids: &[u64]) -> String {
     or_dash(Vec::from_iter(ids.iter().map(u64::to_string)).join(", "))
@@ -147,7 +188,33 @@ pub(crate) fn describe_move(partition: &PartitionPlacement) -> Option<String> {
 
 pub(crate) fn describe_progress(partition: &PartitionPlacement) -> Option<String> {
     let (copied, last) = (partition.copied_log_index?, partition.last_log_index);
-    Some(format!("{} of {last} entries", copied.min(last)))
+    // The length of the log is known only from a leader.
+    (last > 0).then(|| format!("{} of {last} entries", copied.min(last)))
+}
+
+fn describe_obstacle(partition: &PartitionPlacement) -> Option<String> {
+    let (id, cause) = (partition.partition, &partition.blocked);
+    (!cause.is_empty()).then(|| format!("partition {id} is blocked: {cause}"))
+}
+
+/// Describes the wait for a silent node whose replicas are yet to be healed.
+fn describe_silence(placement: &Placement, node: &NodePlacement) -> Option<String> {
+    let (id, delay) = (node.node_id, seconds(placement.heal_after));
+    let (replicas, _) = counts(placement, node);
+    let is_awaited = placement.state() == PlacementState::Working
+        && node.silent_for?.seconds < delay
+        && !node.leaving
+        && replicas > 0;
+    is_awaited.then(|| {
+        let delay = describe_delay(delay);
+        format!("node {id} is silent; waiting for it to return, or to be healed after {delay}")
+    })
+}
+
+/// Returns the planner's state in a word; `None` from a release before 0.11.0.
+fn describe_state(placement: &Placement) -> Option<String> {
+    let state = Some(placement.state()).filter(|it| *it != PlacementState::Unspecified)?;
+    Some(short_name(state.as_str_name(), "PLACEMENT_STATE_"))
 }
 
 /// Waits until `is_done`, and returns the placement then. Meanwhile it reports each move and each
@@ -166,13 +233,13 @@ pub(super) async fn follow_moves(
             return Ok(placement);
         }
         let mut news = BTreeSet::from_iter(placement.warnings.iter().cloned());
+        let nodes = placement.nodes.iter();
+        news.extend(nodes.filter_map(|node| describe_silence(&placement, node)));
         let (mut copied, mut total) = (0, 0);
         for it in &placement.partitions {
             let id = it.partition;
             news.extend(describe_move(it).map(|text| format!("partition {id} moves {text}")));
-            if !it.blocked.is_empty() {
-                news.insert(format!("partition {id} is blocked: {}", it.blocked));
-            }
+            news.extend(describe_obstacle(it));
             if let Some(index) = it.copied_log_index {
                 (copied, total) = (copied + index, total + it.last_log_index);
             }
@@ -229,6 +296,7 @@ pub(crate) fn placement_json(placement: &Placement) -> Value {
         })
     });
     json!({
+        "state": describe_state(placement),
         "replicas": placement.replicas,
         "heal_after_seconds": seconds(placement.heal_after),
         "nodes": nodes.collect::<Value>(),
@@ -244,6 +312,9 @@ fn show(format: Format, placement: &Placement) -> Result<(), Failure> {
         return output::json(&placement_json(placement));
     }
     output::line(&describe_settings(placement.replicas, placement.heal_after))?;
+    if let Some(state) = describe_state(placement) {
+        output::line(&format!("state: {state}"))?;
+    }
     let nodes = placement.nodes.iter().map(|node| {
         let (replicas, led) = counts(placement, node);
         let silence = node.silent_for.map(|it| format!("{} s", it.seconds));

@@ -1,11 +1,15 @@
 //! Commands for pools of partitions, and for the tracks in them.
 
+use huntlog_client::proto::HuntState;
 use huntlog_client::{Client, proto};
-
+use huntlog_ids::pool_named_by;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::output::{self, Format};
+
+/// The consequence of ending a shard, which cannot be undone.
+const SHARD_OVER: &str = "rejects its players' events";
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum PoolCommand {
@@ -36,7 +40,7 @@ pub(crate) enum TrackCommand {
         #[arg(long)]
         shards: u32,
     },
-    /// Show a track's shards, with their partitions and revisions.
+    /// Show a track's shards, with their partitions, states and revisions.
     Show { pool: String, hunt: String },
 }
 
@@ -44,6 +48,23 @@ pub(crate) enum TrackCommand {
 pub(crate) fn pool_of(pools: &[proto::Pool], partition: u32) -> Option<&str> {
     let pool = pools.iter().rfind(|it| it.first_partition <= partition)?;
     Some(&pool.name)
+}
+
+/// Returns the warning for creating `hunt`, if its id names a pool that does not exist.
+pub(super) async fn missing_pool_warning(client: &Client, hunt: &str) -> Option<String> {
+    let name = pool_named_by(hunt)?;
+    client.layout().await.ok()?.pool(name).is_none().then(|| {
+        format!("there is no pool {name}: {hunt} is outside the pools, and no pool can have that name now")
+    })
+}
+
+/// Returns the warning for cancelling `hunt`, if it is a shard of a track.
+pub(super) async fn shard_warning(client: &Client, hunt: &str) -> Option<String> {
+    let pool = pool_named_by(hunt)?;
+    let (owner, _) = hunt.split_once('/')?.1.rsplit_once('#')?;
+    let track = client.track(pool, owner).await.ok()?;
+    let is_shard = track.hunts().iter().any(|id| id == hunt);
+    is_shard.then(|| format!("{hunt} is a shard of the track of {owner}, and now {SHARD_OVER}"))
 }
 
 pub(crate) fn pool_json(pool: &proto::Pool) -> Value {
@@ -114,8 +135,13 @@ pub(crate) async fn run_track(
         };
         let found = client.hunt(request).await?.hunt.unwrap_or_default();
         let partition = client.locate(id).await?;
+        let state = huntlog_json::hunt_state(found.state);
+        if matches!(found.state(), HuntState::Cancelled | HuntState::Finished) {
+            output::warn(&[format!("the shard {id} is {state}, and {SHARD_OVER}")]);
+        }
         rows.push(json!({
             "shard": shard, "hunt": id, "partition": partition, "revision": found.revision,
+            "state": state,
         }));
     }
     let columns = [
@@ -123,6 +149,7 @@ pub(crate) async fn run_track(
         ("HUNT", "hunt"),
         ("PARTITION#", "partition"),
         ("REVISION#", "revision"),
+        ("STATE", "state"),
     ];
     match format {
         Format::Json => output::json(&json!({"pool": pool, "hunt": hunt, "shards": rows})),

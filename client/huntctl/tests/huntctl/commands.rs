@@ -24,16 +24,16 @@ fn command(peers: &Peers, arguments: &[&str]) -> Command {
     command
 }
 
-async fn huntctl(peers: &Peers, arguments: &[&str]) -> Output {
+pub(crate) async fn huntctl(peers: &Peers, arguments: &[&str]) -> Output {
     let output = command(peers, arguments).output().await;
     output.expect("huntctl starts")
 }
 
-fn stdout(output: &Output) -> String {
+pub(crate) fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).expect("UTF-8")
 }
 
-fn stderr(output: &Output) -> String {
+pub(crate) fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).expect("UTF-8")
 }
 
@@ -48,7 +48,7 @@ async fn huntctl_given(peers: &Peers, arguments: &[&str], input: &[u8]) -> Outpu
     child.wait_with_output().await.expect("it ends")
 }
 
-async fn json(peers: &Peers, arguments: &[&str]) -> Value {
+pub(crate) async fn json(peers: &Peers, arguments: &[&str]) -> Value {
     let output = huntctl(peers, &[arguments, &["-o", "json"]].concat()).await;
     assert!(
         output.status.success(),
@@ -58,7 +58,7 @@ async fn json(peers: &Peers, arguments: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).expect("one JSON document")
 }
 
-fn code(output: &Output) -> i32 {
+pub(crate) fn code(output: &Output) -> i32 {
     output.status.code().expect("it was not killed")
 }
 

@@ -6,6 +6,7 @@ mod commands;
 mod local;
 #[path = "../../../tests/client/peer/mod.rs"]
 mod peer;
+mod placement;
 mod plan;
 mod security;
 

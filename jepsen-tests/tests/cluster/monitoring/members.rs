@@ -15,6 +15,7 @@ use crate::disk_faults::is_possible;
 use crate::failover::Load;
 use crate::members::{ask, start_waiting_with, with_node};
 use crate::partitions::{quarantine::make_node_3_differ, start_three};
+use crate::placement::{POOLS, Settings, ZONE, add_node, start_placed};
 use crate::support::get;
 use crate::upgrade::{old_release, on_fixture};
 
@@ -213,7 +214,7 @@ async fn a_placed_node_dies_without_a_spare_and_is_healed_once_there_is_one() {
     ward.finds(UnderReplicated, "placement show").await;
     ward.finds(MoveBlocked, "placement show").await;
 
-    crate::placement::add_node(&mut ward.cluster, 4, &[]).await;
+    add_node(&mut ward.cluster, 4, &[]).await;
     let words = [
         "doctor",
         "--fast",
@@ -233,8 +234,24 @@ async fn a_placed_node_dies_without_a_spare_and_is_healed_once_there_is_one() {
         .expect("healed");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn the_only_node_of_a_zone_gives_its_replicas_up() {
+    let settings: [Settings<'_>; 4] = [
+        &[(ZONE, "a")],
+        &[(ZONE, "a")],
+        &[(ZONE, "b")],
+        &[(ZONE, "c"), (POOLS, "gps")],
+    ];
+    let mut ward = Ward::watch(start_placed(4, 2, &settings).await).await;
+    ward.finds(ZoneMajority, "zone").await;
+    // The alert needs a quarter of the disk, so only promtool tests it.
+    ward.prometheus = None;
+    ward.finds(DormantReplicas, "node 4 (").await;
+}
+
 /// Relays connections to `target`, and delays the data sent to `target` by `delay`.
-async fn relay(listener: TcpListener, target: String, delay: watch::Receiver<Duration>) {
+pub(crate) async fn relay(listener: TcpListener, target: String, delay: watch::Receiver<Duration>) {
     while let Ok((mut near, _)) = listener.accept().await {
         let (target, delay) = (target.clone(), delay.clone());
         tokio::spawn(async move {

@@ -12,6 +12,7 @@ mod service;
 mod ward;
 
 use huntlog_conditions::Condition;
+pub(crate) use members::relay;
 pub(crate) use ward::CALM;
 
 #[test]

@@ -8,15 +8,11 @@ use huntlog_proto::v1::event_service_client::EventServiceClient;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use super::{ZONE, settled, settled_so, start_unplaced};
-use crate::members::{Answer, ask, start_waiting_with, with_node};
+use super::{ZONE, run, settled, settled_so, start_unplaced};
+use crate::members::{start_waiting_with, with_node};
 use crate::monitoring::CALM;
 use crate::security::callers::{Callers, PATIENCE, running_hunt};
 use crate::support::huntctl;
-
-async fn run(endpoints: &[String], words: &str) -> Answer {
-    ask(endpoints, &Vec::from_iter(words.split(' '))).await
-}
 
 /// Creates a hunt, which is one event.
 async fn create_hunt(endpoints: &[String], hunt: &str) {
@@ -200,8 +196,10 @@ async fn every_command_covers_all_partitions_from_a_node_that_has_only_some() {
     run(one, "snapshot --partition 3")
         .await
         .refused("no replica");
-    let words = "doctor --fast --ignore unsafe_file_system,sync_slow,leader_changes,leaders_uneven";
-    run(one, words).await.done();
+    let ignored = "unsafe_file_system,sync_slow,leader_changes,leaders_uneven,dormant_replicas";
+    run(one, &format!("doctor --fast --ignore {ignored}"))
+        .await
+        .done();
     let cluster_page = crate::console::page(one, "/").await;
     assert!(
         cluster_page.contains("On nodes") && cluster_page.contains("gps"),

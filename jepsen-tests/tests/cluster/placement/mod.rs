@@ -2,25 +2,38 @@
 
 mod clients;
 mod commands;
+mod dedicated;
+mod dormant;
+mod history;
 mod moves;
+mod observe;
+mod operator;
+mod progress;
 mod recovery;
+mod room;
+mod tracks;
 
 use std::time::Duration;
 
-use huntlog_client::CallError;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
-use huntlog_client::proto::{
-    ErrorReason, GetPlacementRequest, GetPlacementResponse, NodeAddress, PartitionPlacement,
-    SetPlacementRequest,
-};
-use huntlog_jepsen::Cluster;
+use huntlog_client::proto::{ErrorReason, NodeAddress, SetPlacementRequest};
+use huntlog_client::{CallError, event};
+use huntlog_jepsen::{Cluster, NodeSpec};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
-use crate::members::waits;
-use crate::monitoring::CALM;
-use crate::support::patient_client;
+use crate::failover::{Load, open_hunts};
+use crate::members::{Answer, ask, ends_removed, waits};
+use crate::monitoring::{CALM, relay};
+use crate::support::{check_all_nodes, no_node_panicked, patient_client};
+use observe::shown_so;
+pub(crate) use observe::{settled, settled_so};
 
 /// The time limit for all moves, on unoptimised nodes that share few cores.
 const SETTLES_WITHIN: Duration = Duration::from_secs(180);
+/// The shortest healing delay there is.
+const HEAL_AFTER: Duration = Duration::from_secs(5);
 
 /// Environment variables for one node, such as [`ZONE`] and [`POOLS`].
 pub(crate) type Settings<'a> = &'a [(&'a str, &'a str)];
@@ -29,6 +42,17 @@ pub(crate) type Settings<'a> = &'a [(&'a str, &'a str)];
 pub(crate) const ZONE: &str = "HUNTLOG_NODE__ZONE";
 /// The variable of `node.pools`.
 pub(crate) const POOLS: &str = "HUNTLOG_NODE__POOLS";
+/// The variable of `retention.max_age_seconds`.
+const MAX_AGE: &str = "HUNTLOG_RETENTION__MAX_AGE_SECONDS";
+/// The setting that leaves the leaders where they are.
+const BALANCE_OFF: (&str, &str) = ("HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS", "0");
+/// The delay of a relay that passes at most 3 MB a second.
+const SLOW_LINK: Duration = Duration::from_millis(22);
+/// A retention that deletes every full segment.
+const RETENTION: Settings<'static> = &[
+    (MAX_AGE, "1"),
+    ("HUNTLOG_SNAPSHOT__EVERY_BYTES", "16777216"),
+];
 
 /// Starts nodes 1 to `nodes` without placement. The first nodes get the `settings`, in order.
 pub(crate) async fn start_unplaced(
@@ -76,24 +100,50 @@ pub(crate) async fn place(cluster: &Cluster, heal_after: Option<Duration>) {
     cluster.wait_for("placement", set).await.expect("set");
 }
 
-/// Starts the new node `id`, which may have been prepared, and adds it to the cluster. It does not
-/// wait for moves.
-pub(crate) async fn add_node(cluster: &mut Cluster, id: u64, settings: Settings<'_>) {
-    let client = patient_client(cluster);
+/// Starts the new node `id`, which may have been prepared, and returns once it waits to be added.
+async fn start_node(cluster: &mut Cluster, id: u64, settings: Settings<'_>) -> NodeSpec {
     if cluster.find(id).is_none() {
         cluster.prepare_node(id, CALM).expect("files");
     }
-    let spec = cluster.node(id).spec();
-    let address = NodeAddress {
-        node_id: id,
-        peer_address: spec.peer_address(),
-        client_address: spec.client_address(),
-    };
     for (variable, value) in settings {
         cluster.node(id).set_env(variable, value);
     }
     cluster.node(id).start().expect("started");
     waits(cluster, id).await;
+    cluster.node(id).spec().clone()
+}
+
+fn address_of(node: &NodeSpec) -> NodeAddress {
+    NodeAddress {
+        node_id: node.id,
+        peer_address: node.peer_address(),
+        client_address: node.client_address(),
+    }
+}
+
+/// Does the same as [`start_node`], and adds the node to the cluster. It does not wait for moves.
+pub(crate) async fn add_node(cluster: &mut Cluster, id: u64, settings: Settings<'_>) {
+    let client = patient_client(cluster);
+    let address = address_of(&start_node(cluster, id, settings).await);
+    let added = persist(|| client.add_member(address.clone(), false)).await;
+    added.expect("added");
+}
+
+/// Does the same as [`add_node`], but the peers reach the node through a [`relay`] with `delay`.
+async fn add_node_behind_relay(
+    cluster: &mut Cluster,
+    id: u64,
+    settings: Settings<'_>,
+    delay: watch::Receiver<Duration>,
+) {
+    let client = patient_client(cluster);
+    let node = start_node(cluster, id, settings).await;
+    let address = NodeAddress {
+        peer_address: format!("{}:7654", node.ip),
+        ..address_of(&node)
+    };
+    let listener = TcpListener::bind(&address.peer_address).await;
+    tokio::spawn(relay(listener.expect("a port"), node.peer_address(), delay));
     let added = persist(|| client.add_member(address.clone(), false)).await;
     added.expect("added");
 }
@@ -107,7 +157,11 @@ where
     let deadline = tokio::time::Instant::now() + SETTLES_WITHIN;
     loop {
         let result = change().await;
-        let passing = [ErrorReason::ChangeInProgress, ErrorReason::NodeUnreachable];
+        let passing = [
+            ErrorReason::ChangeInProgress,
+            ErrorReason::NodeUnreachable,
+            ErrorReason::TooFewNodes,
+        ];
         let is_passing = matches!(&result, Err(CallError::Refused(refusal))
             if passing.iter().any(|reason| refusal.reason == *reason));
         if !is_passing || tokio::time::Instant::now() >= deadline {
@@ -117,75 +171,62 @@ where
     }
 }
 
-/// Asks the node `id` for the placement; `None` when it does not answer.
-pub(crate) async fn placement_at(cluster: &Cluster, id: u64) -> Option<GetPlacementResponse> {
-    let node = cluster.nodes().iter().find(|node| node.spec().id == id)?;
-    let channel = cluster.channel(&node.spec().client_address()).await?;
-    let mut admin = AdminServiceClient::new(channel);
-    let asked = admin.get_placement(GetPlacementRequest {});
-    let response = tokio::time::timeout(Duration::from_secs(2), asked).await;
-    Some(response.ok()?.ok()?.into_inner())
+/// Starts a task that ends once the node `id` is removed.
+fn start_removal(cluster: &Cluster, id: u64) -> JoinHandle<()> {
+    let client = patient_client(cluster);
+    tokio::spawn(async move {
+        let removed = persist(|| client.remove_member(id, false)).await;
+        removed.expect("removed in time");
+    })
 }
 
-/// Waits until no move is in progress or planned, and returns the placement.
-pub(crate) async fn settled(cluster: &Cluster) -> GetPlacementResponse {
-    settled_so(cluster, |_| true).await
+/// Waits until the removed node has exited, and takes it out of `cluster`.
+async fn forget_removed(cluster: &mut Cluster, id: u64) {
+    ends_removed(cluster, id).await;
+    cluster.remove(id).await.expect("it has ended");
 }
 
-/// Does the same as [`settled`], and also waits until the placement is as `is_wanted` says.
-pub(crate) async fn settled_so(
-    cluster: &Cluster,
-    is_wanted: impl Fn(&GetPlacementResponse) -> bool,
-) -> GetPlacementResponse {
-    // The planner starts moves in rounds, so a placement is final only once it has outlasted some.
-    const ROUNDS: Duration = Duration::from_secs(3);
-    let voters = |placement: &GetPlacementResponse| {
-        Vec::from_iter(placement.partitions.iter().map(|it| it.voter_ids.clone()))
-    };
-    let (mut last, mut since) = (None, tokio::time::Instant::now());
-    let stable = async || {
-        let placement = at_rest(cluster).await.filter(&is_wanted);
-        let now = placement.as_ref().map(voters);
-        if now != last {
-            (last, since) = (now, tokio::time::Instant::now());
-        }
-        placement.filter(|_| since.elapsed() >= ROUNDS)
-    };
-    match cluster
-        .wait_within(SETTLES_WITHIN, "the end of all moves", stable)
-        .await
-    {
-        Ok(placement) => placement,
-        Err(error) => panic!("{error}\n{:#?}", patient_client(cluster).placement().await),
+/// Starts `huntctl member remove`, and returns its task once the node `id` is leaving.
+async fn start_remove_command(cluster: &Cluster, id: u64) -> JoinHandle<Answer> {
+    let all = cluster.endpoints();
+    let command = tokio::spawn(async move { run(&all, &format!("member remove {id}")).await });
+    shown_so(cluster, id, "a removal", |placement| {
+        let mut nodes = placement.nodes.iter();
+        nodes.any(|it| it.node_id == id && it.leaving)
+    })
+    .await;
+    command
+}
+
+/// Runs huntctl with the arguments `words`, which are separated by spaces.
+async fn run(endpoints: &[String], words: &str) -> Answer {
+    ask(endpoints, &Vec::from_iter(words.split(' '))).await
+}
+
+/// Opens `hunts`, and appends this many megabytes to them, one to each in turn.
+async fn fill_hunts(cluster: &Cluster, hunts: &[String], megabytes: usize) {
+    let client = patient_client(cluster);
+    open_hunts(&client, hunts).await;
+    let producer = client.session("filler").await.expect("a session");
+    for hunt in hunts.iter().cycle().take(megabytes) {
+        let filler = event::custom(hunt, "", "filler", vec![0; 1_000_000]);
+        let ticket = producer.append(filler).await.expect("room");
+        ticket.await.expect("appended");
     }
 }
 
-/// Returns the placement if no move is in progress, and every running node serves exactly its own
-/// partitions.
-async fn at_rest(cluster: &Cluster) -> Option<GetPlacementResponse> {
-    let mut seen = None;
-    for node in cluster
-        .nodes()
-        .iter()
-        .filter(|it| it.runs() && !it.has_exited())
-    {
-        let id = node.spec().id;
-        let placement = placement_at(cluster, id).await?;
-        let is_placed = |it: &PartitionPlacement| {
-            it.voter_ids == it.target_ids
-                && it.voter_ids.len() == placement.replicas as usize
-                && it.voter_ids.contains(&it.leader_id)
-        };
-        let own = placement.partitions.iter();
-        let own = own.filter(|it| it.partition == 0 || it.voter_ids.contains(&id));
-        let served = cluster.status(id).await?.partitions;
-        let ready = served.iter().map(|it| it.ready.then_some(it.partition));
-        if !placement.partitions.iter().all(is_placed)
-            || !ready.eq(own.map(|it| Some(it.partition)))
-        {
-            return None;
-        }
-        seen = Some(placement);
+fn no_node_logged_an_error(cluster: &Cluster) {
+    no_node_panicked(cluster);
+    for node in cluster.nodes() {
+        let log = node.log();
+        let error = log.lines().find(|line| line.contains("\"ERROR\""));
+        assert_eq!(error, None, "node {}", node.spec().id);
     }
-    seen
+}
+
+/// Ends a load after further rounds, and reads all that was acknowledged through every node.
+async fn check_load(cluster: &Cluster, load: Load) {
+    load.progress(cluster, 4).await;
+    check_all_nodes(cluster, &load.finish().await).await;
+    no_node_logged_an_error(cluster);
 }

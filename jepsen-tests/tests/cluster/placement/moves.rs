@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use huntlog_client::event;
 use huntlog_client::proto::event_service_client::EventServiceClient;
 use huntlog_client::proto::hunt_service_client::HuntServiceClient;
 use huntlog_client::proto::subscribe_request::Start;
@@ -11,37 +12,22 @@ use huntlog_client::proto::{
     AppendRequest, Batch, GetPlacementResponse, GetScoreboardRequest, OpenSessionRequest,
     PartitionStatus, ReadRequest, Role, SubscribeRequest,
 };
-use huntlog_client::{Client, ClientOptions, event};
 use huntlog_jepsen::{Cluster, LoopDisk};
 use serde_json::Value;
-use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use super::observe::{decisions, share, shown_so, voters};
 use super::{
-    POOLS, SETTLES_WITHIN, ZONE, add_node, persist, place, placement_at, settled, settled_so,
-    start_placed, start_unplaced,
+    HEAL_AFTER, RETENTION, SETTLES_WITHIN, ZONE, add_node, check_load, fill_hunts, forget_removed,
+    no_node_logged_an_error, place, settled, settled_so, start_placed, start_removal,
+    start_unplaced,
 };
 use crate::catch_up::fill;
 use crate::disk_faults::is_possible;
 use crate::failover::{HUNT, Load, hunt_of_each, open_hunts};
-use crate::members::{ends_removed, start_waiting_with, with_node};
+use crate::members::{start_waiting_with, with_node};
 use crate::monitoring::CALM;
-use crate::support::{
-    check_all_nodes, check_all_nodes_from_each, end_offset_of, no_node_panicked, patient_client,
-};
-
-/// The shortest healing delay there is.
-const HEAL_AFTER: Duration = Duration::from_secs(5);
-
-/// Returns the number of replicas on the node `id`.
-fn share(placement: &GetPlacementResponse, id: u64) -> usize {
-    let partitions = placement.partitions.iter();
-    partitions.filter(|it| it.voter_ids.contains(&id)).count()
-}
-
-fn voters(placement: &GetPlacementResponse) -> Vec<&[u64]> {
-    Vec::from_iter(placement.partitions.iter().map(|it| &it.voter_ids[..]))
-}
+use crate::support::{check_all_nodes_from_each, end_offset_of, patient_client};
 
 /// Waits until these are the members, and their shares differ by at most one.
 async fn even_among(cluster: &Cluster, ids: &[u64]) -> GetPlacementResponse {
@@ -53,63 +39,9 @@ async fn even_among(cluster: &Cluster, ids: &[u64]) -> GetPlacementResponse {
     .await
 }
 
-/// Starts a task that ends once the node `id` is removed.
-fn start_removal(cluster: &Cluster, id: u64) -> JoinHandle<()> {
-    let client = patient_client(cluster);
-    tokio::spawn(async move {
-        let removed = persist(|| client.remove_member(id, false)).await;
-        removed.expect("removed in time");
-    })
-}
-
-/// Waits until the removed node has exited, and takes it out of `cluster`.
-async fn forget_removed(cluster: &mut Cluster, id: u64) {
-    ends_removed(cluster, id).await;
-    cluster.remove(id).await.expect("it has ended");
-}
-
-/// Returns the placement decisions in the audit logs of the running nodes, each with its reason.
-async fn decisions(cluster: &Cluster) -> Vec<(String, String)> {
-    let mut all = Vec::new();
-    for node in cluster.nodes().iter().filter(|node| node.runs()) {
-        let options = ClientOptions {
-            follow_leader: false,
-            ..ClientOptions::default()
-        };
-        let client = Client::connect([node.spec().client_address()], options).expect("an address");
-        for line in client.audit_lines(1_000).await.expect("listed").lines {
-            let line: Value = serde_json::from_str(&line).expect("JSON");
-            if line["event"] == "placement" {
-                all.push((line["arguments"].to_string(), line["reason"].to_string()));
-            }
-        }
-    }
-    all
-}
-
-fn no_node_logged_an_error(cluster: &Cluster) {
-    no_node_panicked(cluster);
-    for node in cluster.nodes() {
-        let log = node.log();
-        let error = log.lines().find(|line| line.contains("\"ERROR\""));
-        assert_eq!(error, None, "node {}", node.spec().id);
-    }
-}
-
-/// Ends a load after further rounds, and reads all that was acknowledged through every node.
-async fn check_load(cluster: &Cluster, load: Load) {
-    load.progress(cluster, 4).await;
-    check_all_nodes(cluster, &load.finish().await).await;
-    no_node_logged_an_error(cluster);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
 async fn a_cluster_grows_and_shrinks_with_all_retained_history() {
-    const RETENTION: &[(&str, &str)] = &[
-        ("HUNTLOG_RETENTION__MAX_AGE_SECONDS", "1"),
-        ("HUNTLOG_SNAPSHOT__EVERY_BYTES", "16777216"),
-    ];
     let mut cluster = start_placed(3, 4, &[RETENTION; 3]).await;
     let client = patient_client(&cluster);
 
@@ -286,10 +218,13 @@ async fn a_dead_node_is_healed_and_refilled_when_it_returns() {
     cluster.node(3).kill().await.expect("killed");
     let healed = settled_so(&cluster, |placement| share(placement, 3) == 0).await;
     assert_eq!(healed.nodes.len(), 5, "healing removes no member");
-    let decisions = decisions(&cluster).await;
+    let decisions = decisions(&cluster);
     for partition in 0..4 {
         let moved = format!("partition {partition}: move a replica from node 3 to");
-        let is_it = |(what, why): &(String, String)| what.contains(&moved) && why.contains("heal");
+        let is_it = |line: &Value| {
+            line["arguments"].to_string().contains(&moved)
+                && line["reason"].to_string().contains("heal")
+        };
         assert!(decisions.iter().any(is_it), "{decisions:#?}");
     }
 
@@ -307,7 +242,7 @@ async fn restarts_and_pauses_shorter_than_the_delay_move_nothing() {
     let mut cluster = start_unplaced(4, 3, &[]).await;
     place(&cluster, Some(Duration::from_secs(30))).await;
     let before = settled(&cluster).await;
-    let decided = decisions(&cluster).await;
+    let decided = decisions(&cluster);
     let load = Load::start(&cluster, 1).await;
 
     for id in 1..=4 {
@@ -323,7 +258,7 @@ async fn restarts_and_pauses_shorter_than_the_delay_move_nothing() {
     cluster.node(planner).resume().expect("resumed");
 
     assert_eq!(voters(&settled(&cluster).await), voters(&before));
-    assert_eq!(decisions(&cluster).await, decided);
+    assert_eq!(decisions(&cluster), decided);
     check_load(&cluster, load).await;
 }
 
@@ -332,19 +267,7 @@ async fn restarts_and_pauses_shorter_than_the_delay_move_nothing() {
 async fn a_move_to_a_node_that_dies_is_given_up() {
     let mut cluster = start_placed(3, 2, &[]).await;
     // The copies take long enough for the kill to come in between.
-    let hunts = hunt_of_each(2);
-    let client = patient_client(&cluster);
-    open_hunts(&client, &hunts).await;
-    let producer = client.session("filler").await.expect("a session");
-    for hunt in hunts.iter().cycle().take(40) {
-        let filler = event::custom(hunt, "", "filler", vec![0; 1_000_000]);
-        producer
-            .append(filler)
-            .await
-            .expect("room")
-            .await
-            .expect("appended");
-    }
+    fill_hunts(&cluster, &hunt_of_each(2), 40).await;
     let load = Load::start(&cluster, 1).await;
 
     // A learner of partition 0 has its log already, so only partition 1 is copied.
@@ -367,12 +290,13 @@ async fn a_move_to_a_node_that_dies_is_given_up() {
     add_node(&mut cluster, 5, &[]).await;
     removal.await.expect("removed");
     forget_removed(&mut cluster, 1).await;
-    let decisions = decisions(&cluster).await;
-    assert_eq!(
-        voters(&settled(&cluster).await)[1],
-        [2, 3, 5],
-        "{decisions:#?}"
-    );
+    shown_so(&cluster, 2, "the replica on node 5", |it| {
+        voters(it)[1] == [2, 3, 5]
+    })
+    .await;
+    // The planner is not done while a silent node has a replica, as node 4 may have of partition 0.
+    start_removal(&cluster, 4).await.expect("removed");
+    settled(&cluster).await;
     check_load(&cluster, load).await;
 }
 
@@ -390,14 +314,13 @@ async fn a_node_with_a_full_disk_gets_replicas_only_once_there_is_room() {
     add_node(&mut cluster, 4, &[]).await;
 
     let removal = start_removal(&cluster, 1);
-    let blocked = async || {
-        let placement = placement_at(&cluster, 2).await?;
-        Some(placement).filter(|it| it.partitions.iter().all(|it| it.blocked.contains("disk")))
-    };
-    let blocked = cluster
-        .wait_for("a blocked removal", blocked)
-        .await
-        .expect("in time");
+    let blocked = shown_so(&cluster, 2, "a blocked removal", |placement| {
+        placement
+            .partitions
+            .iter()
+            .all(|it| it.blocked.contains("disk"))
+    })
+    .await;
     assert_eq!(voters(&blocked), [[1, 2, 3]; 2]);
     load.progress(&cluster, 4).await;
 
@@ -507,16 +430,4 @@ async fn a_generated_stub_works_through_a_node_without_the_replica() {
         .await;
     assert_eq!(scoreboard.expect("a scoreboard").into_inner().total, 1);
     no_node_logged_an_error(&cluster);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "scripts/test --all placement"]
-async fn dedicated_nodes_get_their_pool_and_nothing_else() {
-    let dedicated: &[_] = &[(POOLS, "gps")];
-    let cluster = start_placed(6, 2, &[dedicated; 3]).await;
-    let added = patient_client(&cluster).add_pool("gps", 2, false).await;
-    added.expect("added");
-    let placement = settled_so(&cluster, |it| it.partitions.len() == 4).await;
-    let (others, own) = ([4, 5, 6], [1, 2, 3]);
-    assert_eq!(voters(&placement), [others, others, own, own]);
 }

@@ -10,7 +10,7 @@ use huntlog_proto::peer::HelloRequest;
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use serde_json::{Value, json};
 
-use super::{place, settled, start_unplaced};
+use super::{BALANCE_OFF, place, settled, start_unplaced};
 use crate::members::ask;
 use crate::recovery::{back_up, node_command, play, restore, start, text, verify};
 use crate::support::{copy_dir, ended, no_node_panicked, patient_client};
@@ -220,8 +220,7 @@ async fn remembers(cluster: &mut Cluster, leader: u64, follower: u64, partition:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_from_before_a_pool_is_refused_where_a_peer_remembers_the_pool() {
-    let balance_off = [("HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS", "0")];
-    let mut cluster = start_unplaced(3, 1, &[&balance_off[..]; 3]).await;
+    let mut cluster = start_unplaced(3, 1, &[&[BALANCE_OFF][..]; 3]).await;
     let first = cluster.leader().await.expect("a leader");
     let (witness, victim) = (first % 3 + 1, (first + 1) % 3 + 1);
     let data_dir = cluster.node(victim).spec().data_dir();

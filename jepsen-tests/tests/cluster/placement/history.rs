@@ -1,0 +1,89 @@
+//! No move shortens a partition's history (I34).
+
+use huntlog_client::proto::{PlacementState, ReadRequest};
+
+use super::observe::{blocked_by, decided_since, decisions, shown_so, silence, voters};
+use super::{
+    BALANCE_OFF, HEAL_AFTER, MAX_AGE, POOLS, RETENTION, SETTLES_WITHIN, Settings, add_node,
+    address_of, fill_hunts, persist, place, run, settled_so, start_node, start_placed,
+    start_remove_command,
+};
+use crate::failover::hunt_of_each;
+use crate::support::{no_node_panicked, patient_client};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn a_node_with_a_shorter_retention_gets_no_replica_by_removal_or_healing() {
+    let dedicated: Settings<'_> = &[(POOLS, "pos"), (MAX_AGE, "86400")];
+    let mut cluster = start_placed(4, 2, &[&[], &[], &[], dedicated]).await;
+    let (all, earlier) = (cluster.endpoints(), decisions(&cluster));
+    let wait = "placement show --wait --timeout 1m";
+
+    let removal = start_remove_command(&cluster, 3).await;
+    for partition in 0..2 {
+        blocked_by(&cluster, partition, "history").await;
+    }
+    run(&all, wait).await.failed(3, "history");
+    removal.abort();
+    let cancelled = patient_client(&cluster).cancel_removal(3).await;
+    assert!(!cancelled.expect("cancelled").already_done);
+    settled_so(&cluster, |it| voters(it) == [[1, 2, 3]; 2]).await;
+
+    // The planner knows the retention of a dead node too.
+    place(&cluster, Some(HEAL_AFTER)).await;
+    cluster.node(3).kill().await.expect("killed");
+    shown_so(&cluster, 1, "the healing delay", |it| {
+        silence(it, 3) > Some(HEAL_AFTER)
+    })
+    .await;
+    for partition in 0..2 {
+        blocked_by(&cluster, partition, "history").await;
+    }
+    run(&all, wait).await.failed(3, "history");
+    let decided = decided_since(&cluster, &earlier);
+    assert!(decided.is_empty(), "{decided:#?}");
+
+    add_node(&mut cluster, 5, &[]).await;
+    settled_so(&cluster, |it| voters(it) == [[1, 2, 5]; 2]).await;
+    run(&all, wait).await.done();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn the_only_whole_history_survives_the_replacement_of_its_node() {
+    let short = [RETENTION, &[BALANCE_OFF]].concat();
+    let mut cluster = start_placed(3, 2, &[&[BALANCE_OFF], &short, &short]).await;
+    let client = patient_client(&cluster);
+    run(&cluster.endpoints(), "leader transfer --to 2")
+        .await
+        .done();
+    fill_hunts(&cluster, &hunt_of_each(2), 72).await;
+    for (id, partition) in [(2, 0), (2, 1), (3, 0), (3, 1)] {
+        let deleted =
+            async || (cluster.replica(id, partition).await?.first_log_index > 1).then_some(());
+        let deleted = cluster.wait_within(SETTLES_WITHIN, "retention", deleted);
+        deleted.await.expect("in time");
+    }
+
+    let new = address_of(&start_node(&mut cluster, 4, &[BALANCE_OFF]).await);
+    let replaced = persist(|| client.replace_member(1, new.clone(), false)).await;
+    replaced.expect("begun");
+    // A node gets its copy of partition 0 when it joins. If that copy is short, the move is blocked.
+    shown_so(&cluster, 2, "the end of the moves", |it| {
+        let is_held =
+            it.state() == PlacementState::Blocked && it.partitions[0].blocked.contains("history");
+        voters(it)[1] == [2, 3, 4] && (is_held || it.nodes.len() == 3)
+    })
+    .await;
+
+    for partition in 0..2 {
+        // The node that forwards the read learns of the longer history with a delay.
+        let first = async || {
+            let mut reader = client.at(partition).read(ReadRequest::default());
+            reader.next().await.ok()?
+        };
+        let first = cluster.wait_for("the first event", first).await;
+        assert_eq!(first.expect("retained").offset, 0);
+    }
+    no_node_panicked(&cluster);
+}

@@ -62,6 +62,8 @@ struct QueueState {
     refusing: bool,
     /// Whether the last batch left the oldest operation in the queue.
     oldest_overtaken: bool,
+    /// The time since which operations have been queued without a batch being taken.
+    queued_since: Option<Instant>,
 }
 
 /// The operations of one batch, in the order in which they were queued.
@@ -115,6 +117,7 @@ impl WriteQueue {
         }
         if let Some(last) = state.operations.back_mut() {
             last.done = Some(done);
+            state.queued_since.get_or_insert_with(Instant::now);
         }
         self.work.notify_one();
         Ok(first_stamp)
@@ -129,6 +132,7 @@ impl WriteQueue {
             false => state.take_fair_shares(),
         };
         let oldest = state.operations.front().map(|oldest| oldest.stamp);
+        state.queued_since = oldest.map(|_| Instant::now());
         let stamp = oldest.map_or(state.stamps, |oldest| oldest - 1);
         state.oldest_overtaken = operations.first().is_some_and(|first| first.stamp > stamp);
         Taken {
@@ -177,15 +181,18 @@ impl WriteQueue {
         let mut state = self.state.lock();
         state.refusing = true;
         state.bytes = 0;
+        state.queued_since = None;
         self.work.notify_all();
         let abandoned = state.operations.drain(..).collect();
         tell_of_room(state);
         abandoned
     }
 
-    /// Age of the write under way; see [`crate::Storage::write_age`].
+    /// Age of the write under way, or else of the wait for the next; see
+    /// [`crate::Storage::write_age`]. A simulated disk spends its time before the write.
     pub(crate) fn write_age(&self) -> Duration {
-        let since = *self.writing_since.lock();
+        let writing_since = *self.writing_since.lock();
+        let since = writing_since.or_else(|| self.state.lock().queued_since);
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 

@@ -48,12 +48,15 @@ const SHORT: [Nemesis; 6] = [
     Nemesis::One(Fault::LimitedBandwidth),
     Nemesis::One(Fault::PowerCut),
 ];
+/// The one cell of the short matrix that has another workload, with its partitions.
+const SHORT_PLACED: (Workload, u32, Nemesis) =
+    (Workload::Placement, 3, Nemesis::One(Fault::KillLeader));
 const TIME_S: u64 = 60;
 const SHORT_TIME_S: u64 = 18;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Runs only the log workload, under six faults.
+    /// Runs only the log workload under six faults, and the placement workload under one.
     #[arg(long)]
     short: bool,
     /// The length of each run in seconds.
@@ -136,6 +139,16 @@ pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Endi
     let nemeses = or(&arguments.nemesis, default_nemeses);
     let counts = or(&arguments.partitions, default_counts);
     let time = Duration::from_secs(arguments.time.unwrap_or(default_time));
+    let mut chosen = Vec::new();
+    for workload in workloads {
+        for count in &counts {
+            chosen.extend(nemeses.iter().map(|nemesis| (workload, *count, *nemesis)));
+        }
+    }
+    let is_whole = arguments.workload.is_empty()
+        && arguments.nemesis.is_empty()
+        && arguments.partitions.is_empty();
+    chosen.extend((arguments.short && is_whole).then_some(SHORT_PLACED));
 
     // Run them, and print and save each as soon as it ends.
     let mut cells = Vec::new();
@@ -155,44 +168,40 @@ pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Endi
         "healing ms",
     ];
     row(&mut stdout, &header);
-    let with_counts = |workload| counts.iter().map(move |count| (workload, *count));
-    for (workload, partitions) in workloads.iter().flat_map(with_counts) {
-        for nemesis in &nemeses {
-            for time_number in 1..=arguments.times {
-                let (workload_name, nemesis_name) = (name_of(workload), name_of(nemesis));
-                let seed = arguments.seed.map_or_else(
-                    || u64::from(rand::random::<u32>()),
-                    |seed| seed + u64::from(time_number) - 1,
-                );
-                let directory =
-                    format!("{workload_name}-{nemesis_name}-p{partitions}-{time_number}");
-                let plan = Plan {
-                    workload: *workload,
-                    nemesis: *nemesis,
-                    time,
-                    rate: arguments.rate,
-                    // Most graphs of three nodes are no harder than the other partitions.
-                    nodes: match nemesis {
-                        Nemesis::One(Fault::PartitionGraph) => 5,
-                        _ => 3,
-                    },
-                    partitions,
-                    seed,
-                    out: arguments.out.join(directory),
-                    namespaces: Plan::namespaces_missing().is_none(),
-                    tls: arguments.tls,
-                };
-                let cell = Cell {
-                    workload: workload_name,
-                    nemesis: nemesis_name,
-                    partitions,
-                    seed,
-                    result: cell(plan, interrupts)?,
-                };
-                print(&mut stdout, &cell);
-                cells.push(cell);
-                save(arguments, &cells)?;
-            }
+    for (workload, partitions, nemesis) in chosen {
+        for time_number in 1..=arguments.times {
+            let (workload_name, nemesis_name) = (name_of(&workload), name_of(&nemesis));
+            let seed = arguments.seed.map_or_else(
+                || u64::from(rand::random::<u32>()),
+                |seed| seed + u64::from(time_number) - 1,
+            );
+            let directory = format!("{workload_name}-{nemesis_name}-p{partitions}-{time_number}");
+            let plan = Plan {
+                workload,
+                nemesis,
+                time,
+                rate: arguments.rate,
+                // Most graphs of three nodes are no harder than the other partitions.
+                nodes: workload.nodes(match nemesis {
+                    Nemesis::One(Fault::PartitionGraph) => 5,
+                    _ => 3,
+                }),
+                partitions,
+                seed,
+                out: arguments.out.join(directory),
+                namespaces: Plan::namespaces_missing().is_none(),
+                tls: arguments.tls,
+            };
+            let cell = Cell {
+                workload: workload_name,
+                nemesis: nemesis_name,
+                partitions,
+                seed,
+                result: cell(plan, interrupts)?,
+            };
+            print(&mut stdout, &cell);
+            cells.push(cell);
+            save(arguments, &cells)?;
         }
     }
     Ok(worst(&cells))

@@ -132,7 +132,9 @@ fn world_of(bug: Bug) -> SeedRun {
             of_kind(WorldKind::Moving, None)
         }
         Bug::NeverRetargeted => of_kind(WorldKind::Moving, Some(Fault::KillTarget)),
-        Bug::DormantTailPins => of_kind(WorldKind::Retaining, None),
+        Bug::DormantTailPins | Bug::MoveIgnoresHistory => of_kind(WorldKind::Retaining, None),
+        Bug::CopyIgnoresRoom => of_kind(WorldKind::Moving, Some(Fault::Member)),
+        Bug::StallIgnored => of_kind(WorldKind::Moving, Some(Fault::DiskHung)),
         Bug::SubscriptionOutlivesReplica | Bug::HealsAtOnce => of_kind(WorldKind::Calm, None),
         Bug::ReservationIgnored | Bug::PoolWithoutGroups => of_kind(WorldKind::Pooled, None),
         Bug::SlowStreamDropped => of_kind(WorldKind::Plain, Some(Fault::LimitedBandwidth)),

@@ -27,7 +27,7 @@ pub(super) struct Arguments {
     /// Operations a second, all clients together.
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(10..=100_000))]
     rate: u32,
-    /// The number of nodes: 3 or 5.
+    /// The number of nodes: 3 or 5. The workload `placement` has at least 4.
     #[arg(long, default_value_t = 3, value_parser = nodes)]
     nodes: u64,
     /// The number of partitions.
@@ -78,7 +78,7 @@ pub(super) fn run(arguments: Arguments, interrupts: &Interrupts) -> Result<Endin
         nemesis: arguments.nemesis,
         time: Duration::from_secs(arguments.time),
         rate: arguments.rate,
-        nodes: arguments.nodes,
+        nodes: arguments.workload.nodes(arguments.nodes),
         partitions: arguments.partitions,
         seed: arguments
             .seed
@@ -98,7 +98,7 @@ pub(super) fn run(arguments: Arguments, interrupts: &Interrupts) -> Result<Endin
 
 pub(super) fn failure(error: RunError) -> Failure {
     match error {
-        RunError::Loopback(_) | RunError::Middlebox | RunError::NotEmpty(_) => {
+        RunError::Loopback(_) | RunError::Middlebox | RunError::NoRoom | RunError::NotEmpty(_) => {
             Failure::usage(error)
         }
         _ => Failure::failed(error),

@@ -32,7 +32,7 @@ pub(super) struct Arguments {
     /// The number of partitions of every world; without it, a seed draws 1, 2 or 4.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
     partitions: Option<u32>,
-    /// The kind of every world; without it, one seed in eight has a scaled world, unless
+    /// The kind of every world; without it, one seed in three has a placed world, unless
     /// --partitions is given.
     #[arg(long, value_name = "KIND", conflicts_with = "partitions")]
     world: Option<WorldKind>,

@@ -22,6 +22,9 @@ pub enum RunError {
     /// The nemesis drops one partition's messages, which needs several partitions and no TLS.
     #[error("the nemesis one-partition-quorum needs --partitions 2 or more, and no --tls")]
     Middlebox,
+    /// The nemesis keeps every disk too full for the copies that the workload needs.
+    #[error("the nemesis disk-full leaves no room for the moves of the workload placement")]
+    NoRoom,
     /// The directory for the results is not empty.
     #[error("{0} is not empty; name a directory that is, or that does not exist")]
     NotEmpty(PathBuf),

@@ -22,6 +22,8 @@ enum Kind {
 
 /// The fault name under which a history records the replacement of a member.
 pub(super) const REPLACED: &str = "replace-member";
+/// The same for a member that is lost, and removed once its replicas are healed.
+pub(super) const HEALED: &str = "heal-member";
 /// The minimum for each kind, however short or slow a run is.
 const LEAST: u64 = 2;
 
@@ -42,7 +44,9 @@ fn kinds(workload: Workload) -> Vec<(&'static str, Kind)> {
         ("poll", Kind::Timed),
     ];
     match workload {
-        Workload::Log | Workload::Membership | Workload::Group => log.to_vec(),
+        Workload::Log | Workload::Membership | Workload::Placement | Workload::Group => {
+            log.to_vec()
+        }
         Workload::Spread => log
             .into_iter()
             .filter(|(name, _)| *name != "resend")
@@ -107,8 +111,11 @@ impl Plan {
                 name_of(&self.nemesis)
             ));
         }
-        if self.workload == Workload::Membership && landed(REPLACED) == 0 {
+        if self.workload.changes_members() && landed(REPLACED) == 0 {
             reasons.push("no member was replaced".to_owned());
+        }
+        if self.workload == Workload::Placement && landed(HEALED) == 0 {
+            reasons.push("no lost member was healed".to_owned());
         }
         reasons
     }
@@ -176,5 +183,15 @@ mod tests {
         let reasons = lacking(&[REPLACED]);
         assert!(reasons[0].contains("kill-leader"), "{reasons:?}");
         assert_eq!(lacking(&["kill-leader"]), ["no member was replaced"]);
+    }
+
+    #[test]
+    fn a_placement_run_without_a_healed_member_has_no_verdict() {
+        let plan = plan(Workload::Placement, Nemesis::Mix(Mix::None));
+        let kinds: Vec<&str> = plan.minimum_of_kinds().into_keys().collect();
+        let lacking = |faults: &[&str]| plan.lacking(&counts(&kinds, faults));
+        assert_eq!(lacking(&[REPLACED, HEALED]), [""; 0]);
+        assert_eq!(lacking(&[REPLACED]), ["no lost member was healed"]);
+        assert_eq!(lacking(&[HEALED]), ["no member was replaced"]);
     }
 }

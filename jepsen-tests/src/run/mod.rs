@@ -188,7 +188,7 @@ async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunErr
 }
 
 fn replacer(stage: &Arc<Stage>, injector: &Injector) -> Result<Option<Replacer>, RunError> {
-    if stage.plan.workload != Workload::Membership {
+    if !stage.plan.workload.changes_members() {
         return Ok(None);
     }
     let options = ClientOptions {

@@ -11,6 +11,9 @@ use super::faults::{Fault, Nemesis};
 use super::requirements::Requirement;
 use crate::names::name_of;
 
+/// The replicas of each partition under the workload `placement`.
+pub(super) const REPLICAS: u32 = 3;
+
 /// The workload of a run's clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
@@ -24,6 +27,9 @@ pub enum Workload {
     Sessions,
     /// The same as `log`, while nodes are replaced by new ones.
     Membership,
+    /// The same as `log`, on a placed cluster of at least four nodes. Nodes are added, and others
+    /// are removed, either live or after they were lost and healed.
+    Placement,
     /// The workloads `log`, `claim` and `sessions` at the same time.
     Mixed,
     /// Like `log`, but each session writes to all partitions, routed by the client library.
@@ -31,6 +37,21 @@ pub enum Workload {
     /// Like `log`, beside a durable group whose workers fail, die and append with their
     /// acknowledgements.
     Group,
+}
+
+impl Workload {
+    /// Returns the number of nodes that the cluster begins with, if `asked` are asked for.
+    #[must_use]
+    pub fn nodes(self, asked: u64) -> u64 {
+        match self {
+            Self::Placement => asked.max(u64::from(REPLICAS) + 1),
+            _ => asked,
+        }
+    }
+
+    pub(super) fn changes_members(self) -> bool {
+        matches!(self, Self::Membership | Self::Placement)
+    }
 }
 
 /// The plan of a run.
@@ -62,11 +83,15 @@ pub struct Plan {
 
 impl Plan {
     /// The reason why this machine cannot carry out the plan, if it cannot:
-    /// [`RunError::Requirement`], [`RunError::Loopback`] or [`RunError::Middlebox`].
+    /// [`RunError::Requirement`], [`RunError::Loopback`], [`RunError::Middlebox`] or
+    /// [`RunError::NoRoom`].
     #[must_use]
     pub fn missing(&self) -> Option<RunError> {
         if self.needs_middlebox() && (self.partitions == 1 || self.tls) {
             return Some(RunError::Middlebox);
+        }
+        if self.workload == Workload::Placement && self.nemesis == Nemesis::One(Fault::DiskFull) {
+            return Some(RunError::NoRoom);
         }
         let mut needed = self.nemesis.requirements();
         if self.namespaces {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use super::error::RunError;
 use super::faults::{Fault, Nemesis};
 use super::links::Links;
-use super::plan::Plan;
+use super::plan::{Plan, Workload};
 use super::requirements::{Requirement, faketime};
 use crate::cluster::{Cluster, ClusterError};
 use crate::config::{NodeSpec, specs};
@@ -17,6 +17,8 @@ use crate::network::Network;
 /// The size of a node's disk: room for a few segments of 64 MiB, the index and
 /// snapshots. The image is sparse.
 const DISK_BYTES: u64 = 1 << 30;
+/// The same with placement, which copies only to a disk that keeps 1 GiB free.
+const PLACED_DISK_BYTES: u64 = 3 << 30;
 
 /// The free space on a node's disk under the nemesis `disk-full`, until a fault fills
 /// it. It is less than a segment, so that no segment can be preallocated and every
@@ -62,7 +64,7 @@ pub(super) fn prepare(plan: &Plan, mut network: Option<Network>) -> Result<Prepa
         cluster.secure("");
     }
     for id in &ids {
-        equip(&mut cluster, plan.nemesis, *id)?;
+        equip(&mut cluster, plan, *id)?;
     }
     let middlebox = plan.needs_middlebox().then(Middlebox::default);
     let needs_links = |fault: &Fault| matches!(fault, Fault::Delay | Fault::HeldLinks);
@@ -81,12 +83,16 @@ pub(super) fn prepare(plan: &Plan, mut network: Option<Network>) -> Result<Prepa
 
 /// Gives the node `id` the disk and the clock that the nemesis needs, before its
 /// first start.
-pub(super) fn equip(cluster: &mut Cluster, nemesis: Nemesis, id: u64) -> Result<(), RunError> {
-    let needed = nemesis.requirements();
+pub(super) fn equip(cluster: &mut Cluster, plan: &Plan, id: u64) -> Result<(), RunError> {
+    let needed = plan.nemesis.requirements();
     if needed.contains(&Requirement::LoopDisks) {
-        cluster.add_disk(id, DISK_BYTES)?;
+        let bytes = match plan.workload {
+            Workload::Placement => PLACED_DISK_BYTES,
+            _ => DISK_BYTES,
+        };
+        cluster.add_disk(id, bytes)?;
     }
-    if nemesis == Nemesis::One(Fault::DiskFull) {
+    if plan.nemesis == Nemesis::One(Fault::DiskFull) {
         let disk = cluster.disk(id);
         disk.fill(SCARCE_BYTES).map_err(ClusterError::from)?;
     }

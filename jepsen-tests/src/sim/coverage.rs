@@ -124,6 +124,20 @@ pub(super) struct Coverage {
     pub(super) moves_begun: u64,
     /// Such replicas on nodes that the partition had left before.
     pub(super) moves_back: u64,
+    /// Nodes that started with a small disk.
+    pub(super) small_disks: u64,
+    /// Copies to such nodes that were checked for their size.
+    pub(super) copies_judged: u64,
+    /// Steps of moves that were checked for the nodes' retention.
+    pub(super) retentions_compared: u64,
+    /// New replicas that had to have the whole log.
+    pub(super) histories_compared: u64,
+    /// Nodes with a hung disk that lost all their replicas.
+    pub(super) hung_disks_replaced: u64,
+    /// Nodes that were added because a needed move was blocked.
+    pub(super) added_for_blocked: u64,
+    /// Dedicated nodes in placements that came to rest.
+    pub(super) dedicated_judged: u64,
     /// Placements that came to rest.
     pub(super) placements_converged: u64,
     /// Worlds whose nodes were all seen to delete the segments of the time of the moves.
@@ -230,6 +244,13 @@ impl Coverage {
             ("memberships_judged", self.memberships_judged),
             ("moves_begun", self.moves_begun),
             ("moves_back", self.moves_back),
+            ("small_disks", self.small_disks),
+            ("copies_judged", self.copies_judged),
+            ("retentions_compared", self.retentions_compared),
+            ("histories_compared", self.histories_compared),
+            ("hung_disks_replaced", self.hung_disks_replaced),
+            ("added_for_blocked", self.added_for_blocked),
+            ("dedicated_judged", self.dedicated_judged),
             ("placements_converged", self.placements_converged),
             ("segments_freed", self.segments_freed),
             ("pool_partitions", self.pool_partitions),

@@ -39,6 +39,12 @@ struct State {
     random: Random,
     /// The active slowdowns, keyed by fault: the time that a write and its sync take.
     slow: BTreeMap<u64, Range<Duration>>,
+    /// The free space that the disk always reports, if it is small.
+    free_bytes: Option<u64>,
+    /// Whether no write completes any more.
+    is_hung: bool,
+    /// Whether a write of the latest process waits for the hung disk.
+    is_awaited: bool,
     /// Counts of openings and repairs so far.
     counts: Counts,
     /// The size of the largest segment that was ever closed on this disk.
@@ -158,6 +164,22 @@ impl Remains {
         Some((last.term, last.node_id.0, last.index))
     }
 
+    /// Returns the payload size of the partition's entries in `range`, up to the first gap.
+    pub(super) fn payload_bytes(&self, partition: u32, range: Range<u64>) -> u64 {
+        if range.is_empty() {
+            return 0;
+        }
+        let log = self.storage.partition(PartitionId(partition));
+        let entries = log.read_history(range, usize::MAX).unwrap_or_default();
+        entries.iter().map(|entry| entry.payload.len() as u64).sum()
+    }
+
+    /// Returns whether the partition's log has all entries from its start on.
+    pub(super) fn is_whole(&self, partition: u32) -> bool {
+        let log = self.storage.partition(PartitionId(partition));
+        log.history_start() <= 1
+    }
+
     /// Returns the term and the candidate of the partition's vote.
     pub(super) fn vote(&self, partition: u32) -> Option<(u64, u64)> {
         let vote = self.storage.partition(PartitionId(partition)).vote()?;
@@ -185,6 +207,9 @@ impl Disk {
             state: Arc::new(Mutex::new(State {
                 random,
                 slow: BTreeMap::new(),
+                free_bytes: None,
+                is_hung: false,
+                is_awaited: false,
                 counts: Counts::default(),
                 segment_bytes_max: 0,
                 segments: 0..1,
@@ -215,6 +240,41 @@ impl Disk {
     /// Ends the slowdown by `fault`.
     pub(super) fn speed_up(&self, fault: u64) {
         self.state.lock().slow.remove(&fault);
+    }
+
+    /// Keeps the free space at `bytes`, whatever is written. `None` makes the disk large.
+    pub(super) fn set_free_bytes(&self, bytes: Option<u64>) {
+        self.state.lock().free_bytes = bytes;
+        self.files.set_capacity(bytes);
+    }
+
+    /// Returns the free space of a small disk.
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        self.state.lock().free_bytes
+    }
+
+    /// Makes the capacity of a small disk follow its contents.
+    fn resize(&self, storage: &Storage) {
+        if let Some(free_bytes) = self.free_bytes()
+            && let Ok(space) = storage.disk_space()
+        {
+            let used_bytes = space.total_bytes - space.free_bytes;
+            self.files.set_capacity(Some(used_bytes + free_bytes));
+        }
+    }
+
+    /// Lets no write to the log complete from now on, also after a restart.
+    pub(super) fn hang(&self) {
+        self.state.lock().is_hung = true;
+    }
+
+    pub(super) fn is_hung(&self) -> bool {
+        self.state.lock().is_hung
+    }
+
+    /// Returns whether a write waits for the hung disk. Without one, the node cannot notice.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.state.lock().is_awaited
     }
 
     /// Lets the next `after` syncs succeed, and makes the following sync fail.
@@ -304,7 +364,9 @@ impl Disk {
             counts.torn_tails += u64::from(report.cut.is_some());
             counts.frames_rewritten += report.frames_rewritten as u64;
         }
-        tokio::spawn(drive(storage.clone(), self.state.clone(), work));
+        self.state.lock().is_awaited = false;
+        self.resize(&storage);
+        tokio::spawn(drive(storage.clone(), self.clone(), work));
         Ok((storage, report))
     }
 }
@@ -320,7 +382,8 @@ fn offline_options() -> Options {
 
 /// Runs the storage's work step by step. If work is queued, it sleeps before the step to
 /// simulate disk latency.
-async fn drive(storage: Storage, state: Arc<Mutex<State>>, work: Arc<Notify>) {
+async fn drive(storage: Storage, disk: Disk, work: Arc<Notify>) {
+    let state = &disk.state;
     loop {
         // A notification and a time-out both mean: look for work.
         let _ = tokio::time::timeout(IDLE, work.notified()).await;
@@ -332,10 +395,17 @@ async fn drive(storage: Storage, state: Arc<Mutex<State>>, work: Arc<Notify>) {
                     state.random.within(&range)
                 };
                 tokio::time::sleep(takes).await;
+                if disk.is_hung() {
+                    state.lock().is_awaited = true;
+                    // The task keeps its handle of the storage, as a blocked thread would.
+                    std::future::pending::<()>().await;
+                }
             }
             state.lock().note_segments(&storage);
             state.lock().note_memberships(&storage);
-            if !storage.step() {
+            let has_worked = storage.step();
+            disk.resize(&storage);
+            if !has_worked {
                 break;
             }
         }

@@ -89,15 +89,18 @@ pub enum Fault {
     KillInMove,
     /// A move's target is lost as soon as it is a learner, and never comes back.
     KillTarget,
+    /// A disk never completes a write again, while its process goes on.
+    DiskHung,
 }
 
 impl Fault {
     /// The faults that occur only in worlds in which replicas move.
-    pub(super) const OF_MOVES: [Self; 4] = [
+    pub(super) const OF_MOVES: [Self; 5] = [
         Self::KillForGood,
         Self::LongOutage,
         Self::KillInMove,
         Self::KillTarget,
+        Self::DiskHung,
     ];
 
     /// Returns whether the fault occurs only in worlds that are being upgraded.

@@ -2,8 +2,10 @@
 
 use clap::ValueEnum;
 
-/// One seed in this many has a scaled world.
-const SCALED_EVERY: u64 = 8;
+/// One seed in this many has a placed world.
+const PLACED_EVERY: u64 = 3;
+/// Of the other seeds, and of those in scaled worlds, one in this many has a pooled world.
+const POOLED_EVERY: u64 = 16;
 
 /// A kind of world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -14,7 +16,7 @@ pub enum WorldKind {
     Scaled,
     /// Replicas move, while nodes are added, removed and lost.
     Moving,
-    /// The same, with retention.
+    /// The same, with a retention that differs between the nodes.
     Retaining,
     /// Replicas are placed, and every outage is shorter than the healing delay.
     Calm,
@@ -28,12 +30,13 @@ impl WorldKind {
     /// Returns the kind of a seed's world, which is never [`Self::Scaled`].
     pub(super) fn of(seed: u64, asked: Option<Self>) -> Self {
         use WorldKind::{Calm, Growing, Moving, Plain, Pooled, Retaining, Scaled};
-        const KINDS: [WorldKind; 7] = [Moving, Pooled, Retaining, Growing, Calm, Moving, Pooled];
+        const PLACED: [WorldKind; 5] = [Moving, Retaining, Growing, Calm, Moving];
+        let placed = PLACED[usize::try_from(seed % PLACED.len() as u64).expect("below a length")];
         match asked {
-            None if !seed.is_multiple_of(SCALED_EVERY) => Plain,
-            None | Some(Scaled) => {
-                KINDS[usize::try_from(seed % KINDS.len() as u64).expect("below a length")]
-            }
+            None if seed.is_multiple_of(PLACED_EVERY) => placed,
+            None | Some(Scaled) if seed.is_multiple_of(POOLED_EVERY) => Pooled,
+            None => Plain,
+            Some(Scaled) => placed,
             Some(kind) => kind,
         }
     }

@@ -1,5 +1,6 @@
 //! A node of the simulated cluster: huntlog's production node on a simulated machine.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -34,7 +35,18 @@ pub(super) const CLIENT_PORT: u16 = 7650;
 const PEER_PORT: u16 = 7651;
 const ADMIN_PORT: u16 = 7652;
 
-/// The configuration shared by all nodes of a world.
+/// The properties in which the nodes of a placed world can differ. The default is a general node
+/// that keeps everything on a large disk.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Profile {
+    pub(super) retention_bytes: Option<u64>,
+    /// The free space of a small disk, until the faults are healed.
+    pub(super) free_bytes: Option<u64>,
+    /// The pool to which the node is dedicated.
+    pub(super) pool: Option<String>,
+}
+
+/// The configuration of a world's nodes.
 #[derive(Debug, Clone)]
 pub(super) struct Setup {
     pub(super) kind: WorldKind,
@@ -42,7 +54,10 @@ pub(super) struct Setup {
     pub(super) zones: u64,
     pub(super) snapshot_bytes: u64,
     pub(super) snapshot_every: Duration,
+    /// The retention of nodes without a profile. No node has a shorter one.
     pub(super) retention_bytes: Option<u64>,
+    /// The nodes that differ from the others, including those that are yet to be added.
+    pub(super) profiles: BTreeMap<u64, Profile>,
     /// The limits of the state machine.
     pub(super) limits: Limits,
     pub(super) raft: RaftConfig,
@@ -57,6 +72,18 @@ pub(super) struct Setup {
 }
 
 impl Setup {
+    pub(super) fn profile_of(&self, id: u64) -> Profile {
+        self.profiles.get(&id).cloned().unwrap_or(Profile {
+            retention_bytes: self.retention_bytes,
+            ..Profile::default()
+        })
+    }
+
+    /// Returns whether a needed move can lack a suitable target although enough nodes are live.
+    pub(super) fn can_block_moves(&self) -> bool {
+        self.retention_bytes.is_some() || self.profiles.values().any(|it| it.pool.is_some())
+    }
+
     /// Returns the zone of the node `id`; empty in a world without zones.
     pub(super) fn zone_of(&self, id: u64) -> String {
         let zone = id.checked_rem(self.zones);
@@ -108,14 +135,14 @@ pub(super) fn peer_address(id: u64) -> String {
 
 /// Returns the configuration of the node `id`, with `initial` as its first members.
 pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
-    let ip = node_ip(id);
+    let (ip, profile) = (node_ip(id), setup.profile_of(id));
     let address = |text: String| text.parse().expect("an address of a node");
     Config {
         node: NodeConfig {
             id,
             data_dir: PathBuf::from("/simulated"),
             zone: setup.zone_of(id),
-            pools: Vec::new(),
+            pools: Vec::from_iter(profile.pool),
         },
         cluster: ClusterConfig {
             name: "simulated".to_owned(),
@@ -160,7 +187,7 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
         },
         retention: RetentionConfig {
             max_age_seconds: 0,
-            max_bytes: setup.retention_bytes.unwrap_or(0),
+            max_bytes: profile.retention_bytes.unwrap_or(0),
         },
         log: LogConfig {
             level: "info".parse().expect("a level"),

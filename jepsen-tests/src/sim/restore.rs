@@ -78,6 +78,7 @@ fn replace_cluster(
     world.nodes.clear();
     // A restored cluster has no placement, and its log has other members.
     world.setup.kind = WorldKind::Plain;
+    world.setup.profiles.clear();
     let config = config(members[0], members, &world.setup);
     let replay = Replay {
         limits: &world.setup.limits,

@@ -8,7 +8,6 @@ use rand::RngExt as _;
 use tokio::time::{Instant, sleep_until};
 
 use super::super::finding::Finding;
-use super::super::plan::Workload;
 use super::super::stage::client_options;
 use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::liveness::{Graph, Probe, Transfer};
@@ -87,7 +86,7 @@ impl Injector {
         match required.await {
             Ok(()) => {}
             // The voters may have changed, so that no quorum of them is connected.
-            Err(what) if self.stage.plan.workload == Workload::Membership => {
+            Err(what) if self.stage.plan.workload.changes_members() => {
                 self.journal.note(format!("while members change: {what}"));
             }
             Err(what) => self.find(Finding::NotLive(what)),

@@ -38,7 +38,7 @@ impl Load {
         let rate = stage.plan.rate;
         let mut load = Self::default();
         match stage.plan.workload {
-            Workload::Log | Workload::Membership | Workload::Spread => {
+            Workload::Log | Workload::Membership | Workload::Placement | Workload::Spread => {
                 load.log = Some(log::Log::new(stage, rate))
             }
             Workload::Group => {

@@ -1,9 +1,10 @@
 //! I28: once the faults are over, each partition's replicas are those of the table, on live nodes
-//! and in as many zones as there can be, and the nodes' shares are even.
+//! and in as many zones as there can be, and the nodes' shares are even. History and dedicated
+//! nodes come before zones and shares.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use huntlog_client::proto::GetPlacementResponse;
+use huntlog_client::proto::{GetPlacementResponse, PlacementState};
 use huntlog_ids::{Layout, PartitionId};
 
 use super::REPLICAS;
@@ -12,6 +13,8 @@ use super::REPLICAS;
 #[derive(Debug, Clone)]
 pub(in crate::sim) struct Standing {
     pub(in crate::sim) zone: String,
+    /// The pool to which it is dedicated.
+    pub(in crate::sim) pool: Option<String>,
     /// The partitions that its status lists.
     pub(in crate::sim) serves: BTreeSet<u32>,
 }
@@ -21,6 +24,7 @@ pub(in crate::sim) fn converged(
     placement: &GetPlacementResponse,
     layout: &Layout,
     live: &BTreeMap<u64, Standing>,
+    has_retention: bool,
 ) -> Result<(), String> {
     if placement.partitions.len() != layout.total() as usize {
         return Err(format!(
@@ -34,44 +38,94 @@ pub(in crate::sim) fn converged(
         }
     }
 
-    // Each partition.
-    let zones = BTreeSet::from_iter(live.values().map(|node| &node.zone));
     for it in &placement.partitions {
-        let hosts = Vec::from_iter(it.voter_ids.iter().filter_map(|id| live.get(id)));
-        if it.voter_ids != it.target_ids
-            || it.voter_ids.len() != REPLICAS
-            || hosts.len() != REPLICAS
-        {
+        let are_live = it.voter_ids.iter().all(|id| live.contains_key(id));
+        if it.voter_ids != it.target_ids || it.voter_ids.len() != REPLICAS || !are_live {
             return Err(format!("a partition is not in place: {it:?}"));
         }
-        if BTreeSet::from_iter(hosts.iter().map(|node| &node.zone)).len()
-            < zones.len().min(REPLICAS)
-        {
-            return Err(format!("a partition is in too few zones: {it:?}"));
-        }
     }
-
-    // Each node. Zones come before even shares, so only nodes of one zone are compared.
-    let own = |id: u64| {
-        let partitions = placement.partitions.iter();
-        partitions
-            .filter(move |it| it.voter_ids.contains(&id))
-            .map(|it| it.partition)
-    };
     for (id, node) in live {
-        if node.serves != own(*id).chain([0]).collect() {
+        if node.serves != partitions_of(placement, *id).chain([0]).collect() {
             return Err(format!(
                 "node {id} serves the partitions {:?} (I29)",
                 node.serves
             ));
         }
+    }
+
+    let reasons = placement.partitions.iter().map(|it| &it.blocked);
+    let reasons = Vec::from_iter(reasons.filter(|it| !it.is_empty()));
+    let is_for_history = !reasons.is_empty() && reasons.iter().all(|it| it.contains("history"));
+    match placement.state() {
+        // History comes before zones and even shares.
+        PlacementState::Done if has_retention => Ok(()),
+        PlacementState::Blocked if has_retention && is_for_history => Ok(()),
+        PlacementState::Done => {
+            dedicated(placement, layout, live)?;
+            spread(placement, live)?;
+            even(placement, layout, live)
+        }
+        state => Err(format!("its state is {state:?}: {reasons:?}")),
+    }
+}
+
+fn partitions_of(placement: &GetPlacementResponse, id: u64) -> impl Iterator<Item = u32> {
+    let partitions = placement.partitions.iter();
+    partitions
+        .filter(move |it| it.voter_ids.contains(&id))
+        .map(|it| it.partition)
+}
+
+/// Checks that a dedicated node has all partitions of its pool, and no other one that general nodes
+/// could take. No pool has more dedicated nodes than replicas.
+fn dedicated(
+    placement: &GetPlacementResponse,
+    layout: &Layout,
+    live: &BTreeMap<u64, Standing>,
+) -> Result<(), String> {
+    let general = live.values().filter(|node| node.pool.is_none()).count();
+    for (id, node) in live.iter().filter(|(_, node)| node.pool.is_some()) {
+        for it in &placement.partitions {
+            let pool = layout.pool_of(PartitionId(it.partition));
+            let is_own = pool.map(|pool| &pool.name) == node.pool.as_ref();
+            if it.voter_ids.contains(id) != is_own && (is_own || general >= REPLICAS) {
+                return Err(format!("node {id} is dedicated to a pool, but: {it:?}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks the zones of each partition, unless dedicated nodes come before them.
+fn spread(placement: &GetPlacementResponse, live: &BTreeMap<u64, Standing>) -> Result<(), String> {
+    if live.values().any(|node| node.pool.is_some()) {
+        return Ok(());
+    }
+    let zones = BTreeSet::from_iter(live.values().map(|node| &node.zone));
+    for it in &placement.partitions {
+        let used = BTreeSet::from_iter(it.voter_ids.iter().map(|id| &live[id].zone));
+        if used.len() < zones.len().min(REPLICAS) {
+            return Err(format!("a partition is in too few zones: {it:?}"));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the general nodes' shares. Zones come first, so only nodes of one zone are compared.
+fn even(
+    placement: &GetPlacementResponse,
+    layout: &Layout,
+    live: &BTreeMap<u64, Standing>,
+) -> Result<(), String> {
+    let general = || live.iter().filter(|(_, node)| node.pool.is_none());
+    for (id, node) in general() {
         for pool in layout.pools.iter().map(Some).chain([None]) {
             let share = |id| {
-                own(id)
+                partitions_of(placement, id)
                     .filter(|it| layout.pool_of(PartitionId(*it)) == pool)
                     .count()
             };
-            let mut peers = live.iter().filter(|(_, other)| other.zone == node.zone);
+            let mut peers = general().filter(|(_, other)| other.zone == node.zone);
             if let Some((other, _)) = peers.find(|(other, _)| share(**other) + 1 < share(*id)) {
                 return Err(format!("node {id} has two replicas more than node {other}"));
             }
@@ -86,7 +140,8 @@ mod tests {
 
     use super::*;
 
-    /// Judges these voters on live nodes from 1 on, each with one letter of `zones`.
+    /// Judges these voters on live nodes from 1 on, each with one letter of `zones`. The nodes of
+    /// zone `p` are dedicated to a pool.
     fn judge(zones: &str, voters: &[[u64; 3]]) -> Result<(), String> {
         let partitions = (0..)
             .zip(voters)
@@ -98,6 +153,7 @@ mod tests {
             });
         let placement = GetPlacementResponse {
             partitions: partitions.collect(),
+            state: PlacementState::Done.into(),
             ..GetPlacementResponse::default()
         };
         let live = (1..).zip(zones.chars()).map(|(id, zone)| {
@@ -109,11 +165,12 @@ mod tests {
                 id,
                 Standing {
                     zone: zone.into(),
+                    pool: (zone == 'p').then(|| "pool".to_owned()),
                     serves,
                 },
             )
         });
-        converged(&placement, &Layout::new(2), &live.collect())
+        converged(&placement, &Layout::new(2), &live.collect(), false)
     }
 
     #[test]
@@ -124,5 +181,13 @@ mod tests {
         assert!(fault("aaa", &[[1, 2, 3], [2, 3, 4]]).contains("not in place"));
         assert!(fault("aabc", &[[1, 2, 3], [2, 3, 4]]).contains("too few zones"));
         assert!(fault("aaaa", &[[1, 2, 3], [1, 2, 3]]).contains("two replicas more"));
+    }
+
+    #[test]
+    fn converged_rejects_a_foreign_partition_that_general_nodes_could_take() {
+        assert_eq!(judge("aaap", &[[1, 2, 3], [1, 2, 3]]), Ok(()));
+        assert_eq!(judge("aap", &[[1, 2, 3], [1, 2, 3]]), Ok(()));
+        let fault = judge("aaap", &[[1, 2, 3], [2, 3, 4]]).expect_err("a fault");
+        assert!(fault.contains("dedicated"), "{fault}");
     }
 }

@@ -152,7 +152,7 @@ impl Nemesis {
             let of_moves = [Fault::Member, Fault::KillInMove]
                 .into_iter()
                 .chain(Fault::OF_MOVES);
-            let count = kinds.len().max(6);
+            let count = kinds.len().max(2 + Fault::OF_MOVES.len());
             kinds.extend(of_moves.cycle().take(count));
         }
         if let Some(fault) =
@@ -215,6 +215,7 @@ impl Nemesis {
             let now = world.now;
             let node = world.nodes.get_mut(&id).expect("a node of the world");
             node.disk.disarm();
+            node.disk.set_free_bytes(None);
             // An order to a lost node would only hold up the operator.
             if node.retired && world.setup.kind.is_placed() {
                 continue;
@@ -412,6 +413,7 @@ impl Nemesis {
                 let id = self.leader_or_someone(scene);
                 self.kill_for_good(world, id)?
             }
+            Fault::DiskHung => self.hang_disk(world, scene)?,
             Fault::LongOutage => self.long_outage(world, scene)?,
             Fault::KillInMove | Fault::KillTarget => self.set_trap(world, fault),
         })

@@ -1,7 +1,7 @@
 //! Faults of placed worlds: nodes come and go, and go down in the middle of moves.
 //!
-//! At most one node is lost for good, and three others always stay, so that every partition keeps
-//! a quorum and can be healed.
+//! At most one node or its disk is lost for good, and three others always stay, so that every
+//! partition keeps a quorum and can be healed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,6 +15,7 @@ use crate::sim::clients::Order;
 use crate::sim::faults::Fault;
 use crate::sim::invariants::REPLICAS;
 use crate::sim::kind::WorldKind;
+use crate::sim::node::Profile;
 use crate::sim::world::{Step, StepKind, World};
 
 const NODES_MAX: usize = 6;
@@ -67,6 +68,16 @@ impl Moving {
         let members = self.initial.iter().chain(added).copied();
         Vec::from_iter(members.filter(|id| !self.leaving.contains(id) && self.lost != Some(*id)))
     }
+
+    /// Counts the node `id` as lost; `None` if the world cannot spare it.
+    fn lose(&mut self, world: &World, id: u64) -> Option<()> {
+        let staying = self.staying(world);
+        if self.lost.is_some() || staying.len() <= REPLICAS || !staying.contains(&id) {
+            return None;
+        }
+        self.lost = Some(id);
+        Some(())
+    }
 }
 
 impl Nemesis {
@@ -83,12 +94,7 @@ impl Nemesis {
         );
         let has_room = world.nodes.values().filter(|node| !node.retired).count() < NODES_MAX;
         if has_room && (spare.is_empty() || self.random.one_in(2)) {
-            let node = self.next_id;
-            self.next_id += 1;
-            world.add_node(node, &[], NEW);
-            world.operator().order(Order::Add { node });
-            world.common().members.lock().push(node);
-            return Some(Hit::Later(vec![node]));
+            return Some(Hit::Later(vec![self.add_node(world)]));
         }
         spare.first()?;
         let node = *self.random.pick(&spare);
@@ -97,12 +103,36 @@ impl Nemesis {
         Some(Hit::Later(vec![node]))
     }
 
-    pub(super) fn kill_for_good(&mut self, world: &mut World, id: u64) -> Option<Hit> {
-        let staying = self.moving.staying(world);
-        if self.moving.lost.is_some() || staying.len() <= REPLICAS || !staying.contains(&id) {
+    fn add_node(&mut self, world: &mut World) -> u64 {
+        let node = self.next_id;
+        self.next_id += 1;
+        world.add_node(node, &[], NEW);
+        world.operator().order(Order::Add { node });
+        world.common().members.lock().push(node);
+        node
+    }
+
+    /// Adds a node that can take any replica, as an operator does when a move is blocked.
+    pub(in crate::sim) fn add_general_node(&mut self, world: &mut World) {
+        let profiles = &mut world.setup.profiles;
+        profiles.insert(self.next_id, Profile::default());
+        self.add_node(world);
+    }
+
+    /// Hangs a disk for good. With retention, it could have the only copy of some history, and its
+    /// replicas would rightly stay.
+    pub(super) fn hang_disk(&mut self, world: &World, scene: &Scene) -> Option<Hit> {
+        if world.setup.retention_bytes.is_some() {
             return None;
         }
-        self.moving.lost = Some(id);
+        let id = self.leader_or_someone(scene);
+        self.moving.lose(world, id)?;
+        world.nodes.get(&id)?.disk.hang();
+        Some(Hit::Now(vec![id]))
+    }
+
+    pub(super) fn kill_for_good(&mut self, world: &mut World, id: u64) -> Option<Hit> {
+        self.moving.lose(world, id)?;
         world.crash_node(id, self.any_crash());
         world.nodes.get_mut(&id)?.retired = true;
         Some(Hit::Now(vec![id]))

@@ -98,6 +98,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         snapshot_bytes: 20_000 << random.below(6),
         snapshot_every: Duration::from_secs(2 + random.below(20)),
         retention_bytes: random.one_in(3).then(|| 40_000 + random.below(260_000)),
+        profiles: BTreeMap::new(),
         limits: Limits {
             group_keys_max: *of_groups.pick(&[2, 4, 65_536]),
             group_parked_max: *of_groups.pick(&[1, 10_000, 10_000]),
@@ -611,6 +612,9 @@ impl Stages {
     /// Heals every fault, and checks that the cluster recovers.
     fn recover(&mut self) {
         self.nemesis.heal(&mut self.world);
+        if !self.replace_hung_disk() {
+            return;
+        }
         // A leader that was added later does not know the level at which the cluster was formed.
         let is_placed = self.world.setup.kind.is_placed();
         if self.scenario.is_some()

@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_client::proto::PlacementState;
 use huntlog_ids::{Layout, Pool};
 use huntlog_machine::Limits;
+use huntlog_node::limits::DISK_FREE_BYTES_WARNING;
+use huntlog_storage::Crash;
 use parking_lot::Mutex;
 
 use super::{RECOVERY, Stages};
 use crate::sim::clients::{Filler, Order, Phase, Program as _, Subscriber, SubscriberDisk};
-use crate::sim::invariants::{Standing, calm, converged, unpinned};
+use crate::sim::invariants::{REPLICAS, Standing, calm, converged, unpinned};
 use crate::sim::kind::WorldKind;
 use crate::sim::meddler::Mischief;
 use crate::sim::nemesis::heal_after;
-use crate::sim::node::Setup;
+use crate::sim::node::{Profile, Setup};
 use crate::sim::random::Random;
 use crate::sim::world::World;
 
@@ -23,6 +26,21 @@ const MOVES_END_WITHIN: Duration = Duration::from_secs(90);
 /// The time without a change of members after which a placement is at rest.
 const REST: Duration = Duration::from_millis(2_500);
 const POLL: Duration = Duration::from_millis(100);
+/// The time for which a placement is blocked before the operator adds a node.
+const BLOCKED_FOR: Duration = Duration::from_secs(8);
+/// The time after which the planner knows that a small disk has become large.
+const ROOM_KNOWN_WITHIN: Duration = Duration::from_secs(5);
+/// The time in which a node that was down starts, and is sent something to write.
+const WRITES_WITHIN: Duration = Duration::from_secs(2);
+/// The highest node id that gets a profile. Few worlds add more nodes.
+const PROFILES: u64 = 12;
+/// The free space of small disks: no room at all, and room for ever larger copies.
+const FREE_BYTES: [u64; 4] = [
+    DISK_FREE_BYTES_WARNING - (1 << 20),
+    DISK_FREE_BYTES_WARNING + 1_000,
+    DISK_FREE_BYTES_WARNING + 10_000,
+    DISK_FREE_BYTES_WARNING + 200_000,
+];
 
 /// Turns the settings of a plain world into those of `setup.kind`. Returns the number of nodes.
 pub(super) fn draw(setup: &mut Setup, random: &mut Random) -> u64 {
@@ -52,7 +70,32 @@ pub(super) fn draw(setup: &mut Setup, random: &mut Random) -> u64 {
     setup.limits.idle_step_ms_max = usual.idle_step_ms_max;
     setup.limits.max_sessions = usual.max_sessions;
     setup.limits.evictable_idle_ms = usual.evictable_idle_ms;
-    *random.pick(nodes)
+    let nodes = *random.pick(nodes);
+    if setup.kind.has_moves() {
+        draw_profiles(setup, nodes, random);
+    }
+    nodes
+}
+
+/// Makes the nodes of a world unequal. It begins with `nodes` of them.
+fn draw_profiles(setup: &mut Setup, nodes: u64, random: &mut Random) {
+    // Retention would change the free space, and the size of a copy.
+    let has_small_disks = setup.retention_bytes.is_none() && random.one_in(2);
+    // With at most two dedicated nodes, one of any three is general.
+    let dedicated = Vec::from_iter((0..random.below(3)).map(|_| 1 + random.below(nodes + 1)));
+    let pool = setup.layout.pools.first().map(|pool| pool.name.clone());
+    let (short, long) = (
+        setup.retention_bytes,
+        setup.retention_bytes.map(|it| 2 * it),
+    );
+    for id in 1..=PROFILES {
+        let profile = Profile {
+            retention_bytes: *random.pick(&[short, short, long, None]),
+            free_bytes: (has_small_disks && random.one_in(3)).then(|| *random.pick(&FREE_BYTES)),
+            pool: pool.clone().filter(|_| dedicated.contains(&id)),
+        };
+        setup.profiles.insert(id, profile);
+    }
 }
 
 /// Judges the placement as it is now (I28).
@@ -61,8 +104,8 @@ fn judge_placement(world: &World) -> Result<(), String> {
         let groups = world.groups.iter().map(|group| &group.shared);
         let served = groups.filter(|shared| shared.seen.lock().nodes.contains_key(&id));
         let serves = served.map(|shared| shared.partition).collect();
-        let zone = world.setup.zone_of(id);
-        (id, Standing { zone, serves })
+        let (zone, pool) = (world.setup.zone_of(id), world.setup.profile_of(id).pool);
+        (id, Standing { zone, pool, serves })
     };
     let live = world.members().into_iter().map(standing).collect();
     if !world.operator().leaves_members() {
@@ -70,7 +113,8 @@ fn judge_placement(world: &World) -> Result<(), String> {
     }
     let seen = world.common().seen.lock();
     let placement = seen.placement.as_ref().ok_or("no placement is reported")?;
-    converged(placement, &world.setup.layout, &live)?;
+    let has_retention = world.setup.retention_bytes.is_some();
+    converged(placement, &world.setup.layout, &live, has_retention)?;
     match world.now >= world.moves.changed_at + REST {
         true => Ok(()),
         false => Err("the members keep changing".to_owned()),
@@ -113,10 +157,9 @@ impl Stages {
         if !self.world.violations.is_empty() {
             return;
         }
-        if kind == WorldKind::Retaining {
-            self.fill_disks();
-        }
         let judged = match kind {
+            // A move that history has prevented can become possible as retention deletes.
+            WorldKind::Retaining => return self.fill_disks(),
             WorldKind::Calm => calm("I30", &before, &self.world.moves.entries),
             _ => calm("I28", &self.at_rest, &self.world.moves.entries),
         };
@@ -125,16 +168,73 @@ impl Stages {
 
     /// Waits until the placement is at rest. Returns false after reporting that it is not.
     pub(super) fn converge(&mut self) -> bool {
-        let deadline = self.world.now + MOVES_END_WITHIN;
-        while let Err(missing) = judge_placement(&self.world) {
-            if self.world.now >= deadline {
+        if self.world.common().coverage.lock().small_disks > 0 {
+            self.world.run_until(ROOM_KNOWN_WITHIN, |_| false);
+        }
+        if !self.await_moves(judge_placement) {
+            return false;
+        }
+        self.at_rest = self.world.moves.entries.clone();
+        let members = self.world.members().into_iter();
+        let pools = members.filter_map(|id| self.world.setup.profile_of(id).pool);
+        let mut coverage = self.world.common().coverage.lock();
+        coverage.placements_converged += 1;
+        coverage.dedicated_judged += pools.count() as u64;
+        true
+    }
+
+    /// Waits until a node with a hung disk has lost its replicas, and then takes it away. Returns
+    /// false after reporting that it keeps one.
+    pub(super) fn replace_hung_disk(&mut self) -> bool {
+        let mut nodes = self.world.nodes.iter();
+        let hung = nodes.find(|(_, node)| node.disk.is_hung() && !node.retired);
+        let Some(id) = hung.map(|(id, _)| *id) else {
+            return true;
+        };
+        self.world.run_until(WRITES_WITHIN, |_| false);
+        if self.world.nodes[&id].disk.is_awaited() {
+            let is_replaced = |world: &World| match world.moves.partition_of(id) {
+                Some(partition) => Err(format!(
+                    "node {id}, whose disk hangs, still votes in partition {partition}"
+                )),
+                None => Ok(()),
+            };
+            if !self.await_moves(is_replaced) {
+                return false;
+            }
+            self.world.common().coverage.lock().hung_disks_replaced += 1;
+        }
+        self.world.crash_node(id, Crash::Power);
+        self.world.nodes.get_mut(&id).expect("found").retired = true;
+        true
+    }
+
+    /// Waits until `judge` is content. Where moves can rightly be blocked, adds up to one node for
+    /// each replica. Returns false after reporting what is missing.
+    fn await_moves(&mut self, judge: impl Fn(&World) -> Result<(), String>) -> bool {
+        let mut deadline = self.world.now + MOVES_END_WITHIN;
+        let (mut blocked_since, mut added) = (self.world.now, 0);
+        while let Err(missing) = judge(&self.world) {
+            let now = self.world.now;
+            if now >= deadline {
                 self.fault(format!("I28: the placement does not converge: {missing}"));
                 return false;
             }
+            let state = {
+                let seen = self.world.common().seen.lock();
+                seen.placement.as_ref().map(|it| it.state())
+            };
+            let may_add = self.world.setup.can_block_moves() && added < REPLICAS;
+            if state.is_some_and(|state| state != PlacementState::Blocked) {
+                blocked_since = now;
+            } else if may_add && state.is_some() && now >= blocked_since + BLOCKED_FOR {
+                self.nemesis.add_general_node(&mut self.world);
+                self.world.common().coverage.lock().added_for_blocked += 1;
+                (deadline, blocked_since) = (now + MOVES_END_WITHIN, now);
+                added += 1;
+            }
             self.world.run_until(POLL, |_| false);
         }
-        self.at_rest = self.world.moves.entries.clone();
-        self.world.common().coverage.lock().placements_converged += 1;
         true
     }
 
@@ -169,10 +269,12 @@ impl Stages {
         }
     }
 
-    /// Writes until every node has deleted the segments that it has now (I29).
+    /// Writes until every node with a retention has deleted the segments that it has now (I29).
     fn fill_disks(&mut self) {
         let open = |id| (id, self.world.nodes[&id].disk.segments().end);
-        let open = BTreeMap::from_iter(self.world.members().into_iter().map(open));
+        let deletes = |id: &u64| self.world.setup.profile_of(*id).retention_bytes.is_some();
+        let members = self.world.members().into_iter();
+        let open = BTreeMap::from_iter(members.filter(deletes).map(open));
         let judge = |world: &World| {
             let oldest = |id| world.nodes[id].disk.segments().start;
             open.iter()

@@ -80,6 +80,7 @@ impl Group {
         self.disks_seen.push((acknowledged, disks));
         most.map_or(Ok(()), |(id, kept)| {
             coverage.retention_judged += u64::from(kept.from > 1);
+            // A node with a longer retention may have got its copy from one with the shortest.
             retained(id, kept, SEGMENT_BYTES, setup.retention_bytes)
         })
     }

@@ -1,5 +1,6 @@
 //! The world: machines, their disks, the network between them, and time.
 
+mod copies;
 mod faults;
 mod group;
 mod judge;
@@ -31,6 +32,7 @@ use super::random::Random;
 use super::trace::{Trace, set_place};
 use crate::history::{Phase as FaultPhase, Recorder};
 use crate::middlebox::Middlebox;
+use copies::Copies;
 pub(super) use group::Group;
 pub(super) use machine::ClockFault;
 use machine::{ClientMachine, NodeMachine};
@@ -56,6 +58,7 @@ pub(super) struct World {
     pub(super) operator_numbers: Vec<u64>,
     pub(super) setup: Setup,
     pub(super) moves: Moves,
+    copies: Copies,
     clock: Arc<Mutex<Duration>>,
     /// The sum of the partitions' acknowledged log indexes at the last tick, and the time of the
     /// last check of the disks.
@@ -126,6 +129,7 @@ impl World {
             trace,
             operator_numbers: Vec::new(),
             moves: Moves::default(),
+            copies: Copies::default(),
             setup,
             clock,
             judged: (0, Duration::ZERO),
@@ -168,7 +172,11 @@ impl World {
     /// Returns an empty disk for the node `id`.
     pub(super) fn new_disk(&self, id: u64) -> Disk {
         let disk_seed = Random::new(self.seed, 1_000 + id).next();
-        Disk::new(disk_seed, Random::new(self.seed, 2_000 + id))
+        let disk = Disk::new(disk_seed, Random::new(self.seed, 2_000 + id));
+        let free_bytes = self.setup.profile_of(id).free_bytes;
+        disk.set_free_bytes(free_bytes);
+        self.common().coverage.lock().small_disks += u64::from(free_bytes.is_some());
+        disk
     }
 
     /// Does the same as [`Self::add_node`], with a given disk.

@@ -56,12 +56,17 @@ fn members(membership: &Membership) -> BTreeSet<u64> {
     membership.nodes.iter().map(|node| node.node_id).collect()
 }
 
+/// Returns the voters that a membership has, or leads to if it is joint.
+pub(super) fn voters(membership: &Membership) -> BTreeSet<u64> {
+    let last = membership.configs.last().into_iter();
+    last.flat_map(|set| set.node_ids.clone()).collect()
+}
+
 /// Returns the step between two memberships, with the node that it concerns.
 fn step_between(old: &Membership, new: &Membership) -> Option<(StepKind, u64)> {
-    let voters = |set: Option<&huntlog_proto::peer::MemberSet>| {
-        BTreeSet::from_iter(set.into_iter().flat_map(|set| set.node_ids.clone()))
-    };
-    let (from, to) = (voters(old.configs.first()), voters(new.configs.last()));
+    let first = old.configs.first().into_iter();
+    let from = BTreeSet::from_iter(first.flat_map(|set| set.node_ids.clone()));
+    let to = voters(new);
     let changes = [
         (StepKind::Added, &members(new) - &members(old)),
         (StepKind::Promoted, &to - &from),
@@ -74,6 +79,13 @@ fn step_between(old: &Membership, new: &Membership) -> Option<(StepKind, u64)> {
 }
 
 impl Moves {
+    /// Returns a partition in whose newest membership the node `id` votes.
+    pub(in crate::sim) fn partition_of(&self, id: u64) -> Option<u32> {
+        let mut all = self.latest.iter();
+        let found = all.find(|(_, latest)| voters(&latest.membership).contains(&id));
+        found.map(|(partition, _)| *partition)
+    }
+
     /// Returns whether the newest table has `partition` on the node `id`; `None` without a table.
     fn is_assigned(&self, id: u64, partition: u32) -> Option<bool> {
         let mut rows = self.latest.get(&0)?.membership.nodes.iter();
@@ -83,16 +95,37 @@ impl Moves {
 }
 
 impl World {
-    /// Judges the memberships that were appended in the last tick (I27), and notes their steps.
+    /// Judges the memberships that were appended in the last tick (I27, I34, I35), and notes their
+    /// steps.
     pub(super) fn follow_moves(&mut self) {
         self.moves.steps.clear();
+        self.note_acknowledged();
         let disks = self.nodes.values().map(|node| &node.disk);
         let mut logged = Vec::from_iter(disks.flat_map(|disk| disk.take_memberships()));
         logged.sort_by_key(|entry| entry.id);
         for entry in logged {
             if self.moves.entries.get(&entry.partition) < Some(&entry.id) {
+                self.judge_move(&entry);
                 self.follow(entry);
             }
+        }
+    }
+
+    /// Judges the step that `entry` takes, if it is the first entry of that step.
+    fn judge_move(&mut self, entry: &Logged) {
+        if entry.partition == 0 {
+            self.note_table(&entry.membership);
+        }
+        let Some(latest) = self.moves.latest.get(&entry.partition) else {
+            return;
+        };
+        let (old, new) = (&latest.membership, &entry.membership);
+        let (before, is_first) = (voters(old), latest.target.is_none());
+        match step_between(old, new).filter(|_| old.configs.len() == 1) {
+            Some((StepKind::Added, node)) => self.judge_added(entry, node),
+            Some((StepKind::Promoted, node)) => self.judge_promoted(entry, node, &before),
+            Some((StepKind::Demoted, node)) if is_first => self.judge_shrunk(entry, node),
+            _ => {}
         }
     }
 

@@ -508,6 +508,14 @@ pub const BALANCE_INTERVAL: Duration = Duration::from_millis(250);
 pub const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 64;
 /// The interval at which the leader of partition 0 reviews the placement.
 pub const PLACEMENT_INTERVAL: Duration = Duration::from_millis(200);
+/// The time after which a replica that has left a node takes a snapshot, and again until it unloads.
+pub const DORMANT_UNLOAD_AFTER: Duration = Duration::from_secs(10);
+/// The time for which an unloaded replica waits for its leader's report, before it trusts its log.
+pub const DORMANT_REPORT_WAIT: Duration = Duration::from_secs(3);
+/// The entries whose size is read from the index at once, and the precision of a replica's size.
+pub const MEASURE_CHUNK_BYTES: usize = 4 << 20;
+/// Maximum number of such reads for one replica in one measurement.
+pub const MEASURE_CHUNKS_MAX: usize = 1024;
 /// The healing delay that placement starts with.
 pub const HEAL_AFTER_DEFAULT: Duration = Duration::from_secs(600);
 /// The healing delays that an operator can choose. A shorter one could not tell a restart from a

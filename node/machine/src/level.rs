@@ -17,6 +17,7 @@
 //! | 8 | 0.8.0 | rulings (event types 26 to 30); negative points and exact answers; disqualifying after the finish; the effect of a deduction that is cut short; in new hunts, the rules for ties, ranks and limited places |
 //! | 9 | 0.9.0 | the fork of a restored log, after which epochs and fences count from its floor; the time of the last backup |
 //! | 10 | 0.10.0 | pools, and the reservation of their names; outside the state machine, the placement table in memberships, and copied entries in segments |
+//! | 11 | 0.11.0 | outside the state machine, each member's retention and successor in the placement table |
 //!
 //! Any change to the decisions, records or digests of apply needs a new level: the next
 //! number, a row here, and a release in [`RELEASES`].
@@ -24,15 +25,16 @@
 use std::fmt;
 
 /// The first release that reads each level, from level 1 on.
-const RELEASES: [&str; 10] = [
+const RELEASES: [&str; 11] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0",
+    "0.11.0",
 ];
 
 /// The level of an empty log.
 pub const FIRST_LEVEL: u32 = 1;
 
 /// The highest level that this release reads.
-pub const LATEST_LEVEL: u32 = 10;
+pub const LATEST_LEVEL: u32 = 11;
 
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 
@@ -62,6 +64,9 @@ pub const RELEASE_0_9: u32 = 9;
 
 /// The level that came with release 0.10.0.
 pub const RELEASE_0_10: u32 = 10;
+
+/// The level that came with release 0.11.0.
+pub const RELEASE_0_11: u32 = 11;
 
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.

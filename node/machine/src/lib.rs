@@ -106,7 +106,7 @@ pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
 pub use level::{
     FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6,
-    RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, release_of,
+    RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, RELEASE_0_11, release_of,
 };
 pub use limits::Limits;
 pub use log::Timestamp;

@@ -154,6 +154,7 @@ impl Node {
             peers: Arc::new(Peers::new(LocalIdentity::default(), Arc::new(Tcp))),
             machine: machine.clone(),
             rules,
+            loads: true,
             observer: restore.clone(),
         });
         Self {

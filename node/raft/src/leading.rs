@@ -84,26 +84,32 @@ impl Leading {
         *self.state.lock() = None;
     }
 
+    /// Returns why the member `id` makes no progress; `None` if it does, or responds and lacks nothing.
+    pub(crate) fn obstacle_of(
+        &self,
+        metrics: &RaftMetrics<TypeConfig>,
+        id: NodeId,
+    ) -> Option<Obstacle> {
+        let (timeout, intake) = (self.timings.stall_timeout(), self.contacts.intake(id));
+        let sent = self.contacts.of_node(metrics.vote.leader_id, id);
+        if intake.advanced_within(timeout) {
+            None
+        } else if sent.is_none_or(|sent| sent.age() > timeout) {
+            Some(Obstacle::Silent)
+        } else if !lacks_entries(metrics, id) {
+            None
+        } else if id == metrics.id || intake.syncing_within(timeout) {
+            Some(Obstacle::Disk)
+        } else {
+            Some(Obstacle::Link)
+        }
+    }
+
     /// Returns the voters that lack entries and make no progress, unless the others are a quorum.
     fn find_obstacles(&self, metrics: &RaftMetrics<TypeConfig>) -> BTreeMap<NodeId, Obstacle> {
-        let timeout = self.timings.stall_timeout();
-        let obstacle = |id: NodeId| {
-            let matched = *metrics.replication.as_ref()?.get(&id)?;
-            let intake = self.contacts.intake(id);
-            if matched.map(|id| id.index) >= metrics.last_log_index
-                || intake.advanced_within(timeout)
-            {
-                return None;
-            }
-            let sent = self.contacts.of_node(metrics.vote.leader_id, id);
-            let obstacle = if sent.is_none_or(|sent| sent.age() > timeout) {
-                Obstacle::Silent
-            } else if id == metrics.id || intake.syncing_within(timeout) {
-                Obstacle::Disk
-            } else {
-                Obstacle::Link
-            };
-            Some((id, obstacle))
+        let obstacle = |id| {
+            let obstacle = self.obstacle_of(metrics, id)?;
+            lacks_entries(metrics, id).then_some((id, obstacle))
         };
         let membership = metrics.membership_config.membership();
         let obstacles = BTreeMap::from_iter(membership.voter_ids().filter_map(obstacle));
@@ -141,4 +147,9 @@ impl Leading {
             beat.link_stalled = state.obstacles.get(&target) == Some(&Obstacle::Link);
         }
     }
+}
+
+fn lacks_entries(metrics: &RaftMetrics<TypeConfig>, id: NodeId) -> bool {
+    let matched = metrics.replication.as_ref().and_then(|all| all.get(&id));
+    matched.is_some_and(|matched| matched.map(|id| id.index) < metrics.last_log_index)
 }

@@ -27,6 +27,7 @@ mod heartbeats;
 mod in_flight;
 mod leading;
 pub mod limits;
+mod loader;
 mod log_store;
 #[cfg(test)]
 mod log_store_suite;
@@ -57,6 +58,7 @@ pub use group::{
 pub use heartbeats::coalesce_heartbeats;
 pub use huntlog_ids::{LogId, NodeId, PartitionId};
 pub use leading::Obstacle;
+pub use loader::Loader;
 pub use members::{Members, MembersChange, ProposeError};
 pub use membership_wire::{member_from_proto, member_to_proto};
 pub use options::RaftTimings;

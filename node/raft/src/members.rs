@@ -46,6 +46,15 @@ impl Members {
         self.nodes.values().any(|node| node.assignment.is_some())
     }
 
+    /// Returns whether `node` should have the state of `partition`, if these are the members of
+    /// partition 0. Every member has that one, and without placement all others too.
+    pub fn keeps(&self, node: NodeId, partition: crate::PartitionId) -> bool {
+        let row = self.nodes.get(&node).and_then(|it| it.assignment.as_ref());
+        partition.0 == 0
+            || !self.is_placed()
+            || row.is_some_and(|row| row.partitions.contains(&partition))
+    }
+
     /// Returns whether `id` was a member and no longer is.
     pub fn has_removed(&self, id: NodeId) -> bool {
         self.retired.contains(&id) && !self.nodes.contains_key(&id)

@@ -29,6 +29,8 @@ pub fn member_to_proto(node_id: NodeId, node: &MemberNode) -> peer::MemberNode {
             zone: row.zone.clone(),
             pools: row.pools.clone(),
             leaving: row.leaving,
+            retention: row.retention,
+            successor_id: row.successor.map_or(0, |id| id.0),
         }),
         founded_partitions: node.founded_partitions.iter().map(|id| id.0).collect(),
     }
@@ -51,6 +53,8 @@ pub fn member_from_proto(member: peer::MemberNode) -> (NodeId, MemberNode) {
                     zone: row.zone,
                     pools: row.pools,
                     leaving: row.leaving,
+                    retention: row.retention,
+                    successor: (row.successor_id != 0).then_some(NodeId(row.successor_id)),
                 })
             }),
             founded_partitions: member

@@ -22,6 +22,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
+use super::loader::Loader;
 use super::log_store::LogStore;
 use super::snapshot::{Snapshot, SnapshotFile, SnapshotLevel, encode_meta};
 use super::snapshot_source::{KeptSnapshot, SnapshotSource};
@@ -134,6 +135,7 @@ pub(crate) struct StateMachine {
     snapshots: SnapshotStore,
     observer: Arc<dyn ApplyObserver>,
     rules: MachineRules,
+    loader: Arc<Loader>,
     source: Arc<SnapshotSource>,
     /// The snapshot that was last built or handed to openraft.
     last_known: Arc<Mutex<Option<KeptSnapshot>>>,
@@ -153,8 +155,11 @@ impl StateMachine {
         storage: Storage,
         observer: Arc<dyn ApplyObserver>,
         rules: MachineRules,
+        is_loaded: bool,
     ) -> Self {
+        let loader = Loader::new(machine.clone(), storage.clone(), rules.clone(), is_loaded);
         Self {
+            loader: Arc::new(loader),
             rules,
             machine,
             membership: Arc::default(),
@@ -176,6 +181,10 @@ impl StateMachine {
     /// then the state machine can still apply entries.
     pub(super) fn watch(&self) -> watch::Receiver<()> {
         self.running.subscribe()
+    }
+
+    pub(super) fn loader(&self) -> Arc<Loader> {
+        self.loader.clone()
     }
 
     pub(super) fn snapshot_source(&self) -> Arc<SnapshotSource> {
@@ -279,7 +288,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let log = LogStore::new(self.log.clone());
+        let (log, loader) = (LogStore::new(self.log.clone()), self.loader());
+        let _loaded = loader.load().await?;
         while let Some((entry, responder)) = entries.try_next().await? {
             let entry = log.with_data(entry).await?;
             if let Payload::Normal(data) = &entry.payload {
@@ -314,10 +324,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
+        let loaded = self.loader.load().await;
         self.observer.snapshot_begun();
         Builder {
             meta: self.snapshot_meta(),
-            view: Some(self.machine.read().view().clone()),
+            view: Some(loaded.map(|_| self.machine.read().view().clone())),
             partition: self.log.id(),
             snapshots: self.snapshots.clone(),
             observer: self.observer.clone(),
@@ -331,8 +342,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotFile,
     ) -> io::Result<()> {
-        let rules = self.rules.clone();
-        let storage = self.storage.clone();
+        let rules = &self.rules;
         let SnapshotLevel { level, release } = snapshot.level()?;
         if let (false, Some(last)) = (rules.levels.contains(level), meta.last_log_id) {
             let error = ApplyError::LevelUnknown {
@@ -344,32 +354,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.observer.failed(&error);
             return Err(io::Error::new(io::ErrorKind::InvalidData, error));
         }
-        let machine = crate::blocking::spawn_blocking(move || {
-            let mut reader = snapshot.open(&storage)?;
-            rules.restore(&mut reader).map_err(|error| {
-                io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    format!("the snapshot does not restore: {error}"),
-                )
-            })
-        })
-        .await
-        .map_err(io::Error::other)??;
-        if machine.view().last_applied().map(raft_log_id) != meta.last_log_id {
-            return Err(io::Error::new(
+        let accept = |machine: &Machine| match machine.view().last_applied() {
+            applied if applied.map(raft_log_id) == meta.last_log_id => Ok(()),
+            applied => Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
-                    "the snapshot holds the state at {:?}, its description says {:?}",
-                    machine.view().last_applied(),
+                    "the snapshot holds the state at {applied:?}, its description says {:?}",
                     meta.last_log_id
                 ),
-            ));
-        }
+            )),
+        };
+        self.loader.install(snapshot, accept).await?;
         *self.membership.lock() = meta.last_membership.clone();
-        let mut current = self.machine.write();
-        *current = machine;
-        let current = parking_lot::RwLockWriteGuard::downgrade(current);
-        self.observer.installed(&current);
+        self.observer.installed(&self.machine.read());
         Ok(())
     }
 
@@ -401,7 +398,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 /// entries are still applied.
 pub(crate) struct Builder {
     meta: SnapshotMeta,
-    view: Option<View>,
+    view: Option<io::Result<View>>,
     partition: PartitionId,
     snapshots: SnapshotStore,
     observer: Arc<dyn ApplyObserver>,
@@ -454,7 +451,7 @@ impl Builder {
                 "cannot take a snapshot: nothing has been applied yet",
             ));
         };
-        let snapshots = self.snapshots.clone();
+        let (view, snapshots) = (view?, self.snapshots.clone());
         let meta = encode_meta(&self.meta, view.level());
         let partition = self.partition;
         let info = crate::blocking::in_background("snapshot", move || {
@@ -506,6 +503,7 @@ mod tests {
             storage.clone(),
             Arc::new(Nobody),
             rules,
+            true,
         );
         let put_off = state_machine.try_create_snapshot_builder(false).await;
         assert!(put_off.is_none());

@@ -75,6 +75,10 @@ pub struct Assignment {
     pub pools: Vec<String>,
     /// Whether the member is removed once it has no replicas.
     pub leaving: bool,
+    /// The member's retention, as it last reported it. Stored from feature level 11 on.
+    pub retention: Option<huntlog_proto::peer::Retention>,
+    /// The node that takes this leaving member's replicas. Stored from feature level 11 on.
+    pub successor: Option<NodeId>,
 }
 
 /// Returns the ids of removed members, which are never reused. The list is a field in one

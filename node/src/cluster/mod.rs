@@ -6,6 +6,9 @@
 //! leader adds and removes members. A node is identified by its data directory: the uuid is
 //! minted with the directory, and peers check each other's uuids. A directory that was
 //! emptied, copied or restored from an old copy is refused.
+//!
+//! A move of a replica passes through the modules in one direction: `liveness` observes, `placement`
+//! decides, and `membership` acts. Each uses only the earlier ones, and the types in `roster`.
 
 mod bootstrap;
 mod client_port;
@@ -18,6 +21,7 @@ mod peer_memory;
 mod placement;
 mod pools;
 mod probe;
+mod roster;
 mod state;
 mod upgrade;
 
@@ -34,16 +38,15 @@ pub(crate) use identity::mint;
 pub use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch, load_or_mint};
 pub use leadership::balance::balance_leaders;
 pub use leadership::transfer::{drain_partitions, transfer_leader};
-pub use liveness::{pace_heartbeats, probe_members};
+pub use liveness::{measure_disk, pace_heartbeats, probe_members};
 pub use membership::changer::{Added, Change, MemberChanger};
 pub use membership::error::MemberError;
 pub use membership::follow::{FollowMembersError, follow_members};
-pub use membership::quorum::{QuorumLoss, keeps_quorum};
 pub use membership::reconcile::reconcile_members;
 pub use peer_memory::{PeerMemory, remember_peers};
-pub use placement::driver::watch_placement;
-
-pub use placement::reports::follow_hosting;
+pub use placement::hosting::follow_hosting;
+pub use placement::status::watch_placement;
 pub use pools::{follow_pools, reserve_pool, write_first_members};
+pub use roster::quorum::{QuorumLoss, keeps_quorum};
 pub use state::{ClusterState, OwnNode};
 pub use upgrade::{Raised, raise_to_founding_level};

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::future::join_all;
 use huntlog_ids::{PARTITIONS_MAX, Pool};
@@ -21,7 +21,7 @@ use huntlog_raft::{Members, MembersChange, PartitionId, Purpose};
 
 use super::membership::changer::{Change, MemberChanger};
 use super::membership::error::MemberError;
-use super::placement::planner::{Decision, plan};
+use super::placement::planner::Decision;
 use super::state::ClusterState;
 use crate::limits;
 use crate::partition::{Partition, election_priority};
@@ -92,19 +92,15 @@ impl MemberChanger {
                 });
             }
             None => {
-                warnings = self.find_old_consumers(&members).await;
-                if !force && !warnings.is_empty() {
-                    return Err(MemberError::OldConsumers(warnings));
-                }
-                for warning in &mut warnings {
-                    warning.push_str(": it may miss the pool's events");
-                }
+                warnings = self.check_consumers(&members, &name, force).await?;
                 let pool = Pool {
                     name,
                     first: layout.total(),
                     count,
                 };
                 self.list_pool(&first, &members, &pool).await?;
+                let placed = Some(first.raft().state().members()).filter(Members::is_placed);
+                warnings.extend(placed.iter().flat_map(|it| self.state().survey(it).warnings()));
                 tracing::info!(pool = pool.name, partitions = ?pool.partitions(), "a pool was added");
                 (pool, Change::Made)
             }
@@ -128,25 +124,35 @@ impl MemberChanger {
         }
     }
 
-    async fn find_old_consumers(&self, members: &Members) -> Vec<String> {
-        let own = self
-            .state()
-            .own()
-            .health
-            .old_consumers()
-            .list(Duration::ZERO);
-        let mut found = vec![(self.state().identity().local().node_id, own)];
-        for (id, answer) in self.greet_all(members).await {
-            let unknown = |_| vec!["any client, since there is no response".to_owned()];
-            found.push((
-                id,
-                answer.map_or_else(unknown, |answer| answer.old_consumers),
-            ));
+    /// Checks that no client would miss the events of the new `pool`. Returns the warnings.
+    async fn check_consumers(
+        &self,
+        members: &Members,
+        pool: &str,
+        force: bool,
+    ) -> Result<Vec<String>, MemberError> {
+        let liveness = self.state().liveness();
+        let responding = self.state().refresh_reports(members).await;
+        let found = responding.iter().filter_map(|id| liveness.last_report(*id));
+        let found = Vec::from_iter(found.flat_map(|report| {
+            let lines = report.old_consumers.iter();
+            Vec::from_iter(lines.map(|it| format!("on node {}, {it}", report.node_id)))
+        }));
+        if !force && !found.is_empty() {
+            return Err(MemberError::OldConsumers(found));
         }
-        let lines = found
-            .iter()
-            .flat_map(|(id, all)| all.iter().map(move |it| format!("on node {id}, {it}")));
-        lines.collect()
+        let mut warnings = Vec::from_iter(found.iter().map(|it| format!("{it}: it may miss the pool's events")));
+        for id in members.nodes.keys().filter(|id| !responding.contains(id)) {
+            // The clients of a node that has just failed have yet to show up on the others.
+            if !force && liveness.silence_of(*id) < Some(limits::PLACEMENT_SILENCE_MAX) {
+                return Err(MemberError::PoolPending {
+                    pool: pool.to_owned(),
+                    cause: format!("node {id} has just stopped responding, so its clients are unknown"),
+                });
+            }
+            warnings.push(format!("node {id} does not respond, so its clients were not checked"));
+        }
+        Ok(warnings)
     }
 
     /// Takes the steps up to the entry in partition 0. The caller holds the permit.
@@ -161,7 +167,7 @@ impl MemberChanger {
             cause,
         };
         let vote = first.raft().state().vote;
-        let (after, decisions) = self.choose_founders(members, pool)?;
+        let (after, decisions) = self.choose_founders(members, pool, first.level())?;
         let mut result = match first
             .replica()
             .machine()
@@ -208,19 +214,13 @@ impl MemberChanger {
         &self,
         members: &Members,
         pool: &Pool,
+        level: u32,
     ) -> Result<(Members, Vec<Decision>), MemberError> {
         let new = BTreeSet::from_iter(pool.partitions().map(PartitionId));
         let (mut survey, mut after) = (self.state().survey(members), members.clone());
         let mut decisions = Vec::new();
         if members.is_placed() {
-            let everyone = BTreeSet::from_iter(members.nodes.keys().copied());
-            for row in survey.table.rows.values_mut() {
-                // An interrupted attempt may have left some.
-                row.partitions.retain(|id| !new.contains(id));
-            }
-            survey.facts.layout.pools.push(pool.clone());
-            survey.facts.holders = new.iter().map(|id| (*id, everyone.clone())).collect();
-            decisions = plan(&mut survey.table, &survey.facts);
+            decisions = survey.plan_pool(pool);
             let (nodes, replicas) = (
                 survey.table.hosts(PartitionId(pool.first)).len(),
                 survey.table.replicas,
@@ -228,7 +228,7 @@ impl MemberChanger {
             if nodes < replicas as usize {
                 return Err(MemberError::TooFewNodes { nodes, replicas });
             }
-            survey.table.store(&mut after);
+            survey.table.store(&mut after, level);
         }
         for (id, node) in &mut after.nodes {
             let founds = |partition: &&PartitionId| match &node.assignment {
@@ -308,13 +308,12 @@ impl MemberChanger {
                 true => liveness.report_of(id).is_some_and(|report| report.settled),
                 false => partitions.get(id).is_ok_and(|it| it.is_founded()),
             });
-        let mut others = members.clone();
-        others.nodes.retain(|id, _| liveness.is_answering(*id));
+        let others = self.state().without_silent(members);
         let knows = |answer: peer::HelloResponse| {
             answer.histories.iter().any(|it| it.partition == pool.first)
         };
         are_founded
-            && self
+            && self.state()
                 .greet_all(&others)
                 .await
                 .into_iter()

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use huntlog_machine::{FIRST_LEVEL, release_of};
 use huntlog_proto::peer;
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, Peers};
+use huntlog_storage::Storage;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
 
 use super::identity::{NodeIdentity, UuidMismatch};
-use super::liveness::{Liveness, NodeReport};
+use super::liveness::Liveness;
 use super::peer_memory::PeerMemory;
 use crate::partition::{Absent, Partition, Partitions};
-use crate::telemetry::{Condition, Health, Metrics};
+use crate::telemetry::{Health, Metrics};
 
 /// The facts about this node that placement needs, besides its identity.
 pub struct OwnNode {
@@ -21,25 +23,18 @@ pub struct OwnNode {
     pub zone: String,
     /// Its `node.pools`.
     pub pools: Vec<String>,
+    /// Its `retention`.
+    pub retention: peer::Retention,
+    /// Its storage.
+    pub storage: Storage,
+    /// The last measurement of its disk.
+    pub disk: Mutex<Option<peer::DiskReport>>,
     /// Its health.
     pub health: Health,
     /// Its metrics.
     pub metrics: Arc<Metrics>,
     /// Writes a decision and its reason to the audit log.
     pub audit: Box<dyn Fn(String, String) + Send + Sync>,
-}
-
-impl OwnNode {
-    /// Returns what this node says of itself in a hello.
-    pub(crate) fn report(&self) -> NodeReport {
-        let health = self.health.state();
-        NodeReport {
-            zone: self.zone.clone(),
-            pools: self.pools.clone(),
-            is_fit: health.is_ready() && !health.warnings.contains_key(&Condition::DiskHangs),
-            has_storage_fault: health.has_storage_fault(),
-        }
-    }
 }
 
 /// A node's knowledge of itself and its cluster.

@@ -95,7 +95,7 @@ impl MemberChanger {
             },
         )]);
         let mut silent = Vec::new();
-        for (id, answer) in self.greet_all(members).await {
+        for (id, answer) in self.state().greet_all(members).await {
             match answer {
                 Ok(answer) => {
                     let levels = reported_levels(&answer);
@@ -108,23 +108,6 @@ impl MemberChanger {
         (told, silent)
     }
 
-    /// Sends a hello to every other member, and returns the answers.
-    pub(super) async fn greet_all(
-        &self,
-        members: &Members,
-    ) -> Vec<(NodeId, Result<peer::HelloResponse, String>)> {
-        let own = self.state().identity().local();
-        let questions = members
-            .nodes
-            .iter()
-            .filter(|(id, _)| **id != own.node_id)
-            .map(async |(id, node)| {
-                let answer = probe_member(&own, self.state().peers(), *id, node).await;
-                (*id, answer)
-            });
-        futures::future::join_all(questions).await
-    }
-
     /// Waits briefly for every member to apply `level` in every partition, so that clients can use
     /// it on every node. Returns the members that have not applied it in time.
     async fn wait_for_level(
@@ -135,7 +118,7 @@ impl MemberChanger {
     ) -> Vec<NodeId> {
         let started = Instant::now();
         loop {
-            let answers = self.greet_all(members).await.into_iter();
+            let answers = self.state().greet_all(members).await.into_iter();
             let mut behind: Vec<NodeId> = answers
                 .filter(|(_, answer)| {
                     let answer = answer.as_ref().ok();

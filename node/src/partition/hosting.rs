@@ -3,6 +3,7 @@
 //! Every node runs Raft for every partition. With placement, a replica in which the node does not
 //! vote is dormant: it serves no client and starts no election. It keeps its log and answers its
 //! peers, so a return is an ordinary catch-up, and a voter that is still needed always votes (I26).
+//! Its state is unloaded from memory until then.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -74,6 +75,22 @@ impl Partition {
             differs
         });
         has_changed
+    }
+
+    /// Frees the memory of this dormant replica. Returns false if it needs a snapshot first.
+    pub async fn unload(&self) -> bool {
+        let unloaded = self.group.loader().unload().await;
+        match &unloaded {
+            Ok(true) => {
+                self.replica.tail().reset(self.replica.tail().mark());
+                tracing::info!(partition = self.id.0, "a dormant replica is unloaded");
+            }
+            Ok(false) => {}
+            Err(error) => {
+                tracing::warn!(partition = self.id.0, %error, "a dormant replica stays in memory");
+            }
+        }
+        unloaded.unwrap_or(false)
     }
 
     /// Returns a watch that changes with [`Self::elsewhere`].

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::{StreamExt as _, TryStreamExt as _};
 use huntlog_machine::{Cut, Layout, Pool};
 use huntlog_raft::{MemberNode, Members, NodeId, PartitionId};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
 use crate::limits;
-use crate::partition::{Partition, PartitionParts, PartitionStartError, PartitionTotal};
+use crate::partition::{Elsewhere, Partition, PartitionParts, PartitionStartError, PartitionTotal};
 
 /// A snapshot of the running partitions, by number.
 pub(crate) type Running = BTreeMap<PartitionId, Arc<Partition>>;
@@ -45,6 +46,21 @@ pub enum Absent {
     Unknown,
     /// The node has stopped the partition, because its state differs from other nodes'.
     Quarantined,
+}
+
+/// Loads a `partition` that has just started, unless the `cluster` has placed it on other nodes.
+async fn load_if_kept(
+    partition: &Partition,
+    cluster: Option<&Members>,
+) -> Result<(), PartitionStartError> {
+    let (id, raft) = (partition.id(), partition.raft());
+    if cluster.is_none_or(|it| it.keeps(raft.node_id(), id)) {
+        let loaded = raft.loader().load().await;
+        drop(loaded.map_err(|source| PartitionStartError::Load { partition: id, source })?);
+    } else if !raft.loader().is_loaded() {
+        partition.set_elsewhere(Some(Elsewhere::default()));
+    }
+    Ok(())
 }
 
 impl Partitions {
@@ -154,6 +170,13 @@ impl Partitions {
                 Err(Err(_)) => std::future::pending().await,
             }
         }
+        let first = list.running.get(&PartitionId(0)).cloned();
+        let first = first.or_else(|| self.get(PartitionId(0)).ok());
+        let cluster = first.map(|it| it.raft().state().committed_members());
+        let loads = list.running.values();
+        let loads = Vec::from_iter(loads.map(|it| load_if_kept(it, cluster.as_ref())));
+        let loads = futures::stream::iter(loads).buffer_unordered(limits::PARTITIONS_STARTING_MAX);
+        loads.try_collect::<()>().await?;
         self.list.send_modify(|known| {
             Arc::make_mut(&mut known.running).append(Arc::make_mut(&mut list.running));
             known.quarantined.append(&mut list.quarantined);

@@ -39,6 +39,8 @@ pub struct Replica {
     pub(super) budgets: Budgets,
     /// The cached start of the history, as last read from disk: its log index and its offset.
     pub(super) earliest_read: Mutex<Option<(u64, u64)>>,
+    /// The log index at which retention has last cut the history since the start; 0 for none.
+    pub(super) trimmed_to: AtomicU64,
     /// The next offset of each subscriber.
     subscribers: Mutex<Vec<Weak<AtomicU64>>>,
     /// The end offset after the last entry with an indexed topic.
@@ -79,6 +81,7 @@ impl Replica {
             snapshot_failure: watch::Sender::new(None),
             budgets,
             earliest_read: Mutex::default(),
+            trimmed_to: AtomicU64::new(0),
             subscribers: Mutex::default(),
             topics_end: watch::Sender::new(0),
             group_versions: watch::Sender::new(()),
@@ -103,6 +106,12 @@ impl Replica {
 
     pub(super) fn is_dormant(&self) -> bool {
         self.elsewhere.borrow().is_some()
+    }
+
+    /// Returns whether the history is known to begin where this node's own retention has cut it.
+    pub(crate) fn is_trimmed(&self) -> bool {
+        let start = self.log.history_start();
+        start > 0 && self.trimmed_to.load(Ordering::Relaxed) == start
     }
 
     /// Replaces the state, to simulate memory corruption.

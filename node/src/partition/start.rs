@@ -71,6 +71,14 @@ pub enum PartitionStartError {
         /// The cause.
         source: ApplyError,
     },
+    /// The snapshot cannot be restored.
+    #[error("partition {partition} does not start: {source}")]
+    Load {
+        /// The partition.
+        partition: PartitionId,
+        /// The cause.
+        source: std::io::Error,
+    },
     /// Raft does not start on the stored data.
     #[error("partition {partition} does not start: {source}")]
     Raft {
@@ -94,7 +102,7 @@ impl PartitionStartError {
         match self {
             Self::Apply { source, .. } => matches!(source, ApplyError::LevelUnknown { .. }),
             Self::RebuildRecords(error) => error.is_lasting(),
-            Self::Raft { .. } => false,
+            Self::Load { .. } | Self::Raft { .. } => false,
         }
     }
 }
@@ -139,6 +147,8 @@ impl Partition {
             peers: parts.peers.clone(),
             machine,
             rules: parts.rules,
+            // The registry loads the others, once partition 0 tells which of them this node keeps.
+            loads: parts.id == PartitionId(0),
             observer: replica.clone(),
         });
         let started = started.await.inspect_err(|_| replica.release_budgets());

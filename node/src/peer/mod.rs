@@ -159,22 +159,6 @@ fn check_sender(
     caller.check_sender(|node| sender.into_iter().chain(leader).all(|named| named == node))
 }
 
-/// Returns each partition's applied index and digest; nothing if there is only one partition.
-fn replica_reports(partitions: &Running) -> Vec<peer::ReplicaReport> {
-    let reports = partitions
-        .values()
-        .filter(|_| partitions.len() > 1)
-        .filter_map(|partition| {
-            let applied = partition.replica().digest_check()?;
-            Some(peer::ReplicaReport {
-                partition: partition.id().0,
-                applied_log_index: applied.index,
-                digest: applied.digest.0.to_vec().into(),
-            })
-        });
-    reports.collect()
-}
-
 /// Checks that a request's sender is the node in its `$vote`, and calls `$method` on its Raft
 /// group.
 macro_rules! pass_to_raft {
@@ -200,9 +184,14 @@ impl PeerService for PeerServer {
         // keep the stream open, and the node could not stop.
         let stopped = self.stop.clone().cancelled_owned();
         let caller = Caller::of(&request);
-        let sender = caller.clone();
+        let (sender, state) = (caller.clone(), self.state.clone());
         let requests = self.counted(request.into_inner()).map(move |request| {
-            request.and_then(|it| check_sender(&sender, &it.header, &it.vote).map(|()| it))
+            let request = request?;
+            check_sender(&sender, &request.header, &request.vote)?;
+            if !request.entries.is_empty() {
+                state.check_room(PartitionId(request.partition))?;
+            }
+            Ok(request)
         });
         let mut requests = Box::pin(requests.take_until(stopped));
         // The response headers are sent before the first request arrives: the leader waits
@@ -272,6 +261,7 @@ impl PeerService for PeerServer {
         let raft = self
             .raft_for(&caller, &start.header, &start.vote, start.partition)
             .await?;
+        self.state.check_room(PartitionId(start.partition))?;
         raft.install_snapshot(start, parts).await.map(Response::new)
     }
 
@@ -366,60 +356,25 @@ impl PeerService for PeerServer {
             true => self.state.memory().of_node(NodeId(asker.node_id)),
             false => Vec::new(),
         };
-        let partitions = self.state.partitions().all();
-        let (report, layout) = (self.state.own().report(), self.state.partitions().layout());
-        let levels = partitions
-            .values()
-            .filter(|it| !it.is_dormant())
-            .map(|partition| peer::PartitionLevel {
-                partition: partition.id().0,
-                feature_level: partition.level(),
-            });
-        let mut histories = Vec::new();
-        for partition in partitions.values() {
-            // Events that cannot be read here are not offered to others.
-            let earliest = match partition.is_dormant() {
-                true => Ok(u64::MAX),
-                false => partition.earliest_offset().await,
-            };
-            if let Ok(earliest_offset) = earliest {
-                let partition = partition.id();
-                histories.push(peer::History {
-                    partition: partition.0,
-                    earliest_offset,
-                });
-            }
-        }
+        let (report, layout) = (self.state.report().await, self.state.partitions().layout());
         Ok(Response::new(peer::HelloResponse {
             feature_level_min: own.levels.min,
             feature_level_max: own.levels.max,
             release: env!("CARGO_PKG_VERSION").to_owned(),
-            levels: levels.collect(),
-            histories,
             asker_removed: same_cluster
                 && self.state.partitions().have_removed(NodeId(asker.node_id)),
             partition_count: own.partitions,
-            replicas: replica_reports(&partitions),
             roster: self.state.liveness().membership_to_report(),
-            fit_to_lead: report.is_fit,
-            zone: report.zone,
-            dedicated_pools: report.pools,
-            has_storage_fault: report.has_storage_fault,
             leaders: self.state.liveness().reports_to_pass_on(),
             pools: Vec::from_iter(layout.pools.iter().map(|pool| peer::Pool {
                 name: pool.name.clone(),
                 first_partition: pool.first,
                 partition_count: pool.count,
             })),
-            old_consumers: self.state.own().health.old_consumers().list(Duration::ZERO),
             uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
-            draining: partitions
-                .values()
-                .any(|partition| partition.lead().is_drained()),
             protocol_version: PROTOCOL_VERSION,
             cluster_name: own.cluster_name,
             cluster_id: own.cluster_id,
-            node_id: own.node_id.0,
             node_uuid: own.node_uuid,
             clock_unix_ms: wall_clock_ms(),
             remembered,
@@ -427,6 +382,7 @@ impl PeerService for PeerServer {
                 .iter()
                 .map(|(id, node)| member_to_proto(*id, node))
                 .collect(),
+            ..report
         }))
     }
 

@@ -19,7 +19,7 @@ use super::watchers::{
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
-    follow_members, follow_pools, form, pace_heartbeats, probe_members, raise_to_founding_level,
+    follow_members, follow_pools, form, measure_disk, pace_heartbeats, probe_members, raise_to_founding_level,
     reconcile_members, refuse_stale_directory, remember_peers, watch_placement,
     write_first_members,
 };
@@ -140,7 +140,7 @@ impl BringUp {
             .map(|id| self.partition_parts(PartitionId(id), clock.clone(), budgets.clone()));
         partitions.start(parts).await?;
         self.context.health().set_partitions(partitions.all().len());
-        self.changer.state().restore_hosting();
+        self.changer.state().restore_hosting(PartitionId(started));
         for (id, reason) in partitions.quarantined().range(PartitionId(started)..) {
             report_quarantine(&self.context, *id, reason);
         }
@@ -234,6 +234,7 @@ impl BringUp {
             clock.clone(),
             metrics().attempts(Job::Members),
         ));
+        tasks.spawn(measure_disk(cluster.clone()));
         tasks.spawn(watch_placement(cluster.clone()));
         tasks.spawn(watch_clock(clock, health()));
         let budget = self.context.budgets().append_budget().clone();

@@ -156,7 +156,7 @@ impl Node {
         if expected > 1 {
             peers.note_pools();
         }
-        let own = own_node(&config, &context, security.clone());
+        let own = own_node(&config, &context, &storage, security.clone());
         let cluster = Arc::new(ClusterState::new(identity, peers, partitions, own));
         let changer = Arc::new(MemberChanger::new(cluster.clone()));
         let coordinators = Arc::new(Coordinators::new(platform.look_ahead_bytes()));
@@ -240,10 +240,16 @@ impl Node {
     }
 }
 
-fn own_node(config: &Config, context: &NodeContext, security: Arc<Security>) -> OwnNode {
+fn own_node(config: &Config, context: &NodeContext, storage: &Storage, security: Arc<Security>) -> OwnNode {
     OwnNode {
         zone: config.node.zone.clone(),
         pools: config.node.pools.clone(),
+        retention: huntlog_proto::peer::Retention {
+            max_age_seconds: config.retention.max_age_seconds,
+            max_bytes: config.retention.max_bytes,
+        },
+        storage: storage.clone(),
+        disk: parking_lot::Mutex::default(),
         health: context.health().clone(),
         metrics: context.metrics().clone(),
         audit: Box::new(move |decision, reason| {

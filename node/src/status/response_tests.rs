@@ -58,6 +58,7 @@ fn member_errors() -> Vec<MemberError> {
         InProgress, IdRetired(id), NotAMember(id), LastVoter(id), Silent(id),
         IdTaken { id, known: (address(), address()), wanted: (address(), address()) },
         AddressTaken { address: address(), by: id },
+        NoRoom { address: address(), free_bytes: 1 << 20, needed_bytes: 1 << 30 },
         Emptied { id, address: address(), known: "1".repeat(32), found: "2".repeat(32) },
         Unreachable { address: address(), cause: "refused".into() },
         ClientsFindNobody { id, address: address(), cause: "refused".into() },

@@ -144,9 +144,9 @@ table! {
     IN_PROGRESS: ChangeInProgress, FailedPrecondition, NOT, NEVER, "wait until the member list shows that it is done, then retry";
     MEMBER_EXISTS: MemberExists, AlreadyExists, NOT, NEVER, "give its current addresses, or choose an id never used before";
     ID_RETIRED: IdRetired, AlreadyExists, NOT, NEVER, "choose an id never used before";
-    ADDRESS_TAKEN: AddressTaken, AlreadyExists, NOT, NEVER, "choose another address, or remove that node first";
+    ADDRESS_TAKEN: AddressTaken, AlreadyExists, NOT, NEVER, "choose another address, or use `member replace` if that node is lost";
     DIRECTORY_TAKEN: WrongNode, FailedPrecondition, NOT, NEVER, "give the new node an empty data directory of its own";
-    EMPTIED: NodeEmptied, FailedPrecondition, NOT, NEVER, "restore its directory, or remove it and add it again, emptied, under an id never used before";
+    EMPTIED: NodeEmptied, FailedPrecondition, NOT, NEVER, "restore its directory, or start it emptied under an id never used before, and use `member replace`";
     NO_MEMBER: NotFound, NotFound, NOT, NEVER, "check the member list";
     LAST_VOTER: LastVoter, FailedPrecondition, NOT, NEVER, "add and promote another voter first";
     TOO_MANY_MEMBERS: TooManyMembers, FailedPrecondition, NOT, NEVER, "remove one first";
@@ -161,7 +161,7 @@ table! {
     // Placement and pools.
     NOT_HOSTED: NotLeader, Unavailable, NOT, SOON, "retry, or use a node that has one";
     TOO_FEW_NODES: TooFewNodes, FailedPrecondition, NOT, NEVER, "add or start a node first, or choose fewer replicas";
-    LEAVING: CatchingUp, Unavailable, UNKNOWN, LATER, "the removal goes on by itself; retry to wait for it";
+    LEAVING: CatchingUp, Unavailable, UNKNOWN, LATER, "the removal goes on by itself; retry to wait for it, or cancel it";
     POOL_EXISTS: PoolExists, AlreadyExists, NOT, NEVER, "choose another name";
     OLD_CONSUMERS: OldConsumers, FailedPrecondition, NOT, NEVER, "upgrade or stop them, or use force to add the pool anyway";
     BACKUP_OMITS_POOLS: OldConsumers, FailedPrecondition, NOT, NEVER, "back up with release 0.10.0 or later";

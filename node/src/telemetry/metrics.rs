@@ -64,6 +64,8 @@ metric_set! {
             "The number of replicas of each partition; 0 without placement";
         placement_moves: Level = "placement_moves",
             "Partitions whose replicas are being moved; 0 unless this node leads partition 0";
+        dormant_bytes: Level = "dormant" in Unit::Bytes,
+            "Disk space of the entries and newest snapshots of the replicas that this node does not serve";
         placement_decisions: Counters<1> = "placement_decisions",
             "Changes of the placement table that this node has decided, by reason";
         log_warnings: Counter = "log_warnings",

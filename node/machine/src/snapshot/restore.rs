@@ -50,6 +50,18 @@ impl Machine {
             parts.add(kind, Reader::new(content))?;
         }
     }
+
+    /// Restores only a snapshot's position, level, pools and forks. The result has no hunts, sessions
+    /// or groups, so it must not apply entries or answer queries.
+    ///
+    /// # Errors
+    /// As [`Self::restore`].
+    pub fn restore_head(snapshot: impl Read, limits: &Limits) -> Result<Self, RestoreError> {
+        let mut frames = FrameReader::start(snapshot)?;
+        let version = frames.version;
+        let head = Parts::head(version, frames.next()?, limits)?;
+        Ok(Self::from_parts(head.view, Default::default()))
+    }
 }
 
 impl Hunt {

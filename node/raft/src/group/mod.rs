@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use super::contacts::Contacts;
 use super::following::Following;
 use super::leading::{Leading, Obstacle};
+use super::loader::Loader;
 use super::log_store::LogStore;
 use super::network::PeerNetwork;
 use super::options::{RaftTimings, raft_options};
@@ -45,6 +46,7 @@ pub struct RaftGroup {
     contacts: Arc<Contacts>,
     snapshots: Arc<SnapshotSource>,
     leading: Arc<Leading>,
+    loader: Arc<Loader>,
     elections: Arc<Elections>,
     watch: RaftWatch,
     is_shut_down: Arc<AtomicBool>,
@@ -71,6 +73,8 @@ pub struct RaftGroupParts {
     pub machine: Arc<RwLock<Machine>>,
     /// The rules that `machine` was made with.
     pub rules: MachineRules,
+    /// Whether to load `machine` even if there is nothing to apply; see [`Loader`].
+    pub loads: bool,
     /// The observer of the state machine.
     pub observer: Arc<dyn ApplyObserver>,
 }
@@ -102,8 +106,9 @@ impl RaftGroup {
             parts.storage.clone(),
             parts.observer,
             parts.rules,
+            parts.loads,
         );
-        let applying = state_machine.watch();
+        let (applying, loader) = (state_machine.watch(), state_machine.loader());
         let source = state_machine.snapshot_source();
         let contacts = Arc::<Contacts>::default();
         let leading = Arc::new(Leading::new(parts.timings, contacts.clone()));
@@ -146,6 +151,7 @@ impl RaftGroup {
             contacts,
             snapshots: source,
             leading,
+            loader,
             elections: Arc::default(),
             is_shut_down: Arc::default(),
             applying,
@@ -176,6 +182,11 @@ impl RaftGroup {
     /// Returns the handler of the peers' requests to this group.
     pub fn peer_raft(&self) -> &PeerRaft {
         &self.peer_raft
+    }
+
+    /// Returns the loader of this group's state machine.
+    pub fn loader(&self) -> &Loader {
+        &self.loader
     }
 
     /// Returns the current leader and members.
@@ -285,6 +296,12 @@ impl RaftGroup {
     /// with the cause; none if commits go on or a transfer makes progress.
     pub fn obstacles(&self) -> BTreeMap<NodeId, Obstacle> {
         self.leading.obstacles()
+    }
+
+    /// Returns why a member of the group that this node leads makes no progress, if it makes none.
+    pub fn obstacle_of(&self, member: NodeId) -> Option<Obstacle> {
+        let metrics = self.raft.metrics();
+        self.leading.obstacle_of(&metrics.borrow_watched(), member)
     }
 
     /// Proposes an entry in the state machine's encoding. `proposal` always learns the

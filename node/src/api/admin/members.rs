@@ -163,7 +163,8 @@ impl AdminApi {
                 .forward(&partition, &leader, &call, request, send)
                 .await;
         }
-        let added = self.changer.add(&partition, id, node, request.force);
+        let replaces = Some(NodeId(request.replaces_node_id)).filter(|id| id.0 != 0);
+        let added = self.changer.add(&partition, id, node, replaces, request.force);
         let added = within(&call, added).await?;
         Ok(Response::new(v1::AddMemberResponse {
             member: member(&partition, id),

@@ -280,4 +280,11 @@ impl AdminService for AdminApi {
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
         audited(request, |request, call| self.remove(request, call)).await
     }
+
+    async fn cancel_removal(
+        &self,
+        request: Request<v1::CancelRemovalRequest>,
+    ) -> Result<Response<v1::CancelRemovalResponse>, Status> {
+        audited(request, |request, call| self.keep(request, call)).await
+    }
 }

@@ -3,7 +3,7 @@
 use huntlog_machine::RELEASE_0_10;
 use huntlog_proto::v1;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
-use huntlog_raft::PartitionId;
+use huntlog_raft::{NodeId, PartitionId};
 use tonic::Response;
 
 use super::AdminApi;
@@ -43,6 +43,26 @@ impl AdminApi {
             heal_after: placed.heal_after.try_into().ok(),
             already_done: placed.change == Change::AlreadyMade,
             warnings: placed.warnings,
+        }))
+    }
+
+    pub(super) async fn keep(
+        &self,
+        request: v1::CancelRemovalRequest,
+        call: Call,
+    ) -> RpcResult<v1::CancelRemovalResponse> {
+        let first = self.partition_of_members(0).map_err(refused)?;
+        if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
+            let send = async |channel, request| {
+                AdminServiceClient::new(channel)
+                    .cancel_removal(request)
+                    .await
+            };
+            return self.forward(&first, &leader, &call, request, send).await;
+        }
+        let cancelled = self.changer.cancel_removal(&first, NodeId(request.node_id));
+        Ok(Response::new(v1::CancelRemovalResponse {
+            already_done: within(&call, cancelled).await? == Change::AlreadyMade,
         }))
     }
 

@@ -5,7 +5,6 @@
 //! for a cool-down period, and a new leader keeps its partition for the same period. So a flapping
 //! node causes no storm of transfers.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use huntlog_raft::{Ballot, NodeId, PartitionId};
 use tokio::time::Instant;
 
 use super::spread::{Seat, spread_leaders};
-use crate::cluster::placement::table::Table;
+use crate::cluster::roster::table::Table;
 use crate::cluster::probe::{probe_member, runs_partition};
 use crate::cluster::state::ClusterState;
 use crate::limits;
@@ -35,98 +34,53 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
             continue;
         };
         let table = Table::of(&committed.members);
-        let voters = match &table {
-            Some(table) => table.rows.keys().copied().collect(),
-            None => committed.members.voters,
-        };
         let can_lead =
-            |id: &&NodeId| is_new || **id == own || cluster.liveness().is_fit_for(**id, cool_down);
-        let mut counts: BTreeMap<_, _> =
-            voters.iter().filter(can_lead).map(|id| (*id, 0)).collect();
-
-        // Count the leaders, and find the partitions that this node could give away.
+            |id: &NodeId| is_new || *id == own || cluster.liveness().is_fit_for(*id, cool_down);
         let all = cluster.partitions().all();
         if all.len() < cluster.partitions().total() as usize {
             // A plan that omits quarantined partitions would undo the other nodes' moves.
             continue;
         }
-        let mut movable = Vec::new();
+        let layout = cluster.partitions().layout();
+        let seat = |id: PartitionId, partition: &Partition| {
+            let voters = match &table {
+                Some(table) => &table.hosts(id) & &cluster.liveness().report_of(id)?.voters,
+                None => committed.members.voters.clone(),
+            };
+            let options = voters.iter().copied().filter(can_lead);
+            let seat = Seat {
+                leader: partition.leader_id().filter(can_lead)?,
+                options: options.map(|node| (node, election_priority(id, &voters, node))).collect(),
+                pool: layout.pool_of(id).map_or(0, |it| it.first),
+            };
+            Some((id, seat))
+        };
+        let seats = BTreeMap::from_iter(all.iter().filter_map(|(id, it)| seat(*id, it)));
+        if is_new && seats.len() < all.len() {
+            continue;
+        }
+        let moves = spread_leaders(seats);
+        is_new &= !moves.is_empty();
+
+        let mut transfers = Vec::new();
         for (id, partition) in all.iter() {
             let state = partition.raft().state();
-            if let Some(count) = partition
-                .leader_id()
-                .and_then(|leader| counts.get_mut(&leader))
-            {
-                *count += 1;
-            }
             let (vote, since) = elected.entry(*id).or_insert((state.vote, Instant::now()));
             if *vote != state.vote {
                 (*vote, *since) = (state.vote, Instant::now());
             }
-            if state.leads() && (is_new || since.elapsed() >= cool_down) {
-                movable.push(partition);
+            let is_movable = state.leads() && (is_new || since.elapsed() >= cool_down);
+            if let Some(to) = moves.get(id).filter(|to| is_movable && can_take(partition, **to)) {
+                transfers.push(hand_over(&cluster, partition, *to, is_new));
             }
         }
-        let all_are_led = counts.values().sum::<usize>() == all.len();
-        if is_new && !all_are_led {
-            continue;
-        }
-        let layout = cluster.partitions().layout();
-        if table.is_some() || !layout.pools.is_empty() {
-            let seats = all.values().filter_map(|partition| {
-                let leader = partition.leader_id().filter(|id| counts.contains_key(id))?;
-                let mut options = match &table {
-                    Some(table) => {
-                        &table.hosts(partition.id())
-                            & &cluster.liveness().report_of(partition.id())?.voters
-                    }
-                    None => voters.clone(),
-                };
-                options.retain(|id| counts.contains_key(id));
-                let pool = layout.pool_of(partition.id()).map_or(0, |it| it.first);
-                Some((
-                    partition.id(),
-                    Seat {
-                        leader,
-                        options,
-                        pool,
-                    },
-                ))
-            });
-            let wanted = spread_leaders(seats.collect());
-            let transfers = movable.iter().filter_map(|partition| {
-                let to = *wanted.get(&partition.id())?;
-                (to != own && can_take(partition, to))
-                    .then(|| hand_over(&cluster, partition, to, is_new))
-            });
-            futures::future::join_all(Vec::from_iter(transfers.take(limits::TRANSFERS_MAX))).await;
-            continue;
-        }
-        let moves = plan_moves(counts);
-        is_new &= !moves.is_empty();
-
-        // Give each node the partitions for which it is earliest in the election order.
-        let transfers = moves
-            .into_iter()
-            .filter(|(from, _)| *from == own)
-            .filter_map(|(_, to)| {
-                let fitting = movable
-                    .iter()
-                    .enumerate()
-                    .filter(|(_, partition)| can_take(partition, to));
-                let (position, _) = fitting.min_by_key(|(_, partition)| {
-                    let turn = |node| election_priority(partition.id(), &voters, node);
-                    (turn(to), Reverse(turn(own)))
-                })?;
-                Some(hand_over(&cluster, movable.remove(position), to, is_new))
-            });
-        let transfers: Vec<_> = transfers.take(limits::TRANSFERS_MAX).collect();
+        transfers.truncate(limits::TRANSFERS_MAX);
         futures::future::join_all(transfers).await;
     }
 }
 
 /// Whether `node` could be elected at once. A transfer deposes the leader even if `node` is not
-/// elected.
+/// elected. A copy in progress keeps its leader, which was chosen for its history.
 fn can_take(partition: &Partition, node: NodeId) -> bool {
     let (lead, members) = (partition.lead(), partition.raft().state().members());
     partition.is_founded()
@@ -134,6 +88,7 @@ fn can_take(partition: &Partition, node: NodeId) -> bool {
         && members.voters.contains(&node)
         && lead.quorum().holds()
         && lead.keeps_up(node)
+        && !lead.sends_copy()
         && !lead.drained_nodes().contains(&node)
 }
 
@@ -172,35 +127,5 @@ async fn hand_over(cluster: &ClusterState, partition: &Partition, to: NodeId, is
             );
         }
         Err(error) => tracing::info!(partition = id, %error, "the leaders are not balanced yet"),
-    }
-}
-
-/// Returns the fewest moves (from, to) after which no two `counts` differ by more than one.
-fn plan_moves(mut counts: BTreeMap<NodeId, usize>) -> Vec<(NodeId, NodeId)> {
-    let next_move = || {
-        let (&from, &most) = counts.iter().max_by_key(|(_, count)| **count)?;
-        let (&to, &fewest) = counts.iter().min_by_key(|(_, count)| **count)?;
-        (most > fewest + 1).then(|| {
-            counts.extend([(from, most - 1), (to, fewest + 1)]);
-            (from, to)
-        })
-    };
-    std::iter::from_fn(next_move).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn leaders_are_evened_by_the_fewest_moves() {
-        let moves = |counts: &[usize]| -> Vec<_> {
-            let plan = plan_moves((1..).map(NodeId).zip(counts.iter().copied()).collect());
-            plan.into_iter().map(|(from, to)| (from.0, to.0)).collect()
-        };
-        assert_eq!(moves(&[2, 1, 1]), []);
-        assert_eq!(moves(&[4, 0, 0]), [(1, 2), (1, 3)]);
-        assert_eq!(moves(&[6, 6, 0]), [(2, 3), (1, 3), (2, 3), (1, 3)]);
-        assert_eq!(moves(&[64, 0, 0]).len(), 42);
     }
 }

@@ -1,4 +1,4 @@
-//! The even spread of leaders over nodes that have different partitions. This module is pure.
+//! The even spread of leaders over the nodes. This module is pure.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -8,25 +8,26 @@ use huntlog_raft::{NodeId, PartitionId};
 /// The leadership of one partition.
 pub(super) struct Seat {
     pub leader: NodeId,
-    /// The nodes that could lead.
-    pub options: BTreeSet<NodeId>,
+    /// The nodes that could lead, each with its place in the election order.
+    pub options: BTreeMap<NodeId, usize>,
     /// A number that the partitions of one pool share.
     pub pool: u32,
 }
 
 type Seats = BTreeMap<PartitionId, Seat>;
 
-/// Returns the leaders that even out the nodes' counts, and as far as that allows also their counts
-/// within each pool.
+/// Returns the new leaders that even out the nodes' counts, and as far as that allows also their
+/// counts within each pool.
 pub(super) fn spread_leaders(mut seats: Seats) -> BTreeMap<PartitionId, NodeId> {
+    let before = Vec::from_iter(seats.values().map(|seat| seat.leader));
     while let Some(transfers) = next_transfers(&seats) {
         for (partition, to) in transfers {
             seats.entry(partition).and_modify(|seat| seat.leader = to);
         }
     }
-    seats
-        .into_iter()
-        .map(|(id, seat)| (id, seat.leader))
+    let changed = seats.into_iter().zip(before);
+    changed
+        .filter_map(|((id, seat), old)| (seat.leader != old).then_some((id, seat.leader)))
         .collect()
 }
 
@@ -39,11 +40,13 @@ fn next_transfers(seats: &Seats) -> Option<Vec<(PartitionId, NodeId)>> {
     }
     let count = |node, pool| counts.get(&(node, pool)).copied().unwrap_or(0);
     let gap = |from, to, pool| count(from, pool) - count(to, pool);
-    // Every possible transfer, with the gap that it narrows in its pool; the widest first.
+    // Every possible transfer, with the gap that it narrows in its pool; the widest first. Among
+    // equals, a node gets the partitions for which it is earliest in the election order.
     let edges = seats.iter().flat_map(|(id, seat)| {
-        let edge = move |to: &NodeId| {
+        let edge = move |(to, turn): (&NodeId, &usize)| {
+            let own_turn = Reverse(seat.options.get(&seat.leader));
             (
-                Reverse(gap(seat.leader, *to, Some(seat.pool))),
+                (Reverse(gap(seat.leader, *to, Some(seat.pool))), *turn, own_turn),
                 *id,
                 seat.leader,
                 *to,
@@ -76,7 +79,7 @@ fn next_transfers(seats: &Seats) -> Option<Vec<(PartitionId, NodeId)>> {
     }
     let (_, id, _, to) = edges
         .iter()
-        .find(|(in_pool, _, from, to)| in_pool.0 > 1 && gap(*from, *to, None) > 0)?;
+        .find(|((in_pool, ..), _, from, to)| in_pool.0 > 1 && gap(*from, *to, None) > 0)?;
     Some(vec![(*id, *to)])
 }
 
@@ -87,7 +90,7 @@ mod tests {
     /// Spreads seats that are given as pool, leader, and the other option.
     fn spread(seats: &[(u32, u64, u64)]) -> Vec<u64> {
         let seat = |(id, &(pool, leader, other))| {
-            let options = [NodeId(leader), NodeId(other)].into();
+            let options = [(NodeId(leader), 0), (NodeId(other), 1)].into();
             (
                 PartitionId(id),
                 Seat {
@@ -97,8 +100,24 @@ mod tests {
                 },
             )
         };
-        let leaders = spread_leaders((0..).zip(seats).map(seat).collect());
-        leaders.into_values().map(|id| id.0).collect()
+        let moves = spread_leaders((0..).zip(seats).map(seat).collect());
+        let leader = |(id, seat): (u32, &(u32, u64, u64))| {
+            moves.get(&PartitionId(id)).map_or(seat.1, |to| to.0)
+        };
+        (0..).zip(seats).map(leader).collect()
+    }
+
+    #[test]
+    fn the_founder_hands_each_partition_to_the_first_in_its_election_order() {
+        let voters = BTreeSet::from([1, 2, 3].map(NodeId));
+        let seat = |id| {
+            let turn = |node: &NodeId| (*node, crate::partition::election_priority(id, &voters, *node));
+            let options = voters.iter().map(turn).collect();
+            (id, Seat { leader: NodeId(1), options, pool: 0 })
+        };
+        let moves = spread_leaders((0..64).map(PartitionId).map(seat).collect());
+        assert_eq!(moves.len(), 42);
+        assert!(moves.iter().all(|(id, to)| u64::from(id.0 % 3 + 1) == to.0));
     }
 
     #[test]

@@ -1,9 +1,14 @@
-//! Heartbeats and hellos between two nodes, shared by all their partitions.
+//! What the nodes know of each other: heartbeats, hellos, and the reports that those carry.
 
+mod disk;
 mod heartbeats;
+mod leaders;
 mod probes;
+mod report;
 mod view;
 
+pub use disk::measure_disk;
 pub use heartbeats::pace_heartbeats;
+pub(super) use leaders::{LeaderReport, announce};
 pub use probes::probe_members;
-pub(crate) use view::{Liveness, NodeReport};
+pub(crate) use view::Liveness;

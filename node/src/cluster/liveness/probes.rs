@@ -48,9 +48,9 @@ pub async fn probe_members(
                 .iter()
                 .filter(|(id, _)| **id != own.node_id)
                 .map(async |(id, node)| {
-                    let asked = Instant::now();
+                    let asked = tokio::time::Instant::now();
                     let answer = probe_member(&own, peers, *id, node).await.ok()?;
-                    cluster.liveness().note_hello(&answer);
+                    cluster.liveness().note_hello(&answer, asked);
                     let pools = answer.pools.iter().map(|it| Pool {
                         name: it.name.clone(),
                         first: it.first_partition,
@@ -73,7 +73,7 @@ pub async fn probe_members(
                     Some(answer)
                 });
         let began = Instant::now();
-        let answers = future::join_all(questions).await;
+        let (answers, ()) = tokio::join!(future::join_all(questions), cluster.note_own_report());
         if answers.iter().flatten().any(|answer| answer.asker_removed) {
             return Err(RemovedFromCluster::of(identity));
         }
@@ -104,6 +104,7 @@ pub async fn probe_members(
             .liveness()
             .end_round(&silent.collect(), &reached, has_quorum);
         for partition in all.values() {
+            partition.lead().count_stalls(has_quorum);
             let voters = partition.raft().state().voters();
             let running = answers
                 .iter()

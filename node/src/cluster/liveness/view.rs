@@ -1,6 +1,7 @@
 //! This node's view of the others, from their answers to its hellos.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_machine::{Digest, DigestCheck};
@@ -10,16 +11,15 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::cluster::membership::committed::CommittedMembership;
-use crate::cluster::placement::reports::LeaderReport;
-use crate::cluster::placement::table::Table;
+use super::leaders::LeaderReport;
+use crate::cluster::roster::committed::CommittedMembership;
+use crate::cluster::roster::table::Table;
 use crate::limits;
 
-/// The nodes that have answered the last hello, and the newest committed membership that any node
-/// knows.
+/// Each member's last report, and the newest committed membership that any node knows.
 #[derive(Default)]
 pub(crate) struct Liveness {
-    answering: Mutex<BTreeMap<NodeId, Report>>,
+    reports: Mutex<BTreeMap<NodeId, Report>>,
     /// The newest known committed membership. A node that is being removed no longer receives the
     /// log of partition 0, so it learns of its removal only through hellos.
     committed: watch::Sender<Option<CommittedMembership>>,
@@ -31,42 +31,34 @@ pub(crate) struct Liveness {
     news: watch::Sender<()>,
 }
 
-/// A node's report of itself, for placement.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct NodeReport {
-    pub zone: String,
-    pub pools: Vec<String>,
-    /// Whether it is ready, and its disk works.
-    pub is_fit: bool,
-    pub has_storage_fault: bool,
-}
-
-#[derive(Default)]
 struct Report {
+    hello: Arc<peer::HelloResponse>,
+    asked: Instant,
+    /// Whether the node has responded in the last round.
+    is_current: bool,
     /// The time since which every answer has said that the node is fit to lead.
     fit_since: Option<Instant>,
-    replicas: Vec<peer::ReplicaReport>,
-    node: NodeReport,
 }
 
 impl Liveness {
-    pub(super) fn note_hello(&self, answer: &peer::HelloResponse) {
+    /// Records the response to a hello that was sent at `asked`, unless a later one has overtaken it.
+    pub(super) fn note_hello(&self, answer: &peer::HelloResponse, asked: Instant) {
         self.note_membership(answer.roster.clone().map(CommittedMembership::from_proto));
         self.note_reports(&answer.leaders);
-        let mut answering = self.answering.lock();
-        let report = answering.entry(NodeId(answer.node_id)).or_default();
+        let (id, mut reports) = (NodeId(answer.node_id), self.reports.lock());
+        let last = reports.get(&id);
+        if last.is_some_and(|it| it.asked > asked) {
+            return;
+        }
         let uptime = Duration::from_millis(answer.uptime_ms);
-        let since = report.fit_since.filter(|since| since.elapsed() <= uptime);
-        report.fit_since = answer
-            .fit_to_lead
-            .then(|| since.unwrap_or_else(Instant::now));
-        report.replicas.clone_from(&answer.replicas);
-        report.node = NodeReport {
-            zone: answer.zone.clone(),
-            pools: answer.dedicated_pools.clone(),
-            is_fit: answer.fit_to_lead,
-            has_storage_fault: answer.has_storage_fault,
+        let since = last.and_then(|it| it.fit_since.filter(|since| since.elapsed() <= uptime));
+        let report = Report {
+            hello: Arc::new(answer.clone()),
+            asked,
+            is_current: true,
+            fit_since: (answer.fit_to_lead).then(|| since.unwrap_or_else(Instant::now)),
         };
+        reports.insert(id, report);
     }
 
     /// Ends a round of hellos, which the `silent` members have missed. Only rounds that reach a quorum
@@ -77,7 +69,15 @@ impl Liveness {
         reached: &BTreeSet<NodeId>,
         has_quorum: bool,
     ) {
-        self.answering.lock().retain(|id, _| reached.contains(id));
+        self.reports.lock().retain(|id, report| {
+            if silent.contains(id) {
+                (report.is_current, report.fit_since) = (false, None);
+            }
+            // A member that has joined during the round is in neither set.
+            silent.contains(id)
+                || reached.contains(id)
+                || report.asked.elapsed() < limits::PLACEMENT_SILENCE_MAX
+        });
         let mut missed = self.missed.lock();
         let rounds = |id| {
             missed
@@ -96,11 +96,22 @@ impl Liveness {
     }
 
     pub(in crate::cluster) fn is_answering(&self, node: NodeId) -> bool {
-        self.answering.lock().contains_key(&node)
+        self.reports.lock().get(&node).is_some_and(|it| it.is_current)
     }
 
-    pub(in crate::cluster) fn node_report(&self, node: NodeId) -> Option<NodeReport> {
-        Some(self.answering.lock().get(&node)?.node.clone())
+    /// Returns the last response of `node`, however old it is.
+    pub(in crate::cluster) fn last_report(&self, node: NodeId) -> Option<Arc<peer::HelloResponse>> {
+        Some(self.reports.lock().get(&node)?.hello.clone())
+    }
+
+    fn current_report(&self, node: NodeId) -> Option<Arc<peer::HelloResponse>> {
+        self.last_report(node).filter(|_| self.is_answering(node))
+    }
+
+    /// Returns whether `node` responds, and serves `partition`.
+    pub(in crate::cluster) fn serves(&self, node: NodeId, partition: PartitionId) -> bool {
+        let report = self.current_report(node);
+        report.is_some_and(|report| report.levels.iter().any(|it| it.partition == partition.0))
     }
 
     /// Keeps `report` if it is newer than the known one, and returns whether it is.
@@ -169,7 +180,7 @@ impl Liveness {
     /// Whether `node` has been fit to lead for at least `time`.
     pub(crate) fn is_fit_for(&self, node: NodeId, time: Duration) -> bool {
         let since = self
-            .answering
+            .reports
             .lock()
             .get(&node)
             .and_then(|report| report.fit_since);
@@ -178,9 +189,8 @@ impl Liveness {
 
     /// Returns the digest that `node` has last reported for `partition`.
     pub(crate) fn digest_of(&self, node: NodeId, partition: PartitionId) -> Option<DigestCheck> {
-        let answering = self.answering.lock();
-        let replica = answering
-            .get(&node)?
+        let report = self.current_report(node)?;
+        let replica = report
             .replicas
             .iter()
             .find(|it| it.partition == partition.0)?;
@@ -230,12 +240,13 @@ mod tests {
     async fn a_restart_between_two_hellos_begins_the_cool_down_anew() {
         let (liveness, second) = (Liveness::default(), Duration::from_secs(1));
         for (uptime_ms, is_fit) in [(5_000, false), (6_000, true), (300, false), (1_300, true)] {
-            liveness.note_hello(&peer::HelloResponse {
+            let hello = peer::HelloResponse {
                 node_id: 2,
                 fit_to_lead: true,
                 uptime_ms,
                 ..Default::default()
-            });
+            };
+            liveness.note_hello(&hello, Instant::now());
             assert_eq!(liveness.is_fit_for(NodeId(2), second), is_fit);
             tokio::time::advance(second).await;
         }

@@ -17,13 +17,14 @@ use huntlog_raft::{
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::checks::{
-    active_level, check_caught_up, check_new, check_newcomer, check_quorum, lags_little,
+    active_level, check_caught_up, check_member, check_new, check_newcomer, check_quorum, lags_little,
 };
-use super::committed::{Stage, removal};
+use super::driver::mark_leaving;
+use crate::cluster::roster::committed::{Stage, removal};
 use super::error::MemberError;
 use crate::cluster::bootstrap::adoption::give_cluster;
 use crate::cluster::client_port::{ClientPort, ask_client_port, nobody_at};
-use crate::cluster::placement::table::update;
+use crate::cluster::roster::table::update;
 use crate::cluster::probe::{Recipient, probe_member, probe_peer, reported_levels, runs_partition};
 use crate::cluster::state::ClusterState;
 use crate::limits;
@@ -70,7 +71,8 @@ impl MemberChanger {
     }
 
     /// Adds node `id` as a learner. The node must be waiting to join, at the addresses in
-    /// `node`. With `force`, it is added even if nothing answers at its client address.
+    /// `node`. With `force`, it is added even if nothing answers at its client address. With
+    /// placement, the removal of the member that it `replaces` begins in the same step.
     ///
     /// # Errors
     /// When the node is refused, or the change is not finished within
@@ -80,18 +82,32 @@ impl MemberChanger {
         partition: &Arc<Partition>,
         id: NodeId,
         node: MemberNode,
+        replaces: Option<NodeId>,
         force: bool,
     ) -> Result<Added, MemberError> {
         let (permit, members) = self.begin(partition).await?;
         let own = self.state.identity().local();
+        let replaces = replaces.filter(|old| !members.has_removed(*old));
+        if replaces == Some(id) {
+            return Err(MemberError::Unfit("a node cannot replace itself; give the new one an id never used before"));
+        }
+        replaces.map_or(Ok(()), |old| check_member(&members, old))?;
+        let leaving = replaces.filter(|_| members.is_placed());
         if let Some(known) = members.nodes.get(&id) {
             let change = self.added_before(&own, id, known, &node).await?;
-            drop(permit);
+            if let Some(old) = leaving {
+                let responding = self.state.refresh_reports(&members).await;
+                let mut survey = self.state.survey(&members);
+                mark_leaving(&mut survey, old, Some(id), &responding)?;
+                self.store(permit, partition, &survey.table, &members).await?;
+            } else {
+                drop(permit);
+            }
             self.state.wait_for_stage(id, Stage::Learner).await?;
             let warnings = Vec::new();
             return Ok(Added { change, warnings });
         }
-        check_new(&members, id, &node)?;
+        check_new(&members, id, &node, replaces)?;
         // Ask the node itself whether it can join.
         let answer = probe_peer(
             &own,
@@ -107,10 +123,13 @@ impl MemberChanger {
         check_newcomer(&own, &members, id, &node.peer_address, &answer)?;
         self.check_newcomer_level(partition, &node.peer_address, &answer)
             .await?;
+        if members.is_placed() {
+            self.prepare_first_copy(partition, &members, &node.peer_address, &answer).await?;
+        }
         // Check that clients reach the same node.
         let address = &node.client_address;
         let port = ask_client_port(self.state.peers(), address, &answer.node_uuid);
-        let warnings = match port.await {
+        let mut warnings = match port.await {
             ClientPort::Itself => Vec::new(),
             ClientPort::Another(who) => {
                 return Err(MemberError::WrongNode {
@@ -131,11 +150,36 @@ impl MemberChanger {
             uuid: answer.node_uuid,
             ..node
         };
-        // Make the node write the cluster's id to its disk before it becomes a member.
+        self.give_cluster_to(id, &node, &members).await?;
+        let mut after = members.clone();
+        after.nodes.insert(id, node);
+        let mut survey = self.state.survey(&after);
+        warnings.extend(survey.single_replica());
+        // In one step, so that no replica moves to another node first.
+        if let Some(old) = leaving {
+            mark_leaving(&mut survey, old, Some(id), &[id].into())?;
+            survey.table.store(&mut after, partition.level());
+        }
+        let change = MembersChange::Update(after.nodes);
+        self.propose(permit, partition, change, &members).await?;
+        tracing::info!(node = id.0, ?warnings, "a learner was added");
+        self.state.wait_for_stage(id, Stage::Learner).await?;
+        let change = Change::Made;
+        Ok(Added { change, warnings })
+    }
+
+    /// Makes a new node write the cluster's id to its disk, before it becomes a member.
+    async fn give_cluster_to(
+        &self,
+        id: NodeId,
+        node: &MemberNode,
+        members: &Members,
+    ) -> Result<(), MemberError> {
+        let own = self.state.identity().local();
         let everyone = members
             .nodes
             .iter()
-            .chain([(&id, &node)])
+            .chain([(&id, node)])
             .map(|(id, node)| member_to_proto(*id, &node.bare()))
             .collect();
         let adoption = peer::AdoptRequest {
@@ -147,7 +191,7 @@ impl MemberChanger {
             partition_count: own.partitions,
             ..peer::AdoptRequest::default()
         };
-        give_cluster(self.state.peers(), id, &node, &adoption)
+        give_cluster(self.state.peers(), id, node, &adoption)
             .await
             .map_err(|status| match status.code() {
                 tonic::Code::FailedPrecondition => MemberError::WrongNode {
@@ -158,14 +202,7 @@ impl MemberChanger {
                     address: node.peer_address.clone(),
                     cause: status.message().to_owned(),
                 },
-            })?;
-        // Replicate the change.
-        let change = MembersChange::Add(id, node);
-        self.propose(permit, partition, change, &members).await?;
-        tracing::info!(node = id.0, ?warnings, "a learner was added");
-        self.state.wait_for_stage(id, Stage::Learner).await?;
-        let change = Change::Made;
-        Ok(Added { change, warnings })
+            })
     }
 
     /// Checks that the answering node reads the feature level in force. In a new cluster
@@ -244,12 +281,7 @@ impl MemberChanger {
         force: bool,
     ) -> Result<Change, MemberError> {
         let (permit, members) = self.begin(partition).await?;
-        if !members.nodes.contains_key(&id) {
-            return Err(match members.has_removed(id) {
-                true => MemberError::IdRetired(id),
-                false => MemberError::NotAMember(id),
-            });
-        }
+        check_member(&members, id)?;
         // With placement, the table chooses the voters.
         if members.voters.contains(&id) || members.is_placed() {
             drop(permit);
@@ -409,30 +441,26 @@ impl MemberChanger {
 
     /// Returns the members that answer now with the expected identity, this node included.
     async fn answering(&self, members: &Members) -> BTreeSet<NodeId> {
-        let own = self.state.identity().local();
-        let questions = members
-            .nodes
-            .iter()
-            .filter(|(id, _)| **id != own.node_id)
-            .map(async |(id, node)| {
-                let silent = match probe_member(&own, self.state.peers(), *id, node).await {
-                    // A node that has just been added is still starting its partitions.
-                    Ok(answer) if answer.levels.is_empty() => return Some(*id),
-                    Ok(answer) if runs_partition(&answer, PartitionId(0)) => return Some(*id),
-                    Ok(_) => "it does not run partition 0".to_owned(),
-                    Err(silent) => silent,
-                };
-                let address = &node.peer_address;
-                tracing::warn!(
-                    node = id.0,
-                    address,
-                    silent,
-                    "a member is treated as unreachable"
-                );
-                None
-            });
-        let answers = futures::future::join_all(questions).await;
-        answers.into_iter().flatten().chain([own.node_id]).collect()
+        let own = self.state.identity().local().node_id;
+        let answers = self.state.greet_all(members).await.into_iter();
+        let answering = answers.filter_map(|(id, answer)| {
+            let silent = match answer {
+                // A node that has just been added is still starting its partitions.
+                Ok(answer) if answer.levels.is_empty() => return Some(id),
+                Ok(answer) if runs_partition(&answer, PartitionId(0)) => return Some(id),
+                Ok(_) => "it does not run partition 0".to_owned(),
+                Err(silent) => silent,
+            };
+            let address = &members.nodes[&id].peer_address;
+            tracing::warn!(
+                node = id.0,
+                address,
+                silent,
+                "a member is treated as unreachable"
+            );
+            None
+        });
+        answering.chain([own]).collect()
     }
 
     /// Proposes `change` on a task of its own, which finishes it even if the caller goes

@@ -6,22 +6,32 @@ use std::time::Instant;
 use huntlog_proto::peer;
 use huntlog_raft::{LocalIdentity, MemberNode, Members, NodeId, PROTOCOL_VERSION};
 
-use super::committed::is_retired;
 use super::error::MemberError;
-use super::quorum::keeps_quorum;
+use crate::cluster::roster::committed::is_retired;
+use crate::cluster::roster::quorum::keeps_quorum;
 use crate::limits;
 use crate::partition::Partition;
 
+pub(super) fn check_member(members: &Members, id: NodeId) -> Result<(), MemberError> {
+    match members.nodes.contains_key(&id) {
+        true => Ok(()),
+        false if members.has_removed(id) => Err(MemberError::IdRetired(id)),
+        false => Err(MemberError::NotAMember(id)),
+    }
+}
+
+/// Checks the id and the addresses of a new node. It may have those of the member that it `replaces`.
 pub(in crate::cluster) fn check_new(
     members: &Members,
     id: NodeId,
     node: &MemberNode,
+    replaces: Option<NodeId>,
 ) -> Result<(), MemberError> {
     if is_retired(members, id) {
         return Err(MemberError::IdRetired(id));
     }
     let wanted = [&node.peer_address, &node.client_address];
-    for (by, member) in &members.nodes {
+    for (by, member) in members.nodes.iter().filter(|(id, _)| Some(**id) != replaces) {
         for address in wanted {
             if [&member.peer_address, &member.client_address].contains(&address) {
                 return Err(MemberError::AddressTaken {

@@ -6,7 +6,7 @@ use huntlog_ids::{PARTITIONS_MAX, Pool};
 use huntlog_machine::LevelRange;
 use huntlog_raft::{MemberNode, NodeId, PartitionId};
 
-use super::quorum::QuorumLoss;
+use crate::cluster::roster::quorum::QuorumLoss;
 use crate::partition::ReadIndexError;
 
 /// Error of a change to the members or the feature level. Nothing was changed, unless the
@@ -116,6 +116,19 @@ pub enum MemberError {
         address: String,
         /// The difference, in words.
         what: String,
+    },
+    /// The disk of the node to be added is too small for partition 0.
+    #[error(
+        "the disk of the node at {address} has {} MiB free, and partition 0, which every member keeps, needs {} MiB",
+        free_bytes >> 20, needed_bytes.div_ceil(1 << 20)
+    )]
+    NoRoom {
+        /// The node's address.
+        address: String,
+        /// Its free disk space.
+        free_bytes: u64,
+        /// The space that the copy takes.
+        needed_bytes: u64,
     },
     /// The member does not answer.
     #[error("node {0} is not reachable")]

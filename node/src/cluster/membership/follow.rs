@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::{FutureExt as _, future};
 use huntlog_raft::{LogId, NodeId, PartitionId, RaftStatus};
 
-use super::committed::CommittedMembership;
+use crate::cluster::roster::committed::CommittedMembership;
 use crate::cluster::identity::{IdentityFault, RemovedFromCluster};
 use crate::cluster::state::ClusterState;
 use crate::partition::{LogClock, Partition, Running};

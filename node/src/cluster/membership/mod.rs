@@ -1,9 +1,9 @@
-//! Adding, promoting and removing members, in all partitions.
+//! Adding, promoting and removing members, in all partitions, and moving replicas between them.
 
 pub(super) mod changer;
 pub(super) mod checks;
-pub(super) mod committed;
+mod driver;
 pub(super) mod error;
 pub(super) mod follow;
-pub(super) mod quorum;
 pub(super) mod reconcile;
+mod steps;

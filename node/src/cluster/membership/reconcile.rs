@@ -1,22 +1,30 @@
-//! The reconciler, by which the other groups follow the members of partition 0.
+//! The reconciler, by which the groups follow the members of partition 0, or its placement table.
 //!
 //! It keeps no state: each group's leader compares its members with the committed membership, and
 //! takes one step. So the next leader finishes what a crash has interrupted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use huntlog_raft::{Members, MembersChange, NodeId, PartitionId, ProposeError, RaftStatus};
 use tokio::time::Instant;
 
-use super::checks::check_caught_up;
-use super::committed::{CommittedMembership, Stage};
 use super::error::MemberError;
-use crate::cluster::placement::moves::is_in_place;
-use crate::cluster::placement::table::Table;
+use super::steps::{Goal, Peers};
+use crate::cluster::roster::committed::{CommittedMembership, Stage};
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
+
+/// The result of an attempt to take a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Taken,
+    /// None is due, or safe.
+    Waiting,
+    /// One is due, but the leader of partition 0 does not confirm the table.
+    Unconfirmed,
+}
 
 /// Keeps the members of `partition` in line with the cluster's, or with the placement table, while
 /// this node leads it.
@@ -27,25 +35,27 @@ pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partit
         let [newest, committed] = state.membership_log_ids();
         (state.leads() && newest == committed).then(|| state.members())
     };
+    let mut unconfirmed_since = None;
     while let Ok(members) = group.wait_for(can_change).await {
-        let committed = rosters.borrow_and_update().clone();
-        let is_behind = |committed: &CommittedMembership| match Table::of(&committed.members) {
-            Some(table) => !is_in_place(partition.id(), &members, &table),
-            None => !committed.nodes_behind(&members).is_empty(),
-        };
-        let stepped = match committed.filter(is_behind) {
-            _ if members.joint => partition.lead().finish_members_change().await,
-            Some(committed) if committed.members.is_placed() => {
-                cluster
-                    .follow_table(&partition, &members, &committed.members)
-                    .await
-            }
-            Some(committed) => take_step(&partition, &committed, &members).await,
+        let known = rosters.borrow_and_update().clone().map(|it| it.members);
+        let known = known.filter(|it| !Goal::of(partition.id(), &members, it).is_reached());
+        let stepped = match &known {
+            _ if members.joint => (partition.lead().finish_members_change().await).map(|()| Step::Taken),
+            Some(known) => cluster.take_step(&partition, &members, known).await,
             None => tokio::select! {
                 _ = rosters.changed() => continue,
                 changed = group.changed() => if changed.is_ok() { continue } else { return },
             },
         };
+        unconfirmed_since = matches!(stepped, Ok(Step::Unconfirmed))
+            .then(|| unconfirmed_since.unwrap_or_else(Instant::now));
+        // Another voter may reach the leader of partition 0.
+        let is_lasting = |since: &mut Instant| since.elapsed() > limits::MEMBER_CHANGE_TIMEOUT;
+        if unconfirmed_since.take_if(is_lasting).is_some()
+            && known.is_some_and(|it| cluster.survey(&it).has_quorum(PartitionId(0)))
+        {
+            drop(partition.lead().give_up().await);
+        }
         if let Err(error) = stepped {
             tracing::debug!(partition = partition.id().0, %error, "the membership change is not applied to this partition yet");
         }
@@ -54,51 +64,109 @@ pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partit
     }
 }
 
-async fn take_step(
-    partition: &Partition,
-    committed: &CommittedMembership,
-    members: &Members,
-) -> Result<(), ProposeError> {
+fn peers_of(partition: &Partition, group: &Members) -> Peers {
     let own = partition.raft().node_id();
-    let progress = partition.raft().progress().members.unwrap_or_default();
-    let answering = progress
-        .iter()
-        .filter(|(_, it)| {
-            it.since_contact
-                .is_some_and(|ago| ago < limits::LEADER_SILENCE_MAX)
-        })
-        .map(|(id, _)| *id)
-        .chain([own])
-        .collect();
-    match committed.next_change(members, &answering, |id| {
-        check_caught_up(partition, id).is_ok()
-    }) {
-        None => Ok(()),
-        // The next leader removes this node.
-        Some(MembersChange::Remove { id, .. }) if id == own => {
-            let handed = partition
-                .lead()
-                .transfer(&(&committed.members.voters & &answering))
-                .await;
-            handed
-                .map(drop)
-                .map_err(|error| ProposeError::Unfinished(error.to_string()))
-        }
-        Some(change) => {
-            partition
-                .raft()
-                .change_members(change, members.log_id)
-                .await?;
-            tracing::info!(
-                partition = partition.id().0,
-                "a partition has applied a membership change"
-            );
-            Ok(())
-        }
+    let mut members = partition.raft().progress().members.unwrap_or_default();
+    members.retain(|id, it| {
+        *id == own || (it.since_contact).is_some_and(|ago| ago < limits::LEADER_SILENCE_MAX)
+    });
+    let responding = members.keys().copied().collect();
+    members.retain(|id, it| *id == own || it.matched >= group.log_id);
+    let present = BTreeSet::from_iter(members.into_keys());
+    let caught_up = present.iter().filter(|id| partition.lead().has_caught_up(**id));
+    Peers {
+        own,
+        responding,
+        caught_up: caught_up.copied().collect(),
+        present,
+    }
+}
+
+async fn hand_to(partition: &Partition, successors: &BTreeSet<NodeId>) -> Result<Step, ProposeError> {
+    match partition.lead().transfer(successors).await {
+        Ok(_) => Ok(Step::Taken),
+        Err(error) => Err(ProposeError::Unfinished(error.to_string())),
     }
 }
 
 impl ClusterState {
+    /// Takes the next step in a `group` that this node leads, if one is safe. `known` are the
+    /// members of partition 0.
+    pub(super) async fn take_step(
+        &self,
+        partition: &Partition,
+        group: &Members,
+        known: &Members,
+    ) -> Result<Step, ProposeError> {
+        let (id, mut cluster) = (partition.id(), known.clone());
+        let due = Goal::of(id, group, known).next_change(&peers_of(partition, group));
+        let mut reporting = BTreeSet::new();
+        if due.is_some() && known.is_placed() {
+            reporting = self.refresh_reports(&self.without_silent(known)).await;
+            // Nodes can return to a partition, so an outdated table could undo a later move.
+            if id != PartitionId(0) {
+                let Some(confirmed) = self.confirmed_members().await else {
+                    return Ok(Step::Unconfirmed);
+                };
+                cluster = confirmed;
+            }
+        }
+        let (goal, peers) = (Goal::of(id, group, &cluster), peers_of(partition, group));
+        let Some(change) = goal.next_change(&peers).filter(|it| Some(it) == due.as_ref()) else {
+            return Ok(Step::Waiting);
+        };
+        let (step, node) = match change {
+            MembersChange::Add(node, _) => ("add a learner", node),
+            MembersChange::Promote(node) => ("promote", node),
+            MembersChange::Demote(node) => ("demote", node),
+            MembersChange::Remove { id, .. } => ("drop", id),
+            MembersChange::Update(_) => unreachable!("no step updates entries"),
+        };
+        // The planner has checked the history by older reports, and before the copy (I34).
+        if cluster.is_placed() {
+            let survey = self.survey(&cluster).with_voters(id, &group.voters);
+            let source = survey.source(id, peers.own);
+            let is_safe = match change {
+                MembersChange::Add(..) if source != peers.own => {
+                    return hand_to(partition, &(&[source].into() & &peers.caught_up)).await;
+                }
+                MembersChange::Promote(_) => {
+                    reporting.contains(&node) && survey.promotion_obstacle(id, node).is_none()
+                }
+                MembersChange::Demote(_) => survey.demotion_obstacle(id, node).is_none(),
+                _ => true,
+            };
+            if !is_safe {
+                return Ok(Step::Waiting);
+            }
+        }
+        // The next leader takes this node out.
+        if node == peers.own {
+            return hand_to(partition, &(&goal.voters & &peers.present)).await;
+        }
+        let changed = partition.raft().change_members(change, group.log_id);
+        changed.await?;
+        match cluster.is_placed() {
+            true => tracing::info!(partition = id.0, step, node = node.0, "a step of a move is done"),
+            false => tracing::info!(partition = id.0, "a partition has applied a membership change"),
+        }
+        Ok(Step::Taken)
+    }
+
+    /// Returns members of partition 0 that are at least as new as any committed before the call;
+    /// `None` if that cannot be confirmed now.
+    pub async fn confirmed_members(&self) -> Option<Members> {
+        let first = self.partitions().get(PartitionId(0)).ok()?;
+        let deadline = std::time::Instant::now() + limits::HELLO_TIMEOUT;
+        let mark = first.linearizable(deadline).await.ok()?;
+        // Raft publishes its progress after its members, and both can lag behind apply.
+        let published = first.raft().progress().committed?;
+        let members = first.raft().state().committed_members();
+        self.liveness()
+            .note_membership(CommittedMembership::of(members.clone()));
+        (published.index + 1 >= mark.next_index).then_some(members)
+    }
+
     /// Returns the partitions that have yet to add, promote or remove a node, by node.
     pub fn partitions_behind(&self) -> BTreeMap<NodeId, Vec<PartitionId>> {
         let mut behind = BTreeMap::<_, Vec<_>>::new();

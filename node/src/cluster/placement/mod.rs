@@ -1,17 +1,17 @@
-//! Placement: keeping each partition on some of the nodes, and rebuilding lost replicas.
+//! Placement: deciding which nodes keep each partition. `liveness` supplies the facts, and
+//! `membership` carries the decisions out.
 //!
 //! | module | content |
 //! |---|---|
-//! | `table` | the wanted replicas, which the membership of partition 0 carries |
-//! | `reports` | the actual ones, as each leader reports them to all nodes |
-//! | `survey` | both, with the state of the nodes, as one node sees them |
+//! | `observe` | builds a `survey` from the table and the nodes' reports |
+//! | `fit` | whether a node keeps a partition's history, and has room for it |
 //! | `planner` | the decisions that change the table |
-//! | `driver` | the task on the leader of partition 0 that applies them |
-//! | `moves` | the steps by which a partition's leader follows the table |
+//! | `status` | the survey and the planner's outlook, for operators |
+//! | `hosting` | whether this node's replicas serve, and whether they stay in memory |
 
-pub(super) mod driver;
-pub(super) mod moves;
+mod fit;
+pub(super) mod hosting;
+mod observe;
 pub(super) mod planner;
-pub(super) mod reports;
+pub(super) mod status;
 pub(super) mod survey;
-pub(super) mod table;

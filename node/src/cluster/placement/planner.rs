@@ -1,54 +1,30 @@
 //! The planner, which edits the placement table. This module is pure.
 //!
-//! In order, it gives up moves to nodes that have failed, restores the number of replicas, respects
-//! `node.pools`, spreads zones, and evens out the nodes' counts. A partition has one move at a time,
-//! and a node receives one copy at a time. Every decision of the last three kinds lowers a sum that
-//! cannot be negative, so moves cease (I28).
+//! In order, it gives up moves that cannot finish, restores the number of replicas, empties leaving
+//! nodes, respects `node.pools`, spreads zones, and evens out the nodes' counts. A partition has one
+//! move at a time, and a node receives one copy at a time. Every decision of the last three kinds
+//! lowers a sum that cannot be negative, so moves cease (I28).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeSet;
 use std::fmt;
 
-use huntlog_ids::Layout;
+use huntlog_ids::{PARTITIONS_MAX, Pool};
 use huntlog_raft::{NodeId, PartitionId};
 
-use super::table::Table;
+use super::fit::Verdict;
+use super::survey::{Standing, Survey};
+use crate::limits;
 use crate::wire::DEFAULT_POOL;
 
-/// The state of a node, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::cluster) enum Standing {
-    /// It can take replicas.
-    Ready,
-    /// It responds, but is starting or drained.
-    Unready,
-    /// It responds, and its disk is nearly full, hangs, or has a quarantined replica.
-    Full,
-    /// It has just stopped responding.
-    Silent,
-    /// It has been silent for too long for a move to wait for it.
-    Missing,
-    /// It has been silent for the healing delay.
-    Dead,
-}
-
-/// The planner's input besides the table.
-#[derive(Debug, Clone)]
-pub(in crate::cluster) struct Facts {
-    pub layout: Layout,
-    pub standings: BTreeMap<NodeId, Standing>,
-    /// The nodes that have each partition's log. A partition that cannot change its members now is
-    /// left out.
-    pub holders: BTreeMap<PartitionId, BTreeSet<NodeId>>,
-}
-
 /// The reason for a decision, in the order in which they are considered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::cluster) enum Reason {
-    /// The target of a move has failed.
+    /// A move cannot finish.
     Retarget,
     /// The partition has another number of replicas than wanted.
     Replicas,
-    /// A node has been silent for the healing delay.
+    /// A replica has made no progress for the healing delay.
     Heal,
     /// A node is being removed.
     Leave,
@@ -77,13 +53,13 @@ impl Reason {
         match self {
             Self::Retarget => (
                 "retarget",
-                "a node that the move needs is silent, full or leaving",
+                "a node that the move needs is silent, stalled, full or leaving, or lacks history",
             ),
             Self::Replicas => (
                 "replicas",
                 "the partition has another number of replicas than wanted",
             ),
-            Self::Heal => ("heal", "the old node has been silent for the healing delay"),
+            Self::Heal => ("heal", "the old node has been silent or stalled for the healing delay"),
             Self::Leave => ("leave", "the old node is being removed"),
             Self::Pool => ("pool", "the old node is not meant for this pool"),
             Self::Zones => ("zones", "the old node shares its zone with another replica"),
@@ -114,152 +90,223 @@ impl fmt::Display for Decision {
     }
 }
 
-/// Makes every decision that is possible now, and returns them.
-pub(in crate::cluster) fn plan(table: &mut Table, facts: &Facts) -> Vec<Decision> {
-    let mut decisions = Vec::new();
-    while let Some(decision) = next_decision(table, facts) {
-        if let Some(from) = decision.from {
-            table.row_mut(from).partitions.remove(&decision.partition);
-        }
-        if let Some(to) = decision.to {
-            table.row_mut(to).partitions.insert(decision.partition);
-        }
-        decisions.push(decision);
-    }
-    decisions
+/// What the planner can do for one reason, from best to worst.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// Take a replica from the first node, and give the second one.
+    Change(Option<NodeId>, Option<NodeId>),
+    /// The best target is not ready yet.
+    Wait,
+    /// No target is able, for this cause.
+    Blocked(String),
 }
 
-fn next_decision(table: &Table, facts: &Facts) -> Option<Decision> {
-    let receives = |(id, row): (&NodeId, &huntlog_raft::Assignment)| {
-        let lacks = |it| {
-            facts
-                .holders
-                .get(it)
-                .is_some_and(|holders| !holders.contains(id))
+/// Returns the first of the best `outcomes`.
+fn best(outcomes: impl Iterator<Item = Outcome>) -> Option<Outcome> {
+    outcomes.min_by_key(|it| (!matches!(it, Outcome::Change(..)), *it != Outcome::Wait))
+}
+
+/// How well a node suits a partition by `node.pools`, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    Dedicated,
+    General,
+    /// Only to restore the number of replicas, like the next.
+    Leaving,
+    /// It is dedicated to other pools.
+    Foreign,
+}
+
+impl Survey {
+    /// Makes every decision that is possible now, and returns them.
+    pub(in crate::cluster) fn plan(&mut self) -> Vec<Decision> {
+        let next = || {
+            let decision = |partition| match self.consider(partition)? {
+                (reason, Outcome::Change(from, to)) => Some(Decision {
+                    partition,
+                    from,
+                    to,
+                    reason,
+                }),
+                _ => None,
+            };
+            let decisions = self.partitions().filter_map(decision);
+            let decision = decisions.min_by_key(|it| it.reason)?;
+            if let Some(from) = decision.from {
+                (self.table.row_mut(from).partitions).remove(&decision.partition);
+            }
+            if let Some(to) = decision.to {
+                self.table.row_mut(to).partitions.insert(decision.partition);
+            }
+            Some(decision)
         };
-        row.partitions.iter().any(lacks).then_some(*id)
-    };
-    let receiving = table.rows.iter().filter_map(receives).collect();
-    let choices = facts
-        .holders
-        .keys()
-        .map(|id| Choice::new(table, facts, &receiving, *id));
-    let choices = Vec::from_iter(choices);
-    Reason::ALL.into_iter().find_map(|reason| {
-        choices.iter().find_map(|choice| {
-            let (from, to) = choice.decide(reason)?;
-            Some(Decision {
-                partition: choice.partition,
-                from,
-                to,
-                reason,
-            })
-        })
-    })
+        // The table is valid after every decision, so the next round can make the rest.
+        let most = PARTITIONS_MAX as usize * limits::MEMBERS_MAX;
+        std::iter::from_fn(next).take(most).collect()
+    }
+
+    /// Chooses the nodes of a new `pool`. Its partitions are empty, so each node has all of them.
+    pub(in crate::cluster) fn plan_pool(&mut self, pool: &Pool) -> Vec<Decision> {
+        let new = BTreeSet::from_iter(pool.partitions().map(PartitionId));
+        for row in self.table.rows.values_mut() {
+            // An interrupted attempt may have left some.
+            row.partitions.retain(|id| !new.contains(id));
+        }
+        self.layout.pools.push(pool.clone());
+        let responding = self.nodes.iter().filter(|(_, node)| node.responds);
+        let responding = BTreeSet::from_iter(responding.map(|(id, _)| *id));
+        self.voters = new.iter().map(|id| (*id, responding.clone())).collect();
+        self.plan()
+    }
+
+    /// Returns what is due for `partition`; `None` if nothing is, or it cannot change its members.
+    pub(super) fn consider(&self, partition: PartitionId) -> Option<(Reason, Outcome)> {
+        let choice = Choice {
+            survey: Some(self).filter(|it| it.has_quorum(partition))?,
+            partition,
+            hosts: self.table.hosts(partition),
+            holders: self.voters_of(partition),
+        };
+        let mut blocked = None;
+        for reason in Reason::ALL {
+            match choice.decide(reason) {
+                Some(outcome @ Outcome::Blocked(_)) => blocked = blocked.or(Some((reason, outcome))),
+                Some(outcome) => return Some((reason, outcome)),
+                None => {}
+            }
+        }
+        blocked
+    }
+
+    pub(super) fn rank(&self, partition: PartitionId, node: NodeId) -> Rank {
+        let (row, pool) = (&self.table.rows[&node], self.layout.pool_of(partition));
+        let pool = pool.map_or(DEFAULT_POOL, |it| &it.name);
+        match row.pools.iter().any(|it| it == pool) {
+            false if !row.pools.is_empty() => Rank::Foreign,
+            _ if row.leaving => Rank::Leaving,
+            true => Rank::Dedicated,
+            false => Rank::General,
+        }
+    }
 }
 
 /// The options for one partition.
 struct Choice<'a> {
-    table: &'a Table,
-    facts: &'a Facts,
-    /// The nodes that are being sent a copy.
-    receiving: &'a BTreeSet<NodeId>,
+    survey: &'a Survey,
     partition: PartitionId,
+    /// The nodes that should vote.
     hosts: BTreeSet<NodeId>,
-    /// The nodes that `node.pools` allows.
-    meant: BTreeSet<NodeId>,
+    /// The nodes that do.
+    holders: BTreeSet<NodeId>,
 }
 
-impl<'a> Choice<'a> {
-    fn new(
-        table: &'a Table,
-        facts: &'a Facts,
-        receiving: &'a BTreeSet<NodeId>,
-        partition: PartitionId,
-    ) -> Self {
-        let pool = facts
-            .layout
-            .pool_of(partition)
-            .map_or(DEFAULT_POOL, |it| &it.name);
-        let staying = table.rows.iter();
-        let staying =
-            staying.filter(|(id, row)| !row.leaving && facts.standings[id] != Standing::Dead);
-        let dedicated = staying
-            .clone()
-            .filter(|(_, row)| row.pools.iter().any(|it| it == pool));
-        let mut meant = BTreeSet::from_iter(dedicated.map(|(id, _)| *id));
-        if meant.len() < table.replicas as usize {
-            meant.extend(
-                staying
-                    .filter(|(_, row)| row.pools.is_empty())
-                    .map(|(id, _)| *id),
-            );
-        }
-        Self {
-            table,
-            facts,
-            receiving,
-            partition,
-            hosts: table.hosts(partition),
-            meant,
+impl Choice<'_> {
+    fn decide(&self, reason: Reason) -> Option<Outcome> {
+        let (hosts, replicas) = (self.hosts.iter(), self.survey.table.replicas as usize);
+        let hosts = hosts.copied();
+        let replace = |from| self.replace(Some(from));
+        match reason {
+            Reason::Retarget if planted!(NeverRetargeted) => None,
+            Reason::Retarget => self.retarget(),
+            Reason::Replicas if self.hosts.len() > replicas => Some(self.shrink()),
+            _ if !self.hosts.is_subset(&self.holders) => None,
+            Reason::Replicas => (self.hosts.len() < replicas).then(|| self.replace(None)),
+            Reason::Heal => {
+                let dead = hosts.filter(|id| self.standing(*id) == Standing::Dead);
+                best(dead.map(replace))
+            }
+            Reason::Leave => best(hosts.filter(|id| self.is_leaving(*id)).map(replace)),
+            Reason::Pool | Reason::Zones | Reason::Balance => self.improve(reason),
         }
     }
 
-    /// Returns the node to take a replica from, and the one to give one.
-    fn decide(&self, reason: Reason) -> Option<(Option<NodeId>, Option<NodeId>)> {
-        let mut hosts = self.hosts.iter().copied();
-        let replace = |from| Some((Some(from), Some(self.best_target(Some(from))?)));
-        let is_moving = self.hosts.iter().any(|id| !self.holds(*id));
-        match reason {
-            Reason::Retarget if planted!(NeverRetargeted) => None,
-            Reason::Retarget => {
-                // The old voter stays until all others respond, so a move can also fail after the copy.
-                let is_unfinished = !self.facts.holders[&self.partition].is_subset(&self.hosts);
-                let has_failed = |id: &NodeId| match self.standing(*id) {
-                    _ if !self.holds(*id) => self.has_failed(*id),
-                    Standing::Missing => is_unfinished,
-                    // Healing waits for the move, and the move can be waiting for this node.
-                    Standing::Dead => is_moving,
-                    _ => false,
-                };
-                hosts.filter(has_failed).find_map(replace)
-            }
-            Reason::Replicas if self.hosts.len() > self.table.replicas as usize => {
-                let need = |id: &NodeId| {
-                    let is_gone = self.standing(*id) >= Standing::Missing || self.is_leaving(*id);
-                    (
-                        is_gone,
-                        !self.holds(*id),
-                        self.misfit(*id, Some(*id)),
-                        self.load(*id),
-                    )
-                };
-                Some((hosts.max_by_key(need), None))
-            }
-            _ if is_moving => None,
-            Reason::Replicas if self.hosts.len() < self.table.replicas as usize => {
-                Some((None, Some(self.best_target(None)?)))
-            }
-            Reason::Replicas => None,
-            Reason::Heal => hosts
-                .find(|id| self.standing(*id) == Standing::Dead)
-                .and_then(replace),
-            Reason::Leave => hosts.find(|id| self.is_leaving(*id)).and_then(replace),
-            // A short outage moves nothing (I30).
-            _ if self
-                .hosts
-                .iter()
-                .any(|id| self.standing(*id) >= Standing::Silent) =>
-            {
-                None
-            }
-            _ => {
-                let moves = hosts.filter_map(|from| Some((from, self.best_target(Some(from))?)));
-                let moves = moves.filter(|(from, to)| self.gain(*from, *to) == Some(reason));
-                let (from, to) = moves.max_by_key(|(from, _)| self.load(*from))?;
-                Some((Some(from), Some(to)))
-            }
+    /// Ends a move that cannot finish, or replaces a node that it waits for in vain.
+    fn retarget(&self) -> Option<Outcome> {
+        let (targets, outgoing) = (&self.hosts - &self.holders, &self.holders - &self.hosts);
+        let back = outgoing.iter().copied().min_by_key(|id| self.standing(*id));
+        let can_stay = |id| self.standing(id) < Standing::Silent && !self.is_leaving(id);
+        let must_stop = |id: &&NodeId| {
+            let standing = self.survey.nodes[id].state.standing;
+            standing == Standing::Full
+                || standing >= Standing::Stalled
+                || self.is_leaving(**id) && back.is_some_and(can_stay)
+                || matches!(self.survey.room(self.partition, **id), Verdict::Unable(_))
+                || (self.survey.promotion_obstacle(self.partition, **id)).is_some()
+        };
+        // The reason for the move then applies again, and finds another target if there is one.
+        if let Some(target) = targets.iter().find(must_stop) {
+            return Some(Outcome::Change(Some(*target), back));
         }
+        let has_failed = |id: &&NodeId| match self.standing(**id) {
+            // The old voter stays until all others respond, so a move can also fail after the copy.
+            Standing::Missing => back.is_some() && targets.is_empty(),
+            // Healing waits for the move, and the move can be waiting for this node.
+            Standing::Dead => !targets.is_empty(),
+            _ => false,
+        };
+        let failed = self.hosts.iter().filter(has_failed);
+        best(failed.map(|id| self.replace(Some(*id))))
+    }
+
+    /// Takes a replica from the host that is needed least, among those whose history another has.
+    fn shrink(&self) -> Outcome {
+        let (survey, partition) = (self.survey, self.partition);
+        let mut hosts = Vec::from_iter(self.hosts.iter().copied());
+        hosts.sort_by_cached_key(|id| {
+            let keeps_more = |other: &&NodeId| !survey.retains(partition, *id, **other);
+            Reverse((
+                self.standing(*id) >= Standing::Stalled || self.is_leaving(*id),
+                !self.holders.contains(id),
+                self.hosts.iter().filter(keeps_more).count(),
+                survey.first_offset(partition, *id),
+                self.misfit(*id, Some(*id)),
+                self.load(*id),
+                *id,
+            ))
+        });
+        let outcome = |id| match survey.demotion_obstacle(partition, id) {
+            Some(cause) if self.holders.contains(&id) => Outcome::Blocked(cause),
+            _ => Outcome::Change(Some(id), None),
+        };
+        best(hosts.into_iter().map(outcome)).unwrap_or(Outcome::Wait)
+    }
+
+    /// Chooses a node that takes the place of `from`, or without it one more.
+    fn replace(&self, from: Option<NodeId>) -> Outcome {
+        let is_repair = from.is_none_or(|id| self.standing(id) >= Standing::Missing);
+        // A stalled move is not undone, or it would begin again as soon as the evidence is gone.
+        let is_stalled = from.is_some_and(|id| !self.holders.contains(&id));
+        let allows = |id| {
+            (is_repair || self.survey.rank(self.partition, id) < Rank::Leaving)
+                && !(is_stalled && self.holders.contains(&id))
+        };
+        let none = || Outcome::Blocked("no other node can take a replica".to_owned());
+        match (self.choose(from, is_repair, allows).unwrap_or_else(none), from) {
+            (Outcome::Blocked(cause), Some(from)) if is_repair => {
+                let trouble = &self.survey.state(self.partition, from).cause;
+                Outcome::Blocked(format!("{trouble}, and {cause}"))
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    /// Looks for a move that the partition could do without.
+    fn improve(&self, reason: Reason) -> Option<Outcome> {
+        // A short outage moves nothing (I30), and neither does a partition's only replica move.
+        let is_busy = |id: &NodeId| self.standing(*id) >= Standing::Silent || self.is_leaving(*id);
+        if self.hosts.len() == 1 || self.hosts.iter().any(is_busy) {
+            return None;
+        }
+        let mut hosts = Vec::from_iter(self.hosts.iter().copied());
+        hosts.sort_by_key(|id| Reverse((self.load(*id), *id)));
+        best(hosts.into_iter().filter_map(|from| {
+            self.choose(Some(from), false, |to| {
+                let standing = self.standing(to);
+                standing < Standing::Stalled
+                    && standing != Standing::Drained
+                    && self.gain(from, to) == Some(reason)
+            })
+        }))
     }
 
     /// Returns what improves if a replica moves, if anything does.
@@ -267,75 +314,107 @@ impl<'a> Choice<'a> {
         let (before, after) = (self.misfit(from, Some(from)), self.misfit(to, Some(from)));
         let (in_pool, in_all) = self.load(to);
         match after.cmp(&before) {
-            std::cmp::Ordering::Less if after.0 == before.0 => Some(Reason::Zones),
-            std::cmp::Ordering::Less => Some(Reason::Pool),
-            std::cmp::Ordering::Equal if (in_pool + 1, in_all + 1) < self.load(from) => {
-                Some(Reason::Balance)
-            }
+            _ if after.0 >= Rank::Leaving => None,
+            Ordering::Less if after.0 == before.0 => Some(Reason::Zones),
+            Ordering::Less => Some(Reason::Pool),
+            Ordering::Equal if (in_pool + 1, in_all + 1) < self.load(from) => Some(Reason::Balance),
             _ => None,
         }
     }
 
-    /// Chooses the node that should take the place of `from`. `None` also while all of the best ones
-    /// are receiving other copies.
-    fn best_target(&self, from: Option<NodeId>) -> Option<NodeId> {
-        let others = self
-            .table
-            .rows
-            .keys()
-            .copied()
-            .filter(|id| !self.hosts.contains(id));
-        let able = others.filter(|id| {
-            let worst = if self.holds(*id) {
-                Standing::Full
-            } else {
-                Standing::Ready
-            };
-            self.standing(*id) <= worst && !self.is_leaving(*id)
-        });
-        let least = able.clone().map(|id| self.misfit(id, from)).min()?;
-        able.filter(|id| self.misfit(*id, from) == least)
-            .filter(|id| self.holds(*id) || !self.receiving.contains(id))
-            .min_by_key(|id| (self.load(*id), !self.holds(*id)))
+    /// Chooses among the other nodes that `allows` accepts; `None` if there is none. Only a repair
+    /// passes over a better node that is not ready yet.
+    fn choose(
+        &self,
+        from: Option<NodeId>,
+        is_repair: bool,
+        allows: impl Fn(NodeId) -> bool,
+    ) -> Option<Outcome> {
+        let successor = from.and_then(|id| self.survey.table.rows[&id].successor);
+        let others = self.survey.nodes.keys().copied();
+        let others = others.filter(|id| !self.hosts.contains(id) && allows(*id));
+        let judged = others.map(|id| (id, self.judge(id, from)));
+        let (to, verdict) = judged.min_by_key(|(id, verdict)| {
+            let (misfit, must_wait) = (self.misfit(*id, from), *verdict == Verdict::Later);
+            let is_ready = self.standing(*id) == Standing::Ready;
+            (
+                matches!(verdict, Verdict::Unable(_)),
+                Some(*id) != successor,
+                misfit.0 >= Rank::Leaving,
+                is_repair && must_wait && !is_ready,
+                misfit,
+                is_repair && must_wait,
+                self.load(*id),
+                must_wait,
+                !self.holders.contains(id),
+            )
+        })?;
+        Some(match verdict {
+            Verdict::Now => Outcome::Change(from, Some(to)),
+            Verdict::Later => Outcome::Wait,
+            Verdict::Unable(cause) => Outcome::Blocked(cause),
+        })
     }
 
-    /// Returns whether `node.pools` speaks against `node`, and how many hosts other than `replaced`
-    /// share its zone.
-    fn misfit(&self, node: NodeId, replaced: Option<NodeId>) -> (bool, usize) {
-        let zone = &self.table.rows[&node].zone;
+    /// Judges whether `to` can take the place of `from`, or be one more host.
+    fn judge(&self, to: NodeId, from: Option<NodeId>) -> Verdict {
+        let (survey, partition) = (self.survey, self.partition);
+        let holds = self.holders.contains(&to);
+        // A node that makes no progress in partition 0 would make none here.
+        let state = match holds {
+            true => survey.state(partition, to),
+            false => survey.state(partition, to).max(survey.state(PartitionId(0), to)),
+        };
+        let by_state = match state.standing {
+            Standing::Ready => Verdict::Now,
+            Standing::Starting | Standing::Drained | Standing::Full if holds => Verdict::Now,
+            // Nothing else is known of a new node yet.
+            Standing::Silent if survey.nodes[&to].histories.is_none() => return Verdict::Later,
+            Standing::Starting | Standing::Silent => Verdict::Later,
+            _ => return Verdict::Unable(state.cause.clone()),
+        };
+        let obstacle = |from: &NodeId| survey.history_obstacle(partition, to, *from);
+        let by_history = match from {
+            Some(from) if self.holders.contains(&from) => obstacle(&from),
+            Some(_) => (&self.holders - &self.hosts).iter().find_map(obstacle),
+            None if holds => None,
+            None => self.holders.iter().map(obstacle).min().flatten(),
+        };
+        let lacks = |id: &PartitionId| !survey.voters_of(*id).contains(&to) && survey.has_quorum(*id) && survey.standing(*id, to) < Standing::Stalled;
+        let is_receiving = survey.table.rows[&to].partitions.iter().any(lacks);
+        match by_history {
+            Some(cause) => Verdict::Unable(cause),
+            None if holds => by_state,
+            None if is_receiving => survey.room(partition, to).max(Verdict::Later),
+            None => survey.room(partition, to).max(by_state),
+        }
+    }
+
+    /// Returns the rank of `node`, and how many hosts other than `replaced` share its zone.
+    fn misfit(&self, node: NodeId, replaced: Option<NodeId>) -> (Rank, usize) {
+        let rows = &self.survey.table.rows;
+        let zone = &rows[&node].zone;
         let others = self.hosts.iter().filter(|id| Some(**id) != replaced);
-        let neighbours = others.filter(|id| !zone.is_empty() && self.table.rows[id].zone == *zone);
-        (!self.meant.contains(&node), neighbours.count())
+        let neighbours = others.filter(|id| !zone.is_empty() && rows[id].zone == *zone);
+        (self.survey.rank(self.partition, node), neighbours.count())
     }
 
     /// Returns the replicas of `node` in this partition's pool, and in all.
     fn load(&self, node: NodeId) -> (usize, usize) {
-        let (layout, all) = (&self.facts.layout, &self.table.rows[&node].partitions);
+        let (layout, row) = (&self.survey.layout, &self.survey.table.rows[&node]);
         let pool = layout
             .pool_of(self.partition)
             .map_or(0..layout.original, |it| it.partitions());
-        let in_pool = all.range(PartitionId(pool.start)..PartitionId(pool.end));
-        (
-            in_pool.count(),
-            all.range(..PartitionId(layout.total())).count(),
-        )
-    }
-
-    fn holds(&self, node: NodeId) -> bool {
-        self.facts.holders[&self.partition].contains(&node)
+        let count = |first, end| (row.partitions.range(PartitionId(first)..PartitionId(end))).count();
+        (count(pool.start, pool.end), count(0, layout.total()))
     }
 
     fn standing(&self, node: NodeId) -> Standing {
-        self.facts.standings[&node]
+        self.survey.standing(self.partition, node)
     }
 
     fn is_leaving(&self, node: NodeId) -> bool {
-        self.table.rows[&node].leaving
-    }
-
-    fn has_failed(&self, node: NodeId) -> bool {
-        let standing = self.standing(node);
-        standing == Standing::Full || standing >= Standing::Missing || self.is_leaving(node)
+        self.survey.table.rows[&node].leaving
     }
 }
 

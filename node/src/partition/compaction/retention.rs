@@ -16,6 +16,7 @@
 //! one. Nothing is proposed, so this works on followers too, and without a quorum.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use huntlog_machine::{EntryRef, RecordHeader};
@@ -282,6 +283,7 @@ impl RetentionTask {
                 .map_err(|_| RoundError::Ending)?;
         }
         let first_kept = base + 1;
+        (self.replica.trimmed_to).fetch_max(first_kept, Ordering::Relaxed);
         let (done, released) = oneshot::channel();
         log.release_history(
             first_kept,

@@ -103,7 +103,7 @@ impl LeaderState {
     }
 }
 
-fn describe(leader: NodeId, voter: NodeId, obstacle: Obstacle) -> String {
+pub(super) fn describe(leader: NodeId, voter: NodeId, obstacle: Obstacle) -> String {
     match obstacle {
         Obstacle::Silent => format!("node {voter} does not respond"),
         Obstacle::Link => {

@@ -6,6 +6,7 @@ mod drain;
 mod drained;
 mod fast_failover;
 mod priority;
+mod stalls;
 mod state;
 mod transfer;
 

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use huntlog_raft::{NodeId, PartitionId, RaftGroup, RaftTimings};
+use parking_lot::Mutex;
 
 use super::currency::Currency;
 use super::drained::DrainedNodes;
+use super::stalls::Stalls;
 use crate::partition::PartitionTotal;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
@@ -27,6 +29,7 @@ pub struct LeaderState {
     pub(super) metrics: PartitionMetrics,
     pub(super) drained: DrainedNodes,
     pub(super) currency: Currency,
+    pub(super) stalls: Mutex<Stalls>,
 }
 
 impl LeaderState {
@@ -52,6 +55,7 @@ impl LeaderState {
             metrics,
             drained: DrainedNodes::default(),
             currency: Currency::new(),
+            stalls: Mutex::default(),
         }
     }
 

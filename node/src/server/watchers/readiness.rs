@@ -54,11 +54,12 @@ async fn catch_up(
                 return Ok(());
             }
             Err(error) => {
-                health.report(
-                    Condition::CatchingUp,
-                    Some(partition.id()),
-                    error.to_string(),
-                );
+                let has_members = !partition.raft().state().members().nodes.is_empty();
+                let message = match !has_members && identity.was_added()? {
+                    true => "no leader has sent this new node the members; if `huntctl member list` does not show it, repeat `huntctl member add`".to_owned(),
+                    false => error.to_string(),
+                };
+                health.report(Condition::CatchingUp, Some(partition.id()), message);
                 tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
             }
         }

@@ -6,6 +6,7 @@ use crate::error::ReadError;
 use crate::index::IndexFault;
 use crate::segment_files::EntryFault;
 use crate::state::PartitionState;
+use crate::segment::FRAME_HEADER_BYTES;
 use std::ops::Range;
 use std::time::Instant;
 
@@ -147,6 +148,18 @@ impl PartitionLog {
                 Err(EntryFault::Segment(error)) => return Err(error),
             }
         }
+    }
+
+    /// Returns the number and the size on disk of the first entries of `range`, up to about
+    /// `max_bytes`. It stops at an entry that is not indexed yet; `None` if the index cannot be
+    /// read. Blocks.
+    pub fn measure(&self, range: Range<u64>, max_bytes: usize) -> Option<(u64, u64)> {
+        let index = self.pipeline().open_index().ok()?;
+        let places = index.locate(self.partition.id, range, max_bytes).ok()?;
+        let sizes = places
+            .iter()
+            .map(|(_, place)| u64::from(place.length) + FRAME_HEADER_BYTES as u64);
+        Some((places.len() as u64, sizes.sum()))
     }
 
     /// Reads entries that are not in the tail, so they must be in the index. Stops at

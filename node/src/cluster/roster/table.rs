@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use huntlog_machine::RELEASE_0_11;
 use huntlog_raft::{Assignment, Members, MembersChange, NodeId, PartitionId};
 
 /// The table, with a row for every member.
@@ -59,13 +60,16 @@ impl Table {
         self.rows.get_mut(&node).expect("every member has a row")
     }
 
-    /// Writes the table into `members`.
-    pub(in crate::cluster) fn store(&self, members: &mut Members) {
+    /// Writes the table into `members`, as far as every release that reads `level` understands it.
+    pub(in crate::cluster) fn store(&self, members: &mut Members, level: u32) {
         for (id, node) in &mut members.nodes {
+            let row = &self.rows[id];
             node.assignment = Some(Box::new(Assignment {
                 replicas: self.replicas,
                 heal_after: self.heal_after,
-                ..self.rows[id].clone()
+                retention: row.retention.filter(|_| level >= RELEASE_0_11),
+                successor: row.successor.filter(|_| level >= RELEASE_0_11),
+                ..row.clone()
             }));
         }
     }

@@ -1,23 +1,26 @@
 //! The part of placement that the leader of partition 0 plays: it changes the table, for an operator
 //! and for the planner, and moves the voters of its own partition.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_machine::RELEASE_0_10;
+use huntlog_proto::peer;
 use huntlog_raft::{Members, MembersChange, NodeId, PartitionId, ProposeError, RaftStatus};
 
-use super::moves::take_move_step;
-use super::planner::{Decision, Reason, plan};
-use super::reports::LeaderReport;
-use super::table::update;
-use crate::cluster::membership::changer::{Change, MemberChanger};
-use crate::cluster::membership::committed::removal;
-use crate::cluster::membership::error::MemberError;
+use super::changer::{Change, MemberChanger};
+use super::checks::check_member;
+use super::error::MemberError;
+use super::reconcile::Step;
+use crate::cluster::liveness::LeaderReport;
+use crate::cluster::placement::planner::Decision;
+use crate::cluster::placement::survey::Survey;
+use crate::cluster::roster::committed::removal;
+use crate::cluster::roster::table::{Table, update};
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
-use crate::telemetry::Condition;
 
 /// Outcome of setting the placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +49,33 @@ impl ClusterState {
     }
 }
 
+/// Counts the `responding` nodes that are not leaving.
+fn count_staying(table: &Table, responding: &BTreeSet<NodeId>) -> usize {
+    let stays = |id: &&NodeId| !table.rows[id].leaving;
+    responding.iter().filter(stays).count()
+}
+
+/// Marks `id` as leaving, if enough of the `responding` nodes remain. They do if it has no replicas
+/// and is down, or if a `successor` without replicas takes its place.
+pub(super) fn mark_leaving(
+    survey: &mut Survey,
+    id: NodeId,
+    successor: Option<NodeId>,
+    responding: &BTreeSet<NodeId>,
+) -> Result<(), MemberError> {
+    let is_empty = |id| survey.replicas_of(id) == 0;
+    let is_spare = is_empty(id) && !responding.contains(&id)
+        || successor.is_some_and(|it| is_empty(it) && responding.contains(&it));
+    let row = survey.table.row_mut(id);
+    let was_leaving = std::mem::replace(&mut row.leaving, true);
+    row.successor = successor.or(row.successor);
+    let (nodes, replicas) = (count_staying(&survey.table, responding), survey.table.replicas);
+    match was_leaving || is_spare || nodes >= replicas as usize {
+        true => Ok(()),
+        false => Err(MemberError::TooFewNodes { nodes, replicas }),
+    }
+}
+
 impl MemberChanger {
     /// Turns placement on, or changes its settings. `None` keeps a setting.
     ///
@@ -59,6 +89,7 @@ impl MemberChanger {
     ) -> Result<Placed, MemberError> {
         let (permit, members) = self.begin(first).await?;
         self.require_level(first, RELEASE_0_10).await?;
+        let responding = self.state().refresh_reports(&members).await;
         let mut survey = self.state().survey(&members);
         let mut after = members.clone();
         if !members.is_placed() {
@@ -70,7 +101,7 @@ impl MemberChanger {
         }
         let before = (survey.table.replicas, survey.table.heal_after);
         let (replicas, heal_after) = (replicas.unwrap_or(before.0), heal_after.unwrap_or(before.1));
-        let nodes = survey.staying().len();
+        let nodes = count_staying(&survey.table, &responding);
         match replicas {
             0 => {
                 return Err(MemberError::Unfit(
@@ -78,7 +109,7 @@ impl MemberChanger {
                 ));
             }
             same if same == before.0 => {}
-            1 if nodes > 1 => {
+            1 if members.nodes.len() > 1 => {
                 return Err(MemberError::Unfit(
                     "one replica survives no failure, and is only for a cluster of one node",
                 ));
@@ -93,9 +124,8 @@ impl MemberChanger {
             true => Change::AlreadyMade,
             false => {
                 // While all nodes still have everything, the choice among them costs no copy.
-                self.state()
-                    .record_decisions(&plan(&mut survey.table, &survey.facts));
-                survey.table.store(&mut after);
+                self.state().record_decisions(&survey.plan());
+                survey.table.store(&mut after, first.level());
                 self.propose(permit, first, MembersChange::Update(after.nodes), &members)
                     .await?;
                 tracing::info!(replicas, ?heal_after, "the placement was set");
@@ -118,19 +148,13 @@ impl MemberChanger {
         members: &Members,
         id: NodeId,
     ) -> Result<Change, MemberError> {
-        let mut survey = self.state().survey(members);
-        if survey.table.rows[&id].leaving {
+        if self.state().survey(members).table.rows[&id].leaving {
             drop(permit);
         } else {
-            survey.table.row_mut(id).leaving = true;
-            let (nodes, replicas) = (survey.staying().len(), survey.table.replicas);
-            if nodes < replicas as usize {
-                return Err(MemberError::TooFewNodes { nodes, replicas });
-            }
-            let mut after = members.clone();
-            survey.table.store(&mut after);
-            self.propose(permit, first, MembersChange::Update(after.nodes), members)
-                .await?;
+            let responding = self.state().refresh_reports(members).await;
+            let mut survey = self.state().survey(members);
+            mark_leaving(&mut survey, id, None, &responding)?;
+            self.store(permit, first, &survey.table, members).await?;
             tracing::info!(
                 node = id.0,
                 "a member is leaving, and its replicas move away"
@@ -148,6 +172,77 @@ impl MemberChanger {
             replicas: 0,
             obstacle: None,
         }))
+    }
+
+    /// Keeps the leaving member `id` in the cluster.
+    ///
+    /// # Errors
+    /// When it is no member any more, or the change is not finished in time.
+    pub async fn cancel_removal(
+        &self,
+        first: &Arc<Partition>,
+        id: NodeId,
+    ) -> Result<Change, MemberError> {
+        let (permit, members) = self.begin(first).await?;
+        check_member(&members, id)?;
+        let Some(mut table) = Table::of(&members).filter(|it| it.rows[&id].leaving) else {
+            return Ok(Change::AlreadyMade);
+        };
+        let row = table.row_mut(id);
+        (row.leaving, row.successor) = (false, None);
+        self.store(permit, first, &table, &members).await?;
+        tracing::info!(node = id.0, "the removal of a member was cancelled");
+        Ok(Change::Made)
+    }
+
+    /// Proposes `table`, unless `members` have it already.
+    pub(super) async fn store(
+        &self,
+        permit: tokio::sync::OwnedMutexGuard<()>,
+        first: &Arc<Partition>,
+        table: &Table,
+        members: &Members,
+    ) -> Result<(), MemberError> {
+        let mut after = members.clone();
+        table.store(&mut after, first.level());
+        match update(members, after) {
+            Some(change) => self.propose(permit, first, change, members).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Prepares the copy of partition 0 that a new node gets: it must fit on the `newcomer`'s disk,
+    /// and come from the voter with the longest history.
+    pub(super) async fn prepare_first_copy(
+        &self,
+        first: &Partition,
+        members: &Members,
+        address: &str,
+        newcomer: &peer::HelloResponse,
+    ) -> Result<(), MemberError> {
+        let (state, own) = (self.state(), first.raft().node_id());
+        state.refresh_reports(&state.without_silent(members)).await;
+        let survey = state.survey(members);
+        let needed = survey.copy_bytes(first.id(), NodeId(newcomer.node_id));
+        if let Some((needed, disk)) = needed.zip(newcomer.disk.as_ref())
+            && disk.free_bytes < needed
+            && !planted!(CopyIgnoresRoom)
+        {
+            return Err(MemberError::NoRoom {
+                address: address.to_owned(),
+                free_bytes: disk.free_bytes,
+                needed_bytes: needed,
+            });
+        }
+        let source = survey.source(first.id(), own);
+        // A shorter copy loses nothing. It only keeps the node from replacing that voter.
+        if source != own && first.lead().keeps_up(source) {
+            drop(first.lead().transfer(&[source].into()).await);
+        }
+        match first.raft().state().leads() {
+            true => Ok(()),
+            false => Err(MemberError::NotLeader(first.id())),
+        }
     }
 
     /// Describes how far the removal of `id` is; `None` if it is not marked as leaving.
@@ -190,15 +285,14 @@ impl MemberChanger {
             return Ok(());
         }
         let mut survey = self.state().survey(members);
-        self.state()
-            .record_decisions(&plan(&mut survey.table, &survey.facts));
+        self.state().record_decisions(&survey.plan());
         let mut after = members.clone();
-        survey.table.store(&mut after);
+        survey.table.store(&mut after, first.level());
         self.forget_founders(&mut after);
         if let Some(change) = update(members, after) {
             return first.raft().change_members(change, members.log_id).await;
         }
-        if take_move_step(first, members, members).await? {
+        if self.state().take_step(first, members, members).await? == Step::Taken {
             return Ok(());
         }
         for (id, _) in survey.table.rows.iter().filter(|(_, row)| row.leaving) {
@@ -217,19 +311,8 @@ impl MemberChanger {
     /// Asks the leaders whether `node` is out of all their groups. An old report would not do: a
     /// removed node exits, and a group might still need its vote.
     async fn has_left_all(&self, members: &Members, node: NodeId) -> bool {
-        let (liveness, own) = (
-            self.state().liveness(),
-            self.state().identity().local().node_id,
-        );
-        let mut others = members.clone();
-        others.nodes.retain(|id, _| liveness.is_answering(*id));
-        let mut asked = vec![own];
-        for (id, answer) in self.greet_all(&others).await {
-            if let Ok(answer) = answer {
-                liveness.note_reports(&answer.leaders);
-                asked.push(id);
-            }
-        }
+        let (state, liveness) = (self.state(), self.state().liveness());
+        let asked = state.refresh_reports(&state.without_silent(members)).await;
         let has_left = |report: LeaderReport| {
             let is_member = report.voters.contains(&node) || report.learners.contains(&node);
             report.settled && !is_member && asked.contains(&report.leader())
@@ -237,55 +320,5 @@ impl MemberChanger {
         let mut all = (1..self.state().partitions().total()).map(PartitionId);
         !members.voters.contains(&node)
             && all.all(|id| liveness.report_of(id).is_some_and(has_left))
-    }
-}
-
-/// Keeps the metrics and the warnings of placement and pools up to date.
-pub async fn watch_placement(cluster: Arc<ClusterState>) {
-    let (health, gauges) = (&cluster.own().health, &cluster.own().metrics.node);
-    for reason in Reason::ALL {
-        drop(
-            gauges
-                .placement_decisions
-                .get_or_create(&[("reason", reason.texts().0)]),
-        );
-    }
-    let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut unblocked = tokio::time::Instant::now();
-    loop {
-        rounds.tick().await;
-        let partitions = cluster.partitions();
-        gauges.partitions.set(partitions.total().into());
-        gauges.replicas.set(partitions.serving().len() as u64);
-        let old = health
-            .old_consumers()
-            .list(limits::OLD_CONSUMERS_REMEMBERED);
-        let are_missing = !old.is_empty() && partitions.total() > partitions.count();
-        health.set_warning(Condition::OldConsumers, are_missing.then(|| old.join("; ")));
-
-        let members = cluster.liveness().placed_members();
-        gauges
-            .placement_replicas
-            .set(cluster.liveness().placement_replicas().into());
-        let leads = partitions
-            .get(PartitionId(0))
-            .is_ok_and(|it| it.raft().state().leads());
-        let survey = members.filter(|_| leads).map(|it| cluster.survey(&it));
-        let survey = survey.as_ref();
-        gauges
-            .placement_moves
-            .set(survey.map_or(0, |it| it.moves() as u64));
-        health.set_warning(
-            Condition::UnderReplicated,
-            survey.and_then(|it| it.under_replication()),
-        );
-        // The planner removes many obstacles by itself.
-        let obstacle = survey.and_then(|it| it.first_obstacle());
-        if obstacle.is_none() {
-            unblocked = tokio::time::Instant::now();
-        }
-        let is_lasting = unblocked.elapsed() > limits::PLACEMENT_SILENCE_MAX;
-        health.set_warning(Condition::MoveBlocked, obstacle.filter(|_| is_lasting));
     }
 }

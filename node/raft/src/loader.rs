@@ -1,0 +1,133 @@
+//! Unloading of a state machine that nobody needs, and loading it again from its snapshot.
+//!
+//! An unloaded machine has only the head of its snapshot. Whatever applies an entry or builds a
+//! snapshot loads it first, so Raft goes on as if nothing had happened (D82).
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use huntlog_machine::Machine;
+use huntlog_storage::{SnapshotInfo, Storage};
+use parking_lot::RwLock;
+use tokio::sync::{Mutex, MutexGuard};
+
+use crate::blocking::spawn_blocking;
+use crate::snapshot::SnapshotFile;
+use crate::state_machine::MachineRules;
+
+/// The owner of a machine's state in memory.
+pub struct Loader {
+    machine: Arc<RwLock<Machine>>,
+    storage: Storage,
+    rules: MachineRules,
+    is_loaded: AtomicBool,
+    /// Held while the machine is changed or replaced.
+    turn: Mutex<()>,
+}
+
+impl Loader {
+    /// Creates the loader of a `machine` that has applied nothing. Unless it `is_loaded`, Raft's
+    /// start restores only the head of the snapshot.
+    pub(crate) fn new(
+        machine: Arc<RwLock<Machine>>,
+        storage: Storage,
+        rules: MachineRules,
+        is_loaded: bool,
+    ) -> Self {
+        Self {
+            machine,
+            storage,
+            rules,
+            is_loaded: AtomicBool::new(is_loaded),
+            turn: Mutex::default(),
+        }
+    }
+
+    /// Returns whether the machine has its whole state.
+    pub fn is_loaded(&self) -> bool {
+        self.is_loaded.load(Ordering::Acquire)
+    }
+
+    /// Loads the machine if it is unloaded. It stays loaded while the result is held.
+    ///
+    /// # Errors
+    /// When its snapshot cannot be read. The node's next start rebuilds that from the log.
+    pub async fn load(&self) -> io::Result<MutexGuard<'_, ()>> {
+        let turn = self.turn.lock().await;
+        let applied = self.machine.read().view().last_applied();
+        if !self.is_loaded() && applied.is_some() {
+            let info = self.current_snapshot().ok_or_else(|| {
+                io::Error::other("the snapshot of an unloaded replica is damaged or gone")
+            })?;
+            self.replace(info.clone(), true).await?;
+            tracing::info!(partition = info.partition.0, "a replica is loaded again");
+        }
+        self.is_loaded.store(true, Ordering::Release);
+        Ok(turn)
+    }
+
+    /// Unloads the machine. Returns false if no snapshot has its present state.
+    ///
+    /// # Errors
+    /// When that snapshot cannot be read.
+    pub async fn unload(&self) -> io::Result<bool> {
+        let _turn = self.turn.lock().await;
+        let Some(info) = self.current_snapshot() else {
+            return Ok(false);
+        };
+        self.replace(info, false).await.map(|()| true)
+    }
+
+    fn current_snapshot(&self) -> Option<SnapshotInfo> {
+        let view = self.machine.read().view().clone();
+        let newest = self.storage.snapshots().newest(view.partition());
+        newest.filter(|info| Some(info.log_id) == view.last_applied())
+    }
+
+    async fn replace(&self, info: SnapshotInfo, is_whole: bool) -> io::Result<()> {
+        let store = self.storage.snapshots();
+        let restored = self.restore(SnapshotFile::from_store(store, info), is_whole);
+        let old = self.put(restored.await?, is_whole);
+        // Freeing a large state takes a while.
+        drop(spawn_blocking(move || drop(old)).await);
+        Ok(())
+    }
+
+    /// Replaces the machine with the state of `snapshot`, which is checked by `accept` first.
+    pub(crate) async fn install(
+        &self,
+        snapshot: SnapshotFile,
+        accept: impl FnOnce(&Machine) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let _turn = self.turn.lock().await;
+        // Raft installs a snapshot of the catalogue only when it starts.
+        let is_whole = self.is_loaded() || snapshot.info().is_none();
+        let machine = self.restore(snapshot, is_whole).await?;
+        accept(&machine)?;
+        self.put(machine, is_whole);
+        Ok(())
+    }
+
+    fn put(&self, machine: Machine, is_whole: bool) -> Machine {
+        let mut current = self.machine.write();
+        self.is_loaded.store(is_whole, Ordering::Release);
+        std::mem::replace(&mut current, machine)
+    }
+
+    async fn restore(&self, snapshot: SnapshotFile, is_whole: bool) -> io::Result<Machine> {
+        let (rules, storage) = (self.rules.clone(), self.storage.clone());
+        let restored = spawn_blocking(move || {
+            let mut reader = snapshot.open(&storage)?;
+            let machine = match is_whole {
+                true => rules.restore(&mut reader),
+                false => Machine::restore_head(reader, &rules.limits),
+            };
+            machine.map_err(|error| {
+                let message = format!("the snapshot does not restore: {error}");
+                io::Error::new(io::ErrorKind::InvalidData, message)
+            })
+        });
+        restored.await.map_err(io::Error::other)?
+    }
+}

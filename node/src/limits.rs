@@ -408,11 +408,14 @@ pub const BACKUP_MESSAGE_BYTES_TARGET: usize = 512 * KIB;
 pub const BACKUP_MESSAGE_ENTRIES_MAX: u64 = 4_096;
 /// Maximum size of the messages prepared for all `Read` streams of a node together.
 pub const READ_BUFFERS_BYTES_MAX: usize = 128 * MIB;
-/// Maximum number of `Read` and `Subscribe` streams that a node relays at once from nodes
-/// with more history.
-pub const FORWARDED_READS_MAX: usize = 128;
-/// The forwarded reads that relayed subscriptions leave to other requests, which end sooner.
-pub const FORWARDED_READS_SPARE: usize = 32;
+/// Maximum number of queries that a node relays at once. Further ones wait.
+pub const RELAYED_QUERIES_MAX: usize = 256;
+/// The largest page whose buffer a relayed subscription keeps without a charge to the budget.
+pub const RELAYED_SMALL_PAGE_BYTES_MAX: usize = 16 * KIB;
+/// Time after its last larger page at which a relayed subscription gives up that buffer.
+pub const RELAYED_BUFFER_UNUSED_MAX: Duration = Duration::from_secs(5);
+/// Time for which a relayed subscription waits for its client without a charge to the budget.
+pub const RELAYED_WAIT_UNCHARGED_MAX: Duration = Duration::from_millis(100);
 /// Usual size of a message of events to a reader.
 pub const READ_MESSAGE_BYTES_TARGET: usize = 256 * KIB;
 /// Maximum size of a message to a reader: the target size, plus one event with its effects.
@@ -450,7 +453,7 @@ pub const SUBSCRIBE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 pub const SUBSCRIBE_LEADERLESS_MAX: Duration = Duration::from_secs(3);
 
 const _: () = assert!(
-    FORWARDED_READS_MAX * FORWARDED_READ_WINDOW_BYTES as usize
+    (SUBSCRIBERS_MAX + READS_MAX + RELAYED_QUERIES_MAX) * FORWARDED_READ_WINDOW_BYTES as usize
         <= FORWARDED_READS_WINDOW_BYTES as usize
 );
 // All entries in flight fit the cache if they have the usual size, so they can be replicated
@@ -465,6 +468,9 @@ const _: () = assert!(READ_MESSAGE_BYTES_MAX <= SUBSCRIBER_BUFFERS_BYTES_MAX / 2
 const _: () = assert!(READ_MESSAGE_BYTES_MAX <= READ_BUFFERS_BYTES_MAX / 2);
 // Half of the budget is enough to hold one message of the usual size for each reader.
 const _: () = assert!(READS_MAX * READ_MESSAGE_BYTES_TARGET <= READ_BUFFERS_BYTES_MAX / 2);
+// The windows of relayed reads leave the other half to messages.
+const _: () =
+    assert!(READS_MAX * FORWARDED_READ_WINDOW_BYTES as usize <= READ_BUFFERS_BYTES_MAX / 2);
 // A message has room for one event and all of its effects.
 const _: () = assert!(
     EVENT_BYTES_MAX + UNLOCKED_BYTES_PER_ANSWER

@@ -9,11 +9,14 @@ const MIB: usize = 1024 * KIB;
 pub const ENTRY_BYTES_MAX: usize = 6 * MIB;
 /// Bytes that one read of the log returns; a larger entry is returned alone.
 pub const LOG_READ_BYTES_MAX: usize = 2 * MIB;
-/// Flow-control window of one read forwarded to a peer.
+/// Flow-control window of one read, or one worker's stream, forwarded to a peer.
 pub const FORWARDED_READ_WINDOW_BYTES: u32 = 256 * 1024;
 /// Flow-control window shared by all reads forwarded to one peer. It covers the sum of their
-/// stream windows, so that a slow reader does not hold up the others.
-pub const FORWARDED_READS_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
+/// stream windows, so that a slow reader does not hold up the others. It does not bound their
+/// memory; the node's message budgets do.
+pub const FORWARDED_READS_WINDOW_BYTES: u32 = 1536 * 1024 * 1024;
+/// Flow-control window shared by all workers' streams forwarded to one peer.
+pub const FORWARDED_WORK_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 /// Entry bytes of one AppendEntries message; a larger entry is sent alone.
 pub const REPLICATION_BYTES_MAX: usize = LOG_READ_BYTES_MAX;
 /// Entry bytes that are sent to a follower before it is known to have the entry before them.

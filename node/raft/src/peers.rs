@@ -55,6 +55,8 @@ pub enum Purpose {
     /// Forwarded reads of data that only the peer stores. They flow only as fast as the clients
     /// read.
     Read,
+    /// Workers' streams on their way to the leader.
+    Work,
 }
 
 /// The connections of this node to its peers, shared by all partitions.
@@ -146,6 +148,10 @@ impl Peers {
             Purpose::Read => (
                 limits::FORWARDED_READ_WINDOW_BYTES,
                 limits::FORWARDED_READS_WINDOW_BYTES,
+            ),
+            Purpose::Work => (
+                limits::FORWARDED_READ_WINDOW_BYTES,
+                limits::FORWARDED_WORK_WINDOW_BYTES,
             ),
             _ => (
                 limits::PEER_STREAM_WINDOW_BYTES,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
 
 use super::message_budget::MessageBudget;
 use super::unsent_bytes::UnsentBytes;
@@ -17,7 +18,7 @@ pub(crate) struct RequestBudgets {
     read_budget: MessageBudget,
     subscribers: Arc<Semaphore>,
     subscriber_budget: MessageBudget,
-    forwarded_reads: Arc<Semaphore>,
+    relayed_queries: Arc<Semaphore>,
     backup_reads: Arc<Semaphore>,
     unsent: UnsentBytes,
 }
@@ -32,7 +33,7 @@ impl RequestBudgets {
             read_budget: budget(limits::READ_BUFFERS_BYTES_MAX),
             subscribers: Arc::new(Semaphore::new(limits::SUBSCRIBERS_MAX)),
             subscriber_budget: budget(limits::SUBSCRIBER_BUFFERS_BYTES_MAX),
-            forwarded_reads: Arc::new(Semaphore::new(limits::FORWARDED_READS_MAX)),
+            relayed_queries: Arc::new(Semaphore::new(limits::RELAYED_QUERIES_MAX)),
             backup_reads: Arc::new(Semaphore::new(limits::BACKUP_READS_MAX)),
             unsent,
         }
@@ -51,19 +52,16 @@ impl RequestBudgets {
         reserve(&self.subscribers, Resource::Subscribers)
     }
 
-    /// Takes a permit to relay a read or a subscription from another node.
-    pub(crate) fn reserve_forwarded_read(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        reserve(&self.forwarded_reads, Resource::ForwardedReads)
-    }
-
-    /// Whether [`Self::reserve_forwarded_read`] has a permit left.
-    pub(crate) fn can_relay_read(&self) -> bool {
-        self.forwarded_reads.available_permits() > 0
-    }
-
-    /// Whether a subscription may take a permit of [`Self::reserve_forwarded_read`].
-    pub(crate) fn can_relay_subscription(&self) -> bool {
-        self.forwarded_reads.available_permits() > limits::FORWARDED_READS_SPARE
+    /// Waits for a permit to relay a query. One request can need a permit for each partition, so a
+    /// few requests would be enough for a refusal.
+    pub(crate) async fn reserve_relayed_query(
+        &self,
+        deadline: Instant,
+    ) -> Result<OwnedSemaphorePermit, ApiError> {
+        let permit = timeout_at(deadline, self.relayed_queries.clone().acquire_owned()).await;
+        Ok(permit
+            .map_err(|_| ApiError::Deadline)?
+            .expect("it is never closed"))
     }
 
     pub(crate) fn reserve_backup_read(&self) -> Result<OwnedSemaphorePermit, ApiError> {

@@ -43,6 +43,18 @@ impl MessageBudget {
         }
     }
 
+    /// Reserves `bytes` if they are free now. It is for a client that has read all its messages.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).ok()?;
+        self.units.clone().try_acquire_many_owned(units).ok()
+    }
+
+    /// Reserves `bytes` from the half of the budget that read-ahead may use.
+    pub(crate) fn try_reserve_spare(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let has_spare = self.units.available_permits() >= self.free_units_to_read_ahead;
+        has_spare.then(|| self.try_reserve(bytes))?
+    }
+
     /// Reserves room for one more message to `page_queue`, whatever its size.
     ///
     /// # Errors
@@ -51,9 +63,7 @@ impl MessageBudget {
         &self,
         page_queue: &PageQueue,
     ) -> Result<OwnedSemaphorePermit, Stopped> {
-        if self.units.available_permits() >= self.free_units_to_read_ahead
-            && let Ok(ahead) = self.units.clone().try_acquire_many_owned(MESSAGE_UNITS)
-        {
+        if let Some(ahead) = self.try_reserve_spare(limits::READ_MESSAGE_BYTES_MAX) {
             return Ok(ahead);
         }
         page_queue.emptied().await?;

@@ -170,14 +170,14 @@ impl PageQueue {
     }
 }
 
-impl Drop for PageQueue {
+impl Drop for PageQueueWatch {
     fn drop(&mut self) {
-        self.watch()
-            .finish(Err(ApiError::Dropped.into_status(Operation::Read)));
+        self.finish(Err(ApiError::Dropped.into_status(Operation::Read)));
     }
 }
 
-/// A handle that can end a page queue, and notices when the client has gone.
+/// A handle that can end a page queue, and notices when the client has gone. Dropping it ends the
+/// stream with an error, unless that has ended before.
 pub(crate) struct PageQueueWatch {
     shared: Arc<Shared>,
 }

@@ -176,7 +176,7 @@ async fn a_delivery_that_is_dropped_fails_the_stream() {
         .send(message(1), SMALL, None)
         .await
         .expect("room");
-    drop(page_queue);
+    drop(page_queue.watch());
     assert!(stream.next().await.expect("one").is_ok());
     let status = stream.next().await.expect("a status").expect_err("failed");
     assert_eq!(status.code(), Code::Unavailable);

@@ -1,4 +1,7 @@
-//! The conversion of a batch to its command, and of the command's result to the answer.
+//! The admission of a batch, its conversion to a command, and that of the command's result to the
+//! answer.
+
+use std::sync::Arc;
 
 use huntlog_machine::{BatchResult, CommandResult, RELEASE_0_3, Refusal};
 use huntlog_proto::v1;
@@ -7,14 +10,16 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
+use crate::admission::CountedAppend;
 use crate::auth::Caller;
 use crate::limits;
-use crate::partition::{Committed, Partition, WriteError, WriteResult};
-use crate::routing::{Call, NodeContext};
-use crate::status::ApiError;
+use crate::partition::{AppendRoom, Committed, Partition, WriteError, WriteResult};
+use crate::routing::{Call, NodeContext, RemoteNode, Route};
+use crate::status::{ApiError, Resource};
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
+use crate::transport::ConnectionInfo;
 use crate::wire::{
-    FieldFault, InvalidRequest, NamedCommand, append_response, batch_command, is_settled,
+    InvalidRequest, NamedCommand, append_response, batch_command, is_settled, level_needed,
     settled_batch_command,
 };
 
@@ -37,6 +42,55 @@ pub(super) fn begin_trace(
         trace.bytes = batch.encoded_len();
     }
     trace
+}
+
+/// A batch that may be proposed or forwarded.
+pub(super) struct Admitted {
+    pub(super) partition: Arc<Partition>,
+    pub(super) batch: v1::Batch,
+    /// A guard that counts the batch against the connection's in-flight limit.
+    pub(super) counted: Option<CountedAppend>,
+    /// The leader and the batch's memory reservation, unless this node leads.
+    pub(super) forward: Option<(RemoteNode, AppendRoom)>,
+}
+
+/// Checks the caller's rights and the limits for the request of `trace`, and routes it. `has_share`
+/// is false if the partition has used up its share of the append stream.
+pub(super) fn admit_append(
+    context: &NodeContext,
+    caller: &Caller,
+    connection: Option<&ConnectionInfo>,
+    batch: Option<v1::Batch>,
+    trace: &AppendTrace,
+    has_share: bool,
+) -> Result<Admitted, ApiError> {
+    if let Some(batch) = &batch {
+        caller.admit_batch(batch)?;
+    }
+    let counted = match connection {
+        Some(connection) => connection.count_append(context, trace.partition, trace.bytes)?,
+        None => None,
+    };
+    let partition = context.to_write(trace.partition)?;
+    let batch = batch.ok_or_else(|| InvalidRequest::of_field("batch", "a batch is needed"))?;
+    if !has_share {
+        let resource = Resource::PartitionAppends;
+        return Err(ApiError::TooMuch { resource });
+    }
+    let forward = match Route::of(&partition, trace.forwarded)? {
+        Route::Local => None,
+        Route::Forward(leader) => {
+            // A leader of an earlier release would not understand the request.
+            partition.check_leaders_level(leader.id, level_needed(&batch))?;
+            Some((leader, partition.reserve_append(trace.bytes)?))
+        }
+    };
+    Ok(Admitted {
+        partition,
+        batch,
+        counted,
+        forward,
+    })
 }
 
 /// Increments the overload metric if `error` says that a resource is exhausted. The proposer
@@ -147,14 +201,6 @@ fn misplaced(context: &NodeContext, asked: PartitionId, hunt: String) -> ApiErro
         }
         .into(),
     }
-}
-
-/// Returns the fault of a request without a batch.
-pub(super) fn missing_batch() -> InvalidRequest {
-    InvalidRequest(vec![FieldFault {
-        path: "batch".to_owned(),
-        message: "a batch is needed".to_owned(),
-    }])
 }
 
 #[cfg(test)]

@@ -2,30 +2,26 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::{CommandResult, FIRST_LEVEL};
-use huntlog_proto::encoded::Page;
-use huntlog_proto::encoded::event_service_client::EventServiceClient;
+use huntlog_machine::CommandResult;
 use huntlog_proto::encoded::event_service_server::EventService;
 use huntlog_proto::{FILTERED_HEADER, PARTITION_HEADER, v1};
 use huntlog_raft::PartitionId;
 use prost::Message as _;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::append::{
-    batch_answer, batch_to_propose, begin_trace, committed, count_overload, missing_batch,
+    admit_append, batch_answer, batch_to_propose, begin_trace, committed, count_overload,
 };
 use super::append_stream::AppendStream;
-use super::forward_read::{StreamKind, forward_read};
-use super::reading::{Begun, start_read, start_subscribe};
+use super::forward_read::client;
+use super::reading::{start_read, start_subscribe};
 use crate::admission::PageStream;
-use crate::limits;
 use crate::partition::Partition;
-use crate::routing::{Call, LEADER, NodeContext, Route, add_header, forward_unary};
+use crate::routing::{Call, Hop, LEADER, NodeContext, Route, add_header};
 use crate::status::{ApiError, Operation};
 use crate::telemetry::{AppendTrace, Method, OldConsumer};
 use crate::transport::ConnectionInfo;
-use crate::wire::{Visibility, level_needed, open_session_command, open_session_response};
+use crate::wire::{Visibility, open_session_command, open_session_response};
 
 /// The `EventService` of a node.
 pub(crate) struct EventApi {
@@ -38,18 +34,6 @@ impl EventApi {
         Self { context }
     }
 
-    /// Looks up the partition, and decides whether a write is handled here or forwarded to the
-    /// leader.
-    fn route(
-        &self,
-        partition: PartitionId,
-        call: &Call,
-    ) -> Result<(Arc<Partition>, Route), Status> {
-        let partition = self.context.to_write(partition).map_err(refused)?;
-        let route = Route::of(&partition, call.forwarded).map_err(refused)?;
-        Ok((partition, route))
-    }
-
     fn note_consumer(
         &self,
         call: &Call,
@@ -59,39 +43,16 @@ impl EventApi {
         self.context
             .note_consumer(call, what, filter.map_or(&[], |it| &it.hunts))
     }
+}
 
-    /// Returns the local stream, or forwards the request through `ask` to the node that has the
-    /// events.
-    async fn begun<Q, F>(
-        &self,
-        begun: Result<Begun<Q>, ApiError>,
-        call: Call,
-        kind: StreamKind,
-        ask: impl FnOnce(EventServiceClient<Channel>, Request<Q>) -> F,
-    ) -> Result<Response<PageStream>, Status>
-    where
-        F: Future<Output = Result<Response<Streaming<Page>>, Status>>,
-    {
-        let filtered = Visibility::of(&call.caller.identity).hides_events();
-        let stream = match begun.map_err(|error| error.into_status(Operation::Read))? {
-            Begun::Here(stream) => stream,
-            Begun::Elsewhere {
-                holder,
-                from_offset,
-                request,
-            } => {
-                let context = &self.context;
-                forward_read(context, holder, call, from_offset, kind, request, ask).await?
-            }
-        };
-        let in_hand = stream.in_hand();
-        let mut response = Response::new(stream);
-        response.extensions_mut().insert(in_hand);
-        if filtered {
-            add_header(response.metadata_mut(), FILTERED_HEADER, "true");
-        }
-        Ok(response)
+fn pages_response(stream: PageStream, call: &Call) -> Response<PageStream> {
+    let in_hand = stream.in_hand();
+    let mut response = Response::new(stream);
+    response.extensions_mut().insert(in_hand);
+    if Visibility::of(&call.caller.identity).hides_events() {
+        add_header(response.metadata_mut(), FILTERED_HEADER, "true");
     }
+    response
 }
 
 fn refused(error: ApiError) -> Status {
@@ -109,8 +70,11 @@ impl EventService for EventApi {
         call.caller
             .check_session(&request.session)
             .map_err(refused)?;
-        let (partition, route) = self.route(PartitionId(request.partition), &call)?;
-        match route {
+        let partition = self
+            .context
+            .to_write(PartitionId(request.partition))
+            .map_err(refused)?;
+        match Route::of(&partition, call.forwarded).map_err(refused)? {
             Route::Local => open_session_here(&self.context, &partition, &call, &request)
                 .await
                 .map(Response::new)
@@ -119,18 +83,9 @@ impl EventService for EventApi {
                 let _room = partition
                     .reserve_append(request.encoded_len())
                     .map_err(|error| refused(error.into()))?;
-                forward_unary(
-                    self.context.peers(),
-                    partition.metrics(),
-                    &leader,
-                    partition.deposed(leader.id),
-                    &call,
-                    request,
-                    async |channel, request| {
-                        EventServiceClient::new(channel).open_session(request).await
-                    },
-                )
-                .await
+                let send = async |channel, request| client(channel).open_session(request).await;
+                let hop = Hop::to_leader(self.context.peers(), &partition, leader);
+                hop.forward(&call, request, send).await
             }
         }
     }
@@ -148,48 +103,30 @@ impl EventService for EventApi {
             count_overload(&self.context, id, &error);
             refused(error)
         };
-        if let Some(batch) = &request.batch {
-            call.caller.admit_batch(batch).map_err(refused)?;
-        }
-        let _counted = connection
-            .map(|connection| connection.count_append(&self.context, id, trace.bytes))
-            .transpose()
-            .map_err(refused)?;
-        let (partition, route) = self.route(PartitionId(request.partition), &call)?;
-        match route {
-            Route::Local => append_here(&self.context, &partition, &call, request, trace)
-                .await
-                .map(Response::new)
-                .map_err(refused),
-            Route::Forward(leader) => {
-                // A leader of an earlier release would not understand the request.
-                let needed = request.batch.as_ref().map_or(FIRST_LEVEL, level_needed);
-                let understood = partition.check_leaders_level(leader.id, needed);
-                understood.map_err(|error| refused(error.into()))?;
-                let _room = partition
-                    .reserve_append(trace.bytes)
-                    .map_err(|error| refused(error.into()))?;
-                trace.forward_to(leader.id);
-                let answer = forward_unary(
-                    self.context.peers(),
-                    partition.metrics(),
-                    &leader,
-                    partition.deposed(leader.id),
-                    &call,
-                    request,
-                    async |channel, request| {
-                        EventServiceClient::new(channel)
-                            .max_encoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
-                            .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
-                            .append(request)
-                            .await
-                    },
-                )
-                .await;
-                trace.note_answer(answer.is_ok());
-                answer
-            }
-        }
+        let (context, connection) = (&self.context, connection.as_ref());
+        let admitted = admit_append(
+            context,
+            &call.caller,
+            connection,
+            request.batch,
+            &trace,
+            true,
+        )
+        .map_err(refused)?;
+        let Some((leader, _room)) = admitted.forward else {
+            let appended = append_here(context, &admitted.partition, &call, admitted.batch, trace);
+            return appended.await.map(Response::new).map_err(refused);
+        };
+        trace.forward_to(leader.id);
+        let request = v1::AppendRequest {
+            partition: id.0,
+            batch: Some(admitted.batch),
+        };
+        let send = async |channel, request| client(channel).append(request).await;
+        let hop = Hop::to_leader(context.peers(), &admitted.partition, leader);
+        let answer = hop.forward(&call, request, send).await;
+        trace.note_answer(answer.is_ok());
+        answer
     }
 
     type AppendStreamStream = AppendStream;
@@ -233,15 +170,11 @@ impl EventService for EventApi {
         request: Request<v1::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let call = Call::of(&request);
-        let max_events = request.get_ref().max_events;
         let consumer = self.note_consumer(&call, "a reader", request.get_ref().filter.as_ref());
-        let begun = start_read(&self.context, request.into_inner(), call.clone()).await;
-        let ask = async |mut client: EventServiceClient<_>, request| client.read(request).await;
-        let mut response = self
-            .begun(begun, call, StreamKind::Read { max_events }, ask)
-            .await?;
-        response.get_mut().consumer = consumer;
-        Ok(response)
+        let started = start_read(&self.context, request.into_inner(), &call).await;
+        let mut stream = started.map_err(|error| error.into_status(Operation::Read))?;
+        stream.consumer = consumer;
+        Ok(pages_response(stream, &call))
     }
 
     type SubscribeStream = PageStream;
@@ -259,15 +192,11 @@ impl EventService for EventApi {
             .count_subscription()
             .map_err(|error| error.into_status(Operation::Read))?;
         let consumer = self.note_consumer(&call, "a subscriber", request.get_ref().filter.as_ref());
-        let begun = start_subscribe(&self.context, request.into_inner(), call.clone()).await;
-        let ask =
-            async |mut client: EventServiceClient<_>, request| client.subscribe(request).await;
-        let mut response = self
-            .begun(begun, call, StreamKind::Subscription, ask)
-            .await?;
-        response.get_mut().hold_permits(subscribed, counted);
-        response.get_mut().consumer = consumer;
-        Ok(response)
+        let started = start_subscribe(&self.context, request.into_inner(), &call).await;
+        let mut stream = started.map_err(|error| error.into_status(Operation::Read))?;
+        stream.hold_permits(subscribed, counted);
+        stream.consumer = consumer;
+        Ok(pages_response(stream, &call))
     }
 }
 
@@ -304,16 +233,15 @@ async fn append_here(
     context: &NodeContext,
     partition: &Partition,
     call: &Call,
-    request: v1::AppendRequest,
+    batch: v1::Batch,
     trace: Box<AppendTrace>,
 ) -> Result<v1::AppendResponse, ApiError> {
-    let batch = request.batch.ok_or_else(missing_batch)?;
     let named = batch_to_propose(context, partition, &call.caller, batch, trace.bytes)?;
     let receiver = partition.submit_traced(named.command, Some(trace))?;
     let committed = committed(receiver, call).await?;
     batch_answer(
         context,
-        PartitionId(request.partition),
+        partition.id(),
         named.session,
         named.sequence,
         committed,

@@ -1,57 +1,43 @@
-//! Forwarding of reads to another node, for history that this node no longer has. A node
-//! lacks the history from before a snapshot that it received, and the events that its
-//! retention has deleted.
+//! Relaying of `Read` and `Subscribe` from another node. A node needs that for a partition whose
+//! replica it lacks, for the history from before a snapshot that it received, and for the events
+//! that its retention has deleted.
+//!
+//! The stream from the other node, the upstream, takes memory here: its flow-control window fills
+//! while the client is slow, and tonic keeps a buffer as large as the largest page so far. A `Read`
+//! charges the window to its budget. Subscriptions are too many for that, so one that needs such a
+//! charge and gets none closes its upstream, and opens it again once it can go on.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
+use futures::StreamExt as _;
+use futures::stream::Peekable;
 use huntlog_proto::encoded::Page;
 use huntlog_proto::encoded::event_service_client::EventServiceClient;
+use huntlog_proto::v1::{self, subscribe_request::Start};
 use prost::Message as _;
-use tokio::time::timeout_at;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::admission::{PageQueue, PageStream, Stopped, page_queue};
+use super::open_stream::OpenStream;
+use super::page_sender::Interruption;
+use crate::admission::{MessageBudget, PageQueue, PageStream, Stopped, page_queue, shrink};
 use crate::limits;
-use crate::partition::{HistoryElsewhere, Partition, ReadEventsError, Replica};
-use crate::routing::{Call, FORWARDED_PUBLIC, NodeContext, RemoteNode, add_header, holder_failure};
-use crate::status::{ApiError, Operation};
+use crate::partition::{HistoryElsewhere, Partition, ReadEventsError};
+use crate::routing::{Call, FORWARDED_PUBLIC, Hop, NodeContext, RemoteNode, Rights, add_header};
+use crate::status::ApiError;
 use crate::wire::Visibility;
-use huntlog_raft::{PartitionId, Purpose};
 
-/// The kind of a stream of events.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StreamKind {
-    /// A read of at most so many events; 0 means no limit.
-    Read { max_events: u64 },
-    /// A subscription, which is closed when this node is drained.
-    Subscription,
-}
+const WINDOW_BYTES: usize = limits::FORWARDED_READ_WINDOW_BYTES as usize;
 
-/// A node that has the events of a partition.
-pub(super) enum Holder {
-    /// It keeps more history than this node's own replica.
-    Older(RemoteNode, Arc<Replica>),
-    /// It serves the partition, and this node does not.
-    Host((PartitionId, RemoteNode)),
-}
+type Upstream = Peekable<Streaming<Page>>;
 
-/// Finds a node to relay a stream to, if `error` says that the replica here is dormant. Without room
-/// for it, the error stands, and sends the client to that node.
-pub(super) fn host(
-    context: &NodeContext,
-    call: &Call,
-    kind: StreamKind,
-    error: ApiError,
-) -> Result<Holder, ApiError> {
-    let has_room = match kind {
-        StreamKind::Subscription => context.budgets().can_relay_subscription(),
-        StreamKind::Read { .. } => context.budgets().can_relay_read(),
-    };
-    match has_room {
-        true => context.find_host(error, call).map(Holder::Host),
-        false => Err(error),
-    }
+pub(super) fn client(channel: Channel) -> EventServiceClient<Channel> {
+    EventServiceClient::new(channel)
+        .max_encoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
+        .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
 }
 
 /// Finds another node to read from, if `error` says that this node no longer has the
@@ -64,17 +50,18 @@ pub(super) fn host(
 ///   once, or asks for this node's `own_copy`.
 /// - UNAVAILABLE when it is not known yet whether another node has the events.
 pub(super) fn holder(
-    partition: &Partition,
+    context: &NodeContext,
+    partition: &Arc<Partition>,
     call: &Call,
     own_copy: bool,
     error: ReadEventsError,
-) -> Result<Holder, ApiError> {
+) -> Result<Hop, ApiError> {
     let ReadEventsError::BeforeHistory { asked, earliest } = error else {
         return Err(error.into());
     };
     match partition.history_elsewhere(asked) {
         HistoryElsewhere::At { id, node } if call.may_seek_history() && !own_copy => Ok(
-            Holder::Older(RemoteNode { id, node }, partition.replica().clone()),
+            Hop::to_history(context.peers(), partition, RemoteNode { id, node }),
         ),
         HistoryElsewhere::Nowhere { earliest: others } => Err(ReadEventsError::BeforeHistory {
             asked,
@@ -87,131 +74,242 @@ pub(super) fn holder(
     }
 }
 
-/// Sends `message` to `holder`, and relays the pages of its answer at the client's pace.
-/// This node buffers only a few of them.
-///
-/// # Errors
-/// When this node relays too many streams already, or the holder refuses or cannot be
-/// reached in time.
-pub(super) async fn forward_read<Q, F>(
-    context: &Arc<NodeContext>,
-    holder: Holder,
-    call: Call,
-    from_offset: u64,
-    kind: StreamKind,
-    message: Q,
-    send: impl FnOnce(EventServiceClient<Channel>, Request<Q>) -> F,
-) -> Result<PageStream, Status>
-where
-    F: Future<Output = Result<Response<Streaming<Page>>, Status>>,
-{
-    let (Holder::Older(node, _) | Holder::Host((_, node))) = &holder;
-    let node = node.clone();
-    let refused = |error: ApiError| error.into_status(Operation::Read);
-    let place = context
-        .budgets()
-        .reserve_forwarded_read()
-        .map_err(refused)?;
-    // Reads and writes are forwarded on separate connections, so that a slow reader does
-    // not fill the flow-control window that acknowledgements need.
-    let channel = node
-        .channel(context.peers(), Purpose::Read)
-        .map_err(refused)?;
-    let client = EventServiceClient::new(channel)
-        .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX);
-    let (mut pages, replica) = match holder {
-        Holder::Host(host) => {
-            let relayed = context.relay(&host, &call, message, |request| send(client, request));
-            (relayed.await.map_err(refused)?, None)
-        }
-        Holder::Older(_, replica) => {
-            let mut request = node.request(context.peers(), &call.caller, message);
-            // Otherwise the holder would send a page for each frozen event that the filter matches,
-            // and the time of that page would give the event away.
-            if Visibility::of(&call.caller.identity).is_public() {
-                add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
-            }
-            if call.deadline_named {
-                request.set_timeout(call.time_left());
-            }
-            match timeout_at(call.deadline, send(client, request)).await {
-                Ok(Ok(response)) => (response.into_inner(), Some(replica)),
-                Ok(Err(status)) => return Err(holder_failure(&node, status)),
-                Err(_) => return Err(refused(ApiError::Deadline)),
-            }
-        }
-    };
-
-    let (page_queue, stream) = page_queue(from_offset);
-    let watch = page_queue.watch();
-    let context = context.clone();
-    tokio::spawn(async move {
-        let visibility = Visibility::of(&call.caller.identity);
-        let gone = async {
-            match replica.as_ref().map(|it| context.running(it.log().id())) {
-                Some(Ok(partition)) => context.until_gone(&partition).await,
-                _ => std::future::pending().await,
-            }
-        };
-        let ended = tokio::select! {
-            ended = pass_on(&mut pages, &page_queue, visibility, replica.as_deref(), kind) => ended.map_err(|status| holder_failure(&node, status)),
-            error = gone => Err(refused(error)),
-            () = watch.abandoned() => return,
-            () = context.drained(), if kind == StreamKind::Subscription => Err(refused(context.why_draining())),
-        };
-        drop(place);
-        watch.finish(ended);
-    });
+/// Starts a `Read` from the node of `hop`.
+pub(super) async fn relay_read(
+    slot: OpenStream,
+    hop: Hop,
+    call: &Call,
+    mut request: v1::ReadRequest,
+) -> Result<PageStream, ApiError> {
+    let (from_offset, max_events) = (request.from_offset, request.max_events);
+    // The holder would also count events that are hidden from the caller, so this node enforces
+    // `max_events` itself.
+    if visibility_here(&hop, call).is_some_and(|it| it.hides_events()) {
+        request.max_events = 0;
+    }
+    let read = async |channel, request| client(channel).read(request).await;
+    let pages = open(&hop, call, request, read).await?;
+    let (relay, stream) = Relay::new(&slot, hop, call, from_offset, max_events);
+    let (replica, watch) = (relay.replica(), relay.queue.watch());
+    slot.spawn(call, replica, watch, relay.read(pages));
     Ok(stream)
 }
 
-/// Relays the events of `pages` that `visibility` lets the caller see. The holder can send more:
-/// its access file can differ from this node's, and an earlier release has none. Without a
-/// `replica` here, the holder has applied the caller's rights.
-async fn pass_on(
-    pages: &mut Streaming<Page>,
-    page_queue: &PageQueue,
-    visibility: Visibility<'_>,
-    replica: Option<&Replica>,
-    kind: StreamKind,
-) -> Result<(), Status> {
-    let mut wanted = match kind {
-        StreamKind::Read { max_events } if max_events > 0 => max_events,
-        _ => u64::MAX,
-    };
-    while wanted > 0
-        && let Some(mut page) = pages.message().await?
-    {
-        if let Some(replica) = replica.filter(|_| !visibility.is_whole()) {
-            // This node's own state has to tell whether the page's events are frozen or hidden.
-            let mut view = None;
-            if visibility.is_public() {
-                let mut marks = replica.tail().watch();
-                drop(
-                    marks
-                        .wait_for(|mark| mark.end_offset >= page.head.next_offset)
-                        .await,
-                );
-                view = Some(replica.machine().view().clone());
+/// Starts a `Subscribe` from the node of `hop`.
+pub(super) async fn relay_subscription(
+    slot: OpenStream,
+    hop: Hop,
+    call: &Call,
+    request: v1::SubscribeRequest,
+) -> Result<PageStream, ApiError> {
+    let mut pages = open(&hop, call, request.clone(), subscribe).await?;
+    let from_offset = match request.start {
+        Some(Start::FromOffset(offset)) => offset,
+        // Only the first page tells where the end was.
+        _ => match timeout_at(call.deadline, Pin::new(&mut pages).peek()).await {
+            Ok(Some(Ok(page))) => {
+                let events = page.events.decode().map_err(|it| undecodable(&hop, &it))?;
+                events.first().map_or(page.head.next_offset, |it| it.offset)
             }
+            Ok(Some(Err(status))) => return Err(hop.failure(status)),
+            Ok(None) => return Err(ApiError::Dropped),
+            Err(_) => return Err(ApiError::Deadline),
+        },
+    };
+    let (relay, stream) = Relay::new(&slot, hop, call, from_offset, 0);
+    let (replica, watch) = (relay.replica(), relay.queue.watch());
+    slot.spawn(call, replica, watch, relay.follow(pages, request));
+    Ok(stream)
+}
+
+async fn subscribe(
+    channel: Channel,
+    request: Request<v1::SubscribeRequest>,
+) -> Result<Response<Streaming<Page>>, Status> {
+    client(channel).subscribe(request).await
+}
+
+async fn open<Q, F>(
+    hop: &Hop,
+    call: &Call,
+    message: Q,
+    send: impl FnOnce(Channel, Request<Q>) -> F,
+) -> Result<Upstream, ApiError>
+where
+    F: Future<Output = Result<Response<Streaming<Page>>, Status>>,
+{
+    let pages = hop.send(call, message, |channel, mut request| {
+        // Otherwise the holder would send a page for each frozen event that the filter matches,
+        // and the time of that page would give the event away.
+        if visibility_here(hop, call).is_some_and(|it| it.is_public()) {
+            add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
+        }
+        send(channel, request)
+    });
+    Ok(pages.await?.peekable())
+}
+
+/// Returns what the caller may see, if this node has to remove the rest. The holder can send more:
+/// its access file can differ from this node's, and an earlier release has none.
+fn visibility_here<'a>(hop: &Hop, call: &'a Call) -> Option<Visibility<'a>> {
+    let visibility = Visibility::of(&call.caller.identity);
+    (hop.rights == Rights::Here && !visibility.is_whole()).then_some(visibility)
+}
+
+fn undecodable(hop: &Hop, error: &prost::DecodeError) -> ApiError {
+    hop.to.holder_lost(error.to_string())
+}
+
+/// The sender of another node's pages to one client. It queues one page at a time, since the
+/// upstream's window already holds the next.
+struct Relay {
+    hop: Hop,
+    call: Call,
+    queue: PageQueue,
+    budget: MessageBudget,
+    /// The offset after the last page that was queued.
+    next_offset: u64,
+    /// The number of events that the client still wants, if this node removes events.
+    wanted: u64,
+}
+
+impl Relay {
+    fn new(
+        slot: &OpenStream,
+        hop: Hop,
+        call: &Call,
+        from_offset: u64,
+        max_events: u64,
+    ) -> (Self, PageStream) {
+        let (queue, stream) = page_queue(from_offset);
+        let relay = Self {
+            hop,
+            call: call.clone(),
+            queue,
+            budget: slot.budget(),
+            next_offset: from_offset,
+            wanted: if max_events == 0 {
+                u64::MAX
+            } else {
+                max_events
+            },
+        };
+        (relay, stream)
+    }
+
+    /// Returns the partition, if the stream needs the replica here.
+    fn replica(&self) -> Option<Arc<Partition>> {
+        (self.hop.rights == Rights::Here).then(|| self.hop.partition.clone())
+    }
+
+    async fn read(mut self, mut pages: Upstream) -> Result<(), Interruption> {
+        let _charge = shrink(self.budget.reserve(&self.queue).await?, WINDOW_BYTES);
+        while self.wanted > 0
+            && let Some(page) = pages.next().await
+        {
+            let page = page.map_err(|status| self.hop.failure(&status))?;
+            self.ready_for(page.head.next_offset).await?;
+            let permit = shrink(self.budget.reserve(&self.queue).await?, page.encoded_len());
+            self.send(page, permit).await?;
+            self.queue.emptied().await?;
+        }
+        Ok(())
+    }
+
+    async fn follow(
+        mut self,
+        mut pages: Upstream,
+        mut request: v1::SubscribeRequest,
+    ) -> Result<(), Interruption> {
+        while let Some(end) = self.follow_upstream(pages).await? {
+            self.ready_for(end).await?;
+            // The reservation is not kept, or a holder that hangs would starve local subscribers.
+            drop(self.budget.reserve(&self.queue).await?);
+            if !self.call.deadline_named {
+                self.call.deadline = Instant::now() + limits::REQUEST_DEADLINE_DEFAULT;
+            }
+            request.start = Some(Start::FromOffset(self.next_offset));
+            pages = open(&self.hop, &self.call, request.clone(), subscribe).await?;
+        }
+        Ok(())
+    }
+
+    /// Relays `pages` for as long as there is memory for them. Returns the end of the last page
+    /// received, whether it was queued or not; `None` if the holder has ended the stream.
+    async fn follow_upstream(&mut self, mut pages: Upstream) -> Result<Option<u64>, Interruption> {
+        let (mut largest, mut large_at, mut charge) = (0, Instant::now(), None);
+        while let Some(page) = pages.next().await {
+            let page = page.map_err(|status| self.hop.failure(&status))?;
+            let (bytes, end) = (page.encoded_len(), page.head.next_offset);
+            if bytes > limits::RELAYED_SMALL_PAGE_BYTES_MAX {
+                large_at = Instant::now();
+            }
+            largest = largest.max(bytes);
+            let has_large_buffer = largest > limits::RELAYED_SMALL_PAGE_BYTES_MAX;
+
+            // The charge covers the window, the buffer and this page. It is taken anew for each
+            // page, so that it is given up when the budget runs short.
+            drop(charge.take());
+            let try_charge = || self.budget.try_reserve_spare(WINDOW_BYTES + 2 * largest);
+            charge = has_large_buffer.then(try_charge).flatten();
+            let briefly = limits::RELAYED_WAIT_UNCHARGED_MAX;
+            if charge.is_none() && timeout(briefly, self.ready_for(end)).await.is_err() {
+                charge = try_charge();
+                if charge.is_none() {
+                    return Ok(Some(end));
+                }
+            }
+            self.ready_for(end).await?;
+            let Some(permit) = self.budget.try_reserve(bytes) else {
+                return Ok(Some(end));
+            };
+            self.send(page, permit).await?;
+
+            if !has_large_buffer {
+                charge = None;
+            } else if charge.is_none() || large_at.elapsed() > limits::RELAYED_BUFFER_UNUSED_MAX {
+                // Only a new upstream has a small buffer again.
+                return Ok(Some(end));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits until a page that ends at `end` can be sent.
+    async fn ready_for(&self, end: u64) -> Result<(), Stopped> {
+        // This node's own state has to tell whether the page's events are frozen or hidden.
+        if visibility_here(&self.hop, &self.call).is_some_and(|it| it.is_public()) {
+            let mut marks = self.hop.partition.replica().tail().watch();
+            drop(marks.wait_for(|mark| mark.end_offset >= end).await);
+        }
+        self.queue.emptied().await
+    }
+
+    /// Queues the events of `page` that the caller may see.
+    async fn send(
+        &mut self,
+        mut page: Page,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<(), Interruption> {
+        if let Some(visibility) = visibility_here(&self.hop, &self.call) {
+            let replica = self.hop.partition.replica();
+            let view = visibility
+                .is_public()
+                .then(|| replica.machine().view().clone());
             let visibility = visibility.within(view.as_ref());
             let events = page.events.take().decode();
-            for event in events.map_err(|error| Status::internal(error.to_string()))? {
-                if wanted == 0 {
+            for event in events.map_err(|error| undecodable(&self.hop, &error))? {
+                if self.wanted == 0 {
                     page.head.next_offset = event.offset;
                     break;
                 }
-                wanted -= visibility.add_decoded(event, &mut page.events);
+                self.wanted -= visibility.add_decoded(event, &mut page.events);
             }
         }
         // Free the spare capacity left by decoding: the queue counts only the encoded size.
         page.events = page.events.take();
+        self.next_offset = page.head.next_offset;
         let size_bytes = page.encoded_len();
-        match page_queue.send(page, size_bytes, None).await {
-            Ok(()) => {}
-            // The client went away, or it stalled and has already received that error.
-            Err(Stopped::Gone | Stopped::Stalled) => return Ok(()),
-        }
+        Ok(self.queue.send(page, size_bytes, Some(permit)).await?)
     }
-    Ok(())
 }

@@ -22,7 +22,7 @@ use crate::consumer::{
 };
 use crate::limits;
 use crate::partition::Partition;
-use crate::routing::{Call, NodeContext, Route, forward_unary};
+use crate::routing::{Call, Hop, NodeContext, Rights, Route};
 use crate::status::{ApiError, Operation, partly_done};
 use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position};
 
@@ -71,25 +71,17 @@ impl GroupApi {
                 };
                 let understood = partition.check_leaders_level(leader.id, order.request.level());
                 understood.map_err(|error| refused(error.into()))?;
-                let send = async |channel, mut request| {
-                    if unchecked.contains(&id) {
-                        call.mark_relayed(&mut request);
-                    }
+                let mut hop = Hop::to_leader(self.context.peers(), &partition, leader);
+                if unchecked.contains(&id) {
+                    hop.rights = Rights::There;
+                }
+                let send = async |channel, request| {
                     forward(GroupServiceClient::new(channel), request, vec![id])
                         .await
                         .map(Response::new)
                 };
-                let (peers, deposed) = (self.context.peers(), partition.deposed(leader.id));
-                let answer = forward_unary(
-                    peers,
-                    partition.metrics(),
-                    &leader,
-                    deposed,
-                    &call,
-                    asked.clone(),
-                    send,
-                );
-                answer.await.map(Response::into_inner)
+                let answer = hop.forward(&call, asked.clone(), send).await;
+                answer.map(Response::into_inner)
             };
             let mut ids = order.partitions.clone();
             let mut results = join_all(ids.iter().map(|id| one(*id))).await;

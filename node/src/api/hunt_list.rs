@@ -4,6 +4,7 @@ use futures::future::try_join_all;
 use huntlog_machine::View;
 use huntlog_proto::v1::{self, hunt_service_client::HuntServiceClient};
 use huntlog_raft::PartitionId;
+use tonic::transport::Channel;
 
 use super::reading::read_view;
 use crate::limits;
@@ -13,6 +14,10 @@ use crate::wire::{
     InvalidRequest, ReadLevel, consistency_from_proto, encode_token, fill_page, merge_by_id, page,
     summary_to_proto,
 };
+
+pub(super) fn client(channel: Channel) -> HuntServiceClient<Channel> {
+    HuntServiceClient::new(channel).max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
+}
 
 /// One partition's part of the list: its state here, or another node's page.
 struct Part {
@@ -102,15 +107,7 @@ async fn read_part(
         every_partition: false,
         ..request.clone()
     };
-    let page = context.or_relay(own, call, request, async |channel, request| {
-        let client = HuntServiceClient::new(channel);
-        client
-            .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
-            .list_hunts(request)
-            .await
-    });
-    Ok(Part {
-        page: page.await?,
-        view,
-    })
+    let ask = async |channel, request| client(channel).list_hunts(request).await;
+    let page = context.or_relay(own, call, request, ask).await?;
+    Ok(Part { view, page })
 }

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use futures::{StreamExt as _, TryStreamExt as _};
 use huntlog_proto::v1;
 use huntlog_proto::v1::hunt_service_server::HuntService;
 use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
-use super::hunt_list::list_hunts;
+use super::hunt_list::{client, list_hunts};
 use super::past::{self, Queried, Seen};
-
 use super::scoreboard_history::{HistoryStream, start_history};
 use crate::limits;
 use crate::routing::{Call, NodeContext};
@@ -155,6 +155,36 @@ impl HuntApi {
             as_of: Some(as_of),
         })
     }
+
+    async fn judge(&self, request: &v1::WhatIfRequest, call: &Call) -> Queried<v1::WhatIfResponse> {
+        let partition = self.admit(&request.hunt, 0, call)?;
+        past::what_if(&self.context, partition, request.clone(), call).await
+    }
+
+    async fn history(
+        &self,
+        request: v1::GetScoreboardHistoryRequest,
+        call: &Call,
+    ) -> Result<HistoryStream, ApiError> {
+        let partition = self.admit(&request.hunt, 0, call)?;
+        let hop = match start_history(&self.context, partition, &request, call).await {
+            Ok(frames) => return Ok(frames),
+            Err(error) => self.context.find_holder(error, call)?,
+        };
+        let permit = self
+            .context
+            .budgets()
+            .reserve_relayed_query(call.deadline)
+            .await?;
+        let ask = async |channel, request| client(channel).get_scoreboard_history(request).await;
+        let frames = hop.send(call, request, ask).await?;
+        let failed = move |status| {
+            // The stream counts as a relayed query until it ends.
+            let _permit = &permit;
+            hop.failure(&status).into_status(Operation::Read)
+        };
+        Ok(frames.map_err(failed).boxed())
+    }
 }
 
 /// Converts a result to a response or a status.
@@ -169,14 +199,12 @@ macro_rules! serve_or_forward {
     ($api:ident.$method:ident, $request:ident, $rpc:ident) => {{
         let call = Call::of(&$request);
         let served = $api.$method($request.get_ref(), &call).await;
-        past::respond_or_forward(
-            &$api.context,
-            served,
-            &call,
-            $request,
-            async |mut to, it| to.client.$rpc(it).await,
+        let ask = async |channel, request| client(channel).$rpc(request).await;
+        answer(
+            $api.context
+                .or_relay(served, &call, $request.into_inner(), ask)
+                .await,
         )
-        .await
     }};
 }
 
@@ -187,21 +215,16 @@ impl HuntService for HuntApi {
         request: Request<v1::GetHuntRequest>,
     ) -> Result<Response<v1::GetHuntResponse>, Status> {
         let call = Call::of(&request);
-        let answered = self.hunt(request.get_ref(), &call).await;
-        past::respond_or_forward(
-            &self.context,
-            answered,
-            &call,
-            request,
-            async |mut holder, request| {
-                let mut answer = holder.client.get_hunt(request).await?;
-                if let Some(hunt) = &mut answer.get_mut().hunt {
-                    Visibility::of(&call.caller.identity).redact_definition(&mut hunt.definition);
-                }
-                Ok(answer)
-            },
-        )
-        .await
+        let request = request.into_inner();
+        let served = self.hunt(&request, &call).await;
+        let ask = async |channel, request| {
+            let mut answer = client(channel).get_hunt(request).await?;
+            if let Some(hunt) = &mut answer.get_mut().hunt {
+                Visibility::of(&call.caller.identity).redact_definition(&mut hunt.definition);
+            }
+            Ok(answer)
+        };
+        answer(self.context.or_relay(served, &call, request, ask).await)
     }
 
     type GetScoreboardHistoryStream = HistoryStream;
@@ -211,42 +234,14 @@ impl HuntService for HuntApi {
         request: Request<v1::GetScoreboardHistoryRequest>,
     ) -> Result<Response<HistoryStream>, Status> {
         let call = Call::of(&request);
-        let started = async {
-            let partition = self.admit(&request.get_ref().hunt, 0, &call)?;
-            start_history(&self.context, partition, request.get_ref(), &call).await
-        }
-        .await;
-        past::respond_or_forward(
-            &self.context,
-            started,
-            &call,
-            request,
-            async |mut holder, request| {
-                let frames = holder.client.get_scoreboard_history(request).await?;
-                Ok(frames.map(|frames| holder.relay(frames)))
-            },
-        )
-        .await
+        answer(self.history(request.into_inner(), &call).await)
     }
 
     async fn what_if(
         &self,
         request: Request<v1::WhatIfRequest>,
     ) -> Result<Response<v1::WhatIfResponse>, Status> {
-        let call = Call::of(&request);
-        let answered = async {
-            let partition = self.admit(&request.get_ref().hunt, 0, &call)?;
-            past::what_if(&self.context, partition, request.get_ref().clone(), &call).await
-        }
-        .await;
-        past::respond_or_forward(
-            &self.context,
-            answered,
-            &call,
-            request,
-            async |mut holder, request| holder.client.what_if(request).await,
-        )
-        .await
+        serve_or_forward!(self.judge, request, what_if)
     }
 
     async fn list_hunts(

@@ -23,13 +23,19 @@ use crate::wire::Visibility;
 pub(super) enum Interruption {
     /// The client went away, or it stalled and has been told so.
     Stopped(Stopped),
-    /// The log could not be read.
+    /// The log could not be read, or the stream may not go on.
     Failed(ApiError),
 }
 
 impl From<Stopped> for Interruption {
     fn from(stopped: Stopped) -> Self {
         Self::Stopped(stopped)
+    }
+}
+
+impl From<ApiError> for Interruption {
+    fn from(error: ApiError) -> Self {
+        Self::Failed(error)
     }
 }
 

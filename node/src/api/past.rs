@@ -5,40 +5,22 @@
 
 use std::sync::Arc;
 
-use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use huntlog_machine::past::{self, Bounds, Fold, Moment, Past, PastError, Point};
 use huntlog_machine::{Hunt, RELEASE_0_6, RELEASE_0_7};
-use huntlog_proto::v1::{self, hunt_service_client::HuntServiceClient};
-use huntlog_raft::{PartitionId, Purpose, blocking};
-use tokio::sync::OwnedSemaphorePermit;
+use huntlog_proto::v1;
+use huntlog_raft::{PartitionId, Peers, blocking};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::DropGuard;
-use tonic::Streaming;
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
 
 use super::reading::{check_not_pooled, read_view};
 use crate::limits;
 use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
-use crate::routing::{Call, NodeContext, RemoteNode, holder_failure};
-use crate::status::{ApiError, Operation, Resource};
+use crate::routing::{Call, Hop, NodeContext, QueryError, RemoteNode};
+use crate::status::{ApiError, Resource};
 use crate::wire::{
     At, InvalidRequest, ReadLevel, Visibility, as_of_point, at_from_proto, changed_definition,
     consistency_from_proto, find_hunt, timestamp_of_ms, what_if_to_proto,
 };
-
-/// The reason why this node has no answer.
-pub(super) enum QueryError {
-    Failed(ApiError),
-    /// Another node keeps more of the history.
-    Elsewhere(RemoteNode),
-}
-
-impl<E: Into<ApiError>> From<E> for QueryError {
-    fn from(error: E) -> Self {
-        Self::Failed(error.into())
-    }
-}
 
 pub(super) type Queried<T> = Result<T, QueryError>;
 
@@ -179,6 +161,7 @@ pub(super) async fn what_if(
 
 /// A question about the past that this node has admitted.
 pub(super) struct Question {
+    peers: Arc<Peers>,
     partition: Arc<Partition>,
     /// The description of the view that the past was taken from.
     pub(super) as_of: v1::AsOf,
@@ -229,6 +212,7 @@ impl Question {
         }
         let archive = partition.archive(hunt.id(), !moments.iter().any(|at| at.without_cache));
         let question = Self {
+            peers: context.peers().clone(),
             partition,
             as_of,
             is_stale: consistency_from_proto(consistency) != ReadLevel::Linearizable,
@@ -288,7 +272,7 @@ impl Question {
 
     /// Chooses a member with the whole history, or else one with more than this node has.
     /// `None` if no member has more.
-    pub(super) async fn find_holder(&self) -> Result<Option<RemoteNode>, ApiError> {
+    pub(super) async fn find_holder(&self) -> Result<Option<Hop>, ApiError> {
         let own = self.partition.earliest_offset().await?;
         let found = match self.partition.history_elsewhere(0) {
             HistoryElsewhere::Nowhere {
@@ -299,85 +283,11 @@ impl Question {
         };
         match found {
             HistoryElsewhere::At { id, node } if !self.is_stale => {
-                Ok(Some(RemoteNode { id, node }))
+                let holder = RemoteNode { id, node };
+                Ok(Some(Hop::to_history(&self.peers, &self.partition, holder)))
             }
             HistoryElsewhere::At { .. } | HistoryElsewhere::Unknown => Err(ApiError::PastElsewhere),
             HistoryElsewhere::Nowhere { .. } => Ok(None),
         }
-    }
-}
-
-/// The node that a question is passed to. Unless this node only relays, it answers with all rights,
-/// so the caller's are applied here.
-pub(super) struct Holder {
-    pub(super) client: HuntServiceClient<Channel>,
-    node: RemoteNode,
-    _place: OwnedSemaphorePermit,
-}
-
-impl Holder {
-    /// Relays the holder's stream, which counts as a forwarded read until it ends.
-    pub(super) fn relay<A: 'static>(
-        self,
-        stream: Streaming<A>,
-    ) -> BoxStream<'static, Result<A, Status>> {
-        let relay = move |status| {
-            let holder = &self;
-            holder_failure(&holder.node, status)
-        };
-        stream.map_err(relay).boxed()
-    }
-}
-
-/// Returns this node's answer, or that of a node which has the replica or more history.
-pub(super) async fn respond_or_forward<Q, A, F>(
-    context: &NodeContext,
-    answered: Queried<A>,
-    call: &Call,
-    request: Request<Q>,
-    ask: impl FnOnce(Holder, Request<Q>) -> F,
-) -> Result<Response<A>, Status>
-where
-    F: Future<Output = Result<Response<A>, Status>>,
-{
-    let failed = |error: ApiError| error.into_status(Operation::Read);
-    let (holder, host) = match answered {
-        Ok(answer) => return Ok(Response::new(answer)),
-        // Without room to relay, the error sends the client to a node that has a replica.
-        Err(QueryError::Failed(error)) if !context.budgets().can_relay_read() => {
-            return Err(failed(error));
-        }
-        Err(QueryError::Failed(error)) => {
-            let host = context.find_host(error, call).map_err(failed)?;
-            (host.1.clone(), Some(host))
-        }
-        Err(QueryError::Elsewhere(holder)) => (holder, None),
-    };
-    let _place = context.budgets().reserve_forwarded_read().map_err(failed)?;
-    let channel = holder
-        .channel(context.peers(), Purpose::Read)
-        .map_err(failed)?;
-    let client =
-        HuntServiceClient::new(channel).max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX);
-    let to = Holder {
-        client,
-        node: holder.clone(),
-        _place,
-    };
-    if let Some(host) = host {
-        let relayed = context.relay(&host, call, request.into_inner(), |request| {
-            ask(to, request)
-        });
-        return relayed.await.map(Response::new).map_err(failed);
-    }
-    let mut request = holder.request(context.peers(), &call.caller, request.into_inner());
-    if call.deadline_named {
-        request.set_timeout(call.time_left());
-    }
-    let asked = ask(to, request);
-    match timeout_at(call.deadline, asked).await {
-        Ok(Ok(response)) => Ok(Response::new(response.into_inner())),
-        Ok(Err(status)) => Err(holder_failure(&holder, status)),
-        Err(_) => Err(failed(ApiError::Deadline)),
     }
 }

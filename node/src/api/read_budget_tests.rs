@@ -8,7 +8,7 @@ use tonic::metadata::MetadataMap;
 
 use super::*;
 use crate::admission::PageStream;
-use crate::api::reading::{Begun, start_read};
+use crate::api::reading::start_read;
 use crate::routing::Call;
 
 const EVENTS: usize = 8;
@@ -17,11 +17,8 @@ impl Cluster {
     /// Begins a read from the start of the log, and returns its stream.
     async fn begin_read(&self) -> PageStream {
         let call = Call::new(&MetadataMap::new(), crate::auth::Caller::local());
-        match start_read(&self.context, from_offset(0), call).await {
-            Ok(Begun::Here(stream)) => stream,
-            Ok(Begun::Elsewhere { .. }) => panic!("it is all here"),
-            Err(error) => panic!("it begins, not {error}"),
-        }
+        let started = start_read(&self.context, from_offset(0), &call).await;
+        started.expect("it begins")
     }
 
     async fn begin_reads(&self, count: usize) -> Vec<PageStream> {

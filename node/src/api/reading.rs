@@ -8,18 +8,17 @@ use huntlog_machine::{RELEASE_0_5, View};
 use huntlog_proto::encoded::PageHead;
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 
-use super::forward_read::{Holder, StreamKind, holder, host};
-use super::page_sender::{Interruption, PageSender};
-use crate::admission::{PageQueueWatch, PageStream, Stopped, page_queue};
+use super::forward_read::{holder, relay_read, relay_subscription};
+use super::open_stream::OpenStream;
+use super::page_sender::PageSender;
+use crate::admission::{PageStream, page_queue};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
 use crate::routing::{Call, NodeContext, not_hosted};
-use crate::status::{ApiError, Operation, Resource};
-use crate::telemetry::Metrics;
+use crate::status::ApiError;
 use crate::wire::{
-    FieldFault, InvalidRequest, ReadLevel, Visibility, consistency_from_proto, filter_from_proto,
+    FieldFault, InvalidRequest, ReadLevel, consistency_from_proto, filter_from_proto,
     settle_filter, timestamp_of_ms,
 };
 
@@ -103,45 +102,25 @@ pub(super) fn duration_to_proto(duration: Duration) -> Option<prost_types::Durat
     prost_types::Duration::try_from(duration).ok()
 }
 
-/// The result of starting a read: a local stream, or the node to forward the request to.
-pub(super) enum Begun<Q> {
-    /// The stream begins on this node.
-    Here(PageStream),
-    /// This node no longer has the requested events, but another node does.
-    Elsewhere {
-        /// The node that has the events.
-        holder: Holder,
-        /// The first offset wanted.
-        from_offset: u64,
-        /// The client's request.
-        request: Q,
-    },
-}
-
 /// Starts a `Read`.
 pub(super) async fn start_read(
     context: &Arc<NodeContext>,
     request: v1::ReadRequest,
-    call: Call,
-) -> Result<Begun<v1::ReadRequest>, ApiError> {
-    let asked = request.clone();
+    call: &Call,
+) -> Result<PageStream, ApiError> {
     let partition = match context.to_read(PartitionId(request.partition)) {
         Ok(partition) => partition,
         Err(error) => {
-            let holder = host(context, &call, StreamKind::Read { max_events: 0 }, error)?;
-            return Ok(Begun::Elsewhere {
-                holder,
-                from_offset: request.from_offset,
-                request,
-            });
+            let hop = context.find_holder(error, call)?;
+            return relay_read(OpenStream::read(context)?, hop, call, request).await;
         }
     };
-    let filter = filter_from_proto(request.filter)?;
-    call.caller.check_filter(asked.filter.as_ref())?;
+    let filter = filter_from_proto(request.filter.clone())?;
+    call.caller.check_filter(request.filter.as_ref())?;
     check_hunts_here(context, &filter, &partition)?;
-    let slot = OpenStream::new(context, context.budgets().reserve_read()?, Resource::Reads);
+    let slot = OpenStream::read(context)?;
     let level = consistency_from_proto(request.consistency);
-    let end = read_mark(&partition, level, &call).await?;
+    let end = read_mark(&partition, level, call).await?;
     if level == ReadLevel::Linearizable && request.from_offset > end.end_offset {
         return Err(ApiError::BeyondEnd {
             asked: request.from_offset,
@@ -154,24 +133,13 @@ pub(super) async fn start_read(
     let reader = match EventReader::new(replica, request.from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
-            return Ok(Begun::Elsewhere {
-                holder: holder(&partition, &call, level != ReadLevel::Linearizable, error)?,
-                from_offset: request.from_offset,
-                // The holder would also count events that are hidden from the caller, so this node
-                // enforces `max_events` itself.
-                request: match Visibility::of(&call.caller.identity).hides_events() {
-                    true => v1::ReadRequest {
-                        max_events: 0,
-                        ..asked
-                    },
-                    false => asked,
-                },
-            });
+            let own_copy = level != ReadLevel::Linearizable;
+            let hop = holder(context, &partition, call, own_copy, error)?;
+            return relay_read(slot, hop, call, request).await;
         }
     };
     let (page_queue, stream) = page_queue(request.from_offset);
     let watch = page_queue.watch();
-    let budget = context.budgets().read_budget().clone();
     let head = PageHead {
         partition: request.partition,
         end_offset: end.end_offset,
@@ -183,79 +151,45 @@ pub(super) async fn start_read(
         reader,
         page_queue,
         request.max_events,
-        budget,
+        slot.budget(),
         head,
     );
-    let context = context.clone();
-    tokio::spawn(async move {
-        let ended = tokio::select! {
-            ended = follower.read_to(end) => ended,
-            () = watch.abandoned() => return,
-            error = context.until_gone(&partition) => Err(Interruption::Failed(error)),
-            // The stream times out only if the client has set a deadline. The default deadline
-            // limits only the time to open the stream.
-            () = tokio::time::sleep_until(call.deadline), if call.deadline_named => {
-                Err(Interruption::Failed(ApiError::Deadline))
-            }
-        };
-        slot.conclude(&watch, ended);
-    });
-    Ok(Begun::Here(stream))
+    let send = async move { follower.read_to(end).await };
+    slot.spawn(call, Some(partition), watch, send);
+    Ok(stream)
 }
 
 /// Starts a `Subscribe`.
 pub(super) async fn start_subscribe(
     context: &Arc<NodeContext>,
     request: v1::SubscribeRequest,
-    call: Call,
-) -> Result<Begun<v1::SubscribeRequest>, ApiError> {
-    let asked = request.clone();
+    call: &Call,
+) -> Result<PageStream, ApiError> {
     let partition = context.running(PartitionId(request.partition))?;
     if context.service().is_draining() {
         return Err(context.why_draining());
     }
     if partition.is_dormant() {
-        let holder = host(
-            context,
-            &call,
-            StreamKind::Subscription,
-            not_hosted(&partition),
-        )?;
-        let from_offset = match request.start {
-            Some(v1::subscribe_request::Start::FromOffset(offset)) => offset,
-            _ => 0,
-        };
-        return Ok(Begun::Elsewhere {
-            holder,
-            from_offset,
-            request,
-        });
+        let hop = context.find_holder(not_hosted(&partition), call)?;
+        return relay_subscription(OpenStream::subscription(context)?, hop, call, request).await;
     }
     let start = request.start.ok_or_else(missing_start)?;
-    let filter = filter_from_proto(request.filter)?;
-    call.caller.check_filter(asked.filter.as_ref())?;
+    let filter = filter_from_proto(request.filter.clone())?;
+    call.caller.check_filter(request.filter.as_ref())?;
     check_hunts_here(context, &filter, &partition)?;
-    let slot = OpenStream::new(
-        context,
-        context.budgets().reserve_subscriber()?,
-        Resource::Subscribers,
-    );
-    let from_offset = first_offset(&partition, start, &call).await?;
+    let slot = OpenStream::subscription(context)?;
+    let from_offset = first_offset(&partition, start, call).await?;
     let replica = partition.replica().clone();
     let filter = look_up_ids(filter, &partition)?;
     let reader = match EventReader::new(replica, from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
-            return Ok(Begun::Elsewhere {
-                holder: holder(&partition, &call, false, error)?,
-                from_offset,
-                request: asked,
-            });
+            let hop = holder(context, &partition, call, false, error)?;
+            return relay_subscription(slot, hop, call, request).await;
         }
     };
     let (page_queue, stream) = page_queue(from_offset);
     let watch = page_queue.watch();
-    let budget = context.budgets().subscriber_budget().clone();
     let head = PageHead {
         partition: request.partition,
         ..PageHead::default()
@@ -265,23 +199,13 @@ pub(super) async fn start_subscribe(
         reader,
         page_queue,
         0,
-        budget,
+        slot.budget(),
         head,
     );
-    let context = context.clone();
-    tokio::spawn(async move {
-        let ended = tokio::select! {
-            ended = follower.follow(&partition) => ended,
-            () = watch.abandoned() => return,
-            error = context.until_gone(&partition) => Err(Interruption::Failed(error)),
-            () = context.drained() => Err(Interruption::Failed(context.why_draining())),
-            () = tokio::time::sleep_until(call.deadline), if call.deadline_named => {
-                Err(Interruption::Failed(ApiError::Deadline))
-            }
-        };
-        slot.conclude(&watch, ended);
-    });
-    Ok(Begun::Here(stream))
+    let followed = partition.clone();
+    let send = async move { follower.follow(&followed).await };
+    slot.spawn(call, Some(partition), watch, send);
+    Ok(stream)
 }
 
 /// Refuses a filter that names a hunt of another partition, whose events would be missing.
@@ -364,52 +288,5 @@ async fn first_offset(
         Start::FromEnd(()) => Ok(read_mark(partition, ReadLevel::Linearizable, call)
             .await?
             .end_offset),
-    }
-}
-
-/// An open `Read` or `Subscribe` stream, which counts against the node's limit for its
-/// kind.
-struct OpenStream {
-    metrics: Arc<Metrics>,
-    resource: Resource,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl OpenStream {
-    fn new(context: &NodeContext, permit: OwnedSemaphorePermit, resource: Resource) -> Self {
-        let metrics = context.metrics().clone();
-        match resource {
-            Resource::Subscribers => metrics.node.subscribers.inc(),
-            _ => metrics.node.reads.inc(),
-        };
-        Self {
-            metrics,
-            resource,
-            _permit: permit,
-        }
-    }
-
-    /// Sends the client the stream's final status, unless the client has gone away or has
-    /// been told that it stalled.
-    fn conclude(self, watch: &PageQueueWatch, ended: Result<(), Interruption>) {
-        match ended {
-            Ok(()) => watch.finish(Ok(())),
-            Err(Interruption::Failed(error)) => {
-                watch.finish(Err(error.into_status(Operation::Read)));
-            }
-            Err(Interruption::Stopped(Stopped::Gone)) => {}
-            Err(Interruption::Stopped(Stopped::Stalled)) => {
-                self.metrics.node.subscribers_dropped.inc();
-            }
-        }
-    }
-}
-
-impl Drop for OpenStream {
-    fn drop(&mut self) {
-        match self.resource {
-            Resource::Subscribers => self.metrics.node.subscribers.dec(),
-            _ => self.metrics.node.reads.dec(),
-        };
     }
 }

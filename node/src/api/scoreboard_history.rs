@@ -18,10 +18,10 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::past::{Queried, QueryError, Question, as_of_fold};
+use super::past::{Queried, Question, as_of_fold};
 use crate::limits;
 use crate::partition::{LogArchive, Work};
-use crate::routing::{Call, NodeContext};
+use crate::routing::{Call, NodeContext, QueryError};
 use crate::status::{ApiError, Operation, Resource};
 use crate::wire::{
     Frames, HistoryRequest, InvalidRequest, find_player, history_from_proto, row_to_proto,

@@ -17,7 +17,7 @@ use super::reading::read_view;
 use crate::consumer::{Coordinator, Coordinators, StreamHandle};
 use crate::limits;
 use crate::partition::Partition;
-use crate::routing::{Call, LEADER, NodeContext, RemoteNode, Route, add_header, is_from_huntlog};
+use crate::routing::{Call, Hop, LEADER, NodeContext, RemoteNode, Rights, Route, add_header};
 use crate::status::{ApiError, Operation};
 use crate::transport::named_fault;
 use crate::wire::{InvalidRequest, Visibility, attach_from_proto, worker_message};
@@ -30,7 +30,7 @@ type Requests = Streaming<v1::WorkRequest>;
 enum Upstream {
     Here(Attached),
     Relayed(
-        RemoteNode,
+        Hop,
         mpsc::Sender<v1::WorkRequest>,
         Box<Streaming<v1::WorkResponse>>,
     ),
@@ -82,8 +82,8 @@ pub(super) async fn start_work(
     // One page waits here, so a worker that does not read holds little memory.
     let (pages, stream) = mpsc::channel(1);
     let mut response = Response::new(ReceiverStream::new(stream));
-    if let Upstream::Relayed(leader, ..) = &upstream {
-        add_header(response.metadata_mut(), LEADER, &leader.node.client_address);
+    if let Upstream::Relayed(hop, ..) = &upstream {
+        add_header(response.metadata_mut(), LEADER, &hop.to.node.client_address);
     }
     let context = context.clone();
     tokio::spawn(async move {
@@ -93,9 +93,9 @@ pub(super) async fn start_work(
                 Upstream::Here(attached) => {
                     serve_here(&attached, requests, &pages, visibility).await
                 }
-                Upstream::Relayed(leader, upward, downward) => tokio::select! {
-                    ended = relay(&leader, requests, upward, *downward, &pages, visibility) => ended,
-                    () = partition.deposed(leader.id) => Err(failed(ApiError::WorkerDetached)),
+                Upstream::Relayed(hop, upward, downward) => tokio::select! {
+                    ended = relay(&hop, requests, upward, *downward, &pages, visibility) => ended,
+                    () = partition.deposed(hop.to.id) => Err(failed(ApiError::WorkerDetached)),
                 },
             }
         };
@@ -135,9 +135,7 @@ async fn find_host(
         let leader = leaders.leader();
         let attempt = async {
             match Route::of(partition, call.forwarded)? {
-                Route::Local => attach_here(context, coordinators, partition, call, first)
-                    .await
-                    .map(Ok),
+                Route::Local => attach_here(context, coordinators, partition, call, first).await,
                 Route::Forward(leader) => {
                     attach_there(context, partition, leader, call, first).await
                 }
@@ -147,7 +145,7 @@ async fn find_host(
         let error = tokio::select! {
             attached = attempt => match attached {
                 Err(error @ (ApiError::NoLeader | ApiError::Unreachable { .. })) => error,
-                attached => return attached.map_err(failed)?,
+                attached => return attached.map_err(failed),
             },
             () = &mut other_leader => continue,
             () = tokio::time::sleep_until(call.deadline) => return Err(failed(ApiError::Deadline)),
@@ -203,53 +201,31 @@ async fn check_group(
     call.caller.check_group(&group.policy, "attach.group")
 }
 
-/// Opens the stream to the leader. The inner error is the leader's own refusal.
+/// Opens the stream to the leader.
 async fn attach_there(
     context: &Arc<NodeContext>,
-    partition: &Partition,
+    partition: &Arc<Partition>,
     leader: RemoteNode,
     call: &Call,
     first: &v1::WorkRequest,
-) -> Result<Result<Upstream, Status>, ApiError> {
+) -> Result<Upstream, ApiError> {
     partition.check_leaders_level(leader.id, RELEASE_0_5)?;
-    let is_dormant = partition.is_dormant();
-    if !is_dormant && !call.caller.identity.hunts.is_everything() {
-        check_group(
-            context,
-            partition,
-            call,
-            first.attach.as_ref().map_or("", |it| &it.group),
-        )
-        .await?;
+    let mut hop = Hop::to_leader(context.peers(), partition, leader);
+    hop.purpose = Purpose::Work;
+    if partition.is_dormant() {
+        hop.rights = Rights::There;
+    } else if !call.caller.identity.hunts.is_everything() {
+        let name = first.attach.as_ref().map_or("", |attach| &attach.group);
+        check_group(context, partition, call, name).await?;
     }
     let (upward, later) = mpsc::channel(1);
     let requests = stream::iter([first.clone()]).chain(ReceiverStream::new(later));
-    let mut client = GroupServiceClient::new(leader.channel(context.peers(), Purpose::Read)?)
-        .max_decoding_message_size(limits::WORK_MESSAGE_BYTES_MAX);
-    let mut request = leader.request(context.peers(), &call.caller, requests);
-    if is_dormant {
-        call.mark_relayed(&mut request);
-    }
-    match client.work(request).await {
-        Ok(answer) => Ok(Ok(Upstream::Relayed(
-            leader,
-            upward,
-            Box::new(answer.into_inner()),
-        ))),
-        Err(status) if is_from_huntlog(&status) => Ok(Err(relayed_failure(&leader, &status))),
-        Err(status) => Err(leader.failure(&status)),
-    }
-}
-
-fn relayed_failure(leader: &RemoteNode, status: &Status) -> Status {
-    match is_from_huntlog(status) {
-        true => Status::with_details(
-            status.code(),
-            status.message(),
-            status.details().to_vec().into(),
-        ),
-        false => failed(leader.failure(status)),
-    }
+    let (channel, request) = hop.request(&call.caller, requests)?;
+    let mut client =
+        GroupServiceClient::new(channel).max_decoding_message_size(limits::WORK_MESSAGE_BYTES_MAX);
+    let opened = client.work(request).await;
+    let downward = opened.map_err(|status| hop.failure(&status))?.into_inner();
+    Ok(Upstream::Relayed(hop, upward, Box::new(downward)))
 }
 
 async fn serve_here(
@@ -312,7 +288,7 @@ async fn serve_here(
 }
 
 async fn relay(
-    leader: &RemoteNode,
+    hop: &Hop,
     mut requests: Requests,
     upward: mpsc::Sender<v1::WorkRequest>,
     mut downward: Streaming<v1::WorkResponse>,
@@ -331,7 +307,7 @@ async fn relay(
         while let Some(head) = downward
             .message()
             .await
-            .map_err(|status| relayed_failure(leader, &status))?
+            .map_err(|status| failed(hop.failure(&status)))?
             && pages
                 .send(Ok(visibility.redact_deliveries(WorkPage::from(head))))
                 .await

@@ -184,20 +184,11 @@ impl Source {
             filter: Some(narrow),
             consistency: Some(v1::Consistency { level: Some(stale) }),
         };
-        let lost = |status| ApiError::HolderLost {
-            holder: holder.id,
-            cause: describe(&status),
-        };
+        let lost = |status| holder.holder_lost(describe(&status));
         let mut client = EventServiceClient::new(holder.channel(peers, Purpose::Read)?);
-        let pages = client
-            .read(holder.request_as(peers, GROUPS_READER, read))
-            .await;
-        let page = pages
-            .map_err(lost)?
-            .get_mut()
-            .message()
-            .await
-            .map_err(lost)?;
+        let request = holder.request(peers, GROUPS_READER, read);
+        let mut pages = client.read(request).await.map_err(lost)?;
+        let page = pages.get_mut().message().await.map_err(lost)?;
         let page = page.ok_or(ApiError::Dropped)?;
         let fetched = |committed: &v1::CommittedEvent| {
             let (ids, time) = (committed.event.as_ref()?, committed.committed_at?);

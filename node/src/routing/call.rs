@@ -79,13 +79,6 @@ impl Call {
         !self.forwarded || self.relayed
     }
 
-    /// Asks the node that gets the forwarded `request` to apply the caller's rights.
-    pub(crate) fn mark_relayed<Q>(&self, request: &mut tonic::Request<Q>) {
-        let access = self.caller.security.policy().access;
-        let is_listed = access.identities().contains_key(&self.caller.identity.name);
-        add_header(request.metadata_mut(), RELAYED, &is_listed.to_string());
-    }
-
     /// Returns the time left until the deadline.
     pub(crate) fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())

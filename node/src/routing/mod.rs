@@ -2,9 +2,10 @@
 
 mod call;
 mod context;
-mod forward;
 mod forward_guard;
+mod hop;
 mod relay;
+mod remote;
 mod route;
 #[cfg(test)]
 pub(crate) mod scripted_leader;
@@ -14,9 +15,8 @@ pub(crate) use call::{
     RELAYED, add_header,
 };
 pub(crate) use context::{NodeContext, Service};
-pub(crate) use forward::{
-    DEPOSED, RemoteNode, describe, forward_result, forward_unary, is_from_huntlog,
-};
 pub(crate) use forward_guard::ForwardGuard;
-pub(crate) use relay::holder_failure;
+pub(crate) use hop::{Hop, Rights};
+pub(crate) use relay::QueryError;
+pub(crate) use remote::{DEPOSED, RemoteNode, describe, forward_result};
 pub(crate) use route::{Route, not_hosted};

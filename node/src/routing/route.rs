@@ -5,7 +5,7 @@ use std::sync::Arc;
 use huntlog_raft::{Leadership, PartitionId};
 
 use super::context::{NodeContext, Service};
-use super::forward::RemoteNode;
+use super::remote::RemoteNode;
 use crate::partition::{Absent, Partition};
 use crate::status::ApiError;
 

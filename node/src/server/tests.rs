@@ -27,6 +27,7 @@ mod members;
 mod partitions;
 mod piggybacking;
 mod placement;
+mod relay;
 mod replacement;
 mod retention;
 mod routing;

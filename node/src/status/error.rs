@@ -366,8 +366,6 @@ pub(crate) enum Resource {
     Watchers,
     /// `Read` streams.
     Reads,
-    /// Streams that this node relays from another one.
-    ForwardedReads,
     /// `ReadLog` streams.
     BackupReads,
     /// `Subscribe` streams.
@@ -403,10 +401,6 @@ Self::Watchers => format!(
                 "this node accepts at most {} watchers of the cluster, and {} on one connection",
                 limits::CLUSTER_WATCHERS_MAX,
                 limits::CLUSTER_WATCHERS_PER_CONNECTION_MAX
-            ),
-            Self::ForwardedReads => format!(
-                "this node is forwarding {} reads of history that only other nodes keep, its limit",
-                limits::FORWARDED_READS_MAX
             ),
             Self::BackupReads => format!(
                 "this node is sending its log to {} backups, its limit",

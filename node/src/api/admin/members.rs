@@ -13,7 +13,7 @@ use super::status::members_to_proto;
 use crate::cluster::{Change, Initialized, MemberError};
 use crate::limits;
 use crate::partition::Partition;
-use crate::routing::{Call, RemoteNode, Route, forward_unary};
+use crate::routing::{Call, Hop, RemoteNode, Route};
 use crate::status::{ApiError, Operation};
 use crate::wire::{InvalidRequest, members_from_proto, node_from_proto};
 
@@ -241,7 +241,7 @@ impl AdminApi {
 
     pub(super) async fn forward<Q, A, F>(
         &self,
-        partition: &Partition,
+        partition: &Arc<Partition>,
         leader: &RemoteNode,
         call: &Call,
         request: Q,
@@ -250,18 +250,13 @@ impl AdminApi {
     where
         F: Future<Output = RpcResult<A>>,
     {
-        forward_unary(
-            self.context.peers(),
-            partition.metrics(),
-            leader,
+        let hop = Hop {
             // Keep waiting when the leader changes: a leader that is being removed transfers
             // leadership, and then forwards the request to its successor.
-            std::future::pending(),
-            call,
-            request,
-            send,
-        )
-        .await
+            ends_when_deposed: false,
+            ..Hop::to_leader(self.context.peers(), partition, leader.clone())
+        };
+        hop.forward(call, request, send).await
     }
 }
 

@@ -10,7 +10,7 @@ use tonic::{Response, Status};
 use super::AdminApi;
 use crate::api::reading::read_mark;
 use crate::cluster::{drain_partitions, transfer_leader};
-use crate::routing::{Call, NodeContext, Route, forward_unary, not_hosted};
+use crate::routing::{Call, NodeContext, Route, not_hosted};
 use crate::status::{ApiError, Operation};
 use crate::wire::{consistency_from_proto, fill_page, page, session_to_proto};
 
@@ -68,22 +68,13 @@ impl AdminApi {
                 }))
             }
             Route::Forward(leader) => {
-                forward_unary(
-                    self.context.peers(),
-                    partition.metrics(),
-                    &leader,
-                    // Keep waiting when the leader changes: a change of leader is the purpose
-                    // of this call.
-                    std::future::pending(),
-                    &call,
-                    request,
-                    async |channel, request| {
-                        AdminServiceClient::new(channel)
-                            .transfer_leader(request)
-                            .await
-                    },
-                )
-                .await
+                let send = async |channel, request| {
+                    AdminServiceClient::new(channel)
+                        .transfer_leader(request)
+                        .await
+                };
+                self.forward(&partition, &leader, &call, request, send)
+                    .await
             }
         }
     }

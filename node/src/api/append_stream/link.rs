@@ -9,7 +9,6 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use huntlog_proto::v1;
 use huntlog_proto::v1::append_stream_response::Result as WireResult;
-use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_raft::{PartitionId, Purpose};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
@@ -17,11 +16,12 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
+use crate::api::forward_read::client;
 use crate::auth::Caller;
 use crate::limits;
 use crate::partition::AppendRoom;
-use crate::routing::{DEPOSED, NodeContext, RemoteNode, forward_result, is_from_huntlog};
-use crate::status::{ApiError, Resource};
+use crate::routing::{DEPOSED, NodeContext, RemoteNode, forward_result};
+use crate::status::{ApiError, Operation, Resource};
 use crate::telemetry::{ForwardResult, PartitionMetrics};
 
 type Opening = Pin<
@@ -136,12 +136,10 @@ impl LeaderStreams {
         }
         self.links
             .retain(|link| link.requests.is_some() || !link.owed.is_empty());
-        let mut client =
-            EventServiceClient::new(leader.channel(context.peers(), Purpose::Forward)?)
-                .max_encoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
-                .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX);
+        let mut client = client(leader.channel(context.peers(), Purpose::Forward)?);
         let (requests, outgoing) = mpsc::channel(limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX);
-        let request = leader.request(context.peers(), &self.caller, ReceiverStream::new(outgoing));
+        let name = &self.caller.identity.name;
+        let request = leader.request(context.peers(), name, ReceiverStream::new(outgoing));
         let opening = Box::pin(async move { client.append_stream(request).await });
         self.opened += 1;
         self.links.push(LeaderStream {
@@ -175,8 +173,7 @@ impl LeaderStreams {
     ) -> Poll<Result<WireResult, ApiError>> {
         let link = self.link(number);
         let answer = ready!(link.poll_answer(session, sequence, cx));
-        let failure = answer.as_ref().err();
-        link.settle_oldest(failure.map_or(ForwardResult::Answered, forward_result));
+        link.settle_oldest(forward_result(&answer));
         Poll::Ready(answer)
     }
 
@@ -225,16 +222,17 @@ impl LeaderStream {
             Poll::Ready(Ok(response)) => {
                 self.answers = StreamState::Open(Box::new(response.into_inner()));
             }
-            // The node refused the whole stream, so it has not read any batch.
-            Poll::Ready(Err(status)) if is_from_huntlog(&status) => {
-                self.break_off(false, status.message().to_owned());
-            }
             Poll::Ready(Err(status)) => self.fail(&status),
         }
     }
 
     fn fail(&mut self, status: &Status) {
-        match self.leader.failure(status) {
+        match self.leader.failure(status, Operation::Write) {
+            // A node that refuses the whole stream has not read any batch.
+            ApiError::Relayed(status) => {
+                let sent = !matches!(self.answers, StreamState::Opening(_));
+                self.break_off(sent, status.message().to_owned());
+            }
             ApiError::Unreachable { sent, cause, .. } => self.break_off(sent, cause),
             error => self.break_off(true, error.to_string()),
         }

@@ -28,17 +28,17 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::{Status, Streaming};
 
 use super::append::{
-    batch_answer, batch_to_propose, begin_trace, count_overload, missing_batch, received_result,
+    admit_append, batch_answer, batch_to_propose, begin_trace, count_overload, received_result,
 };
 use crate::admission::CountedAppend;
 use crate::auth::Caller;
 use crate::limits;
 use crate::partition::WriteResult;
-use crate::routing::{NodeContext, Route, Service};
-use crate::status::{ApiError, Operation, Resource};
+use crate::routing::{NodeContext, Service};
+use crate::status::{ApiError, Operation};
 use crate::telemetry::{AppendTrace, Method};
 use crate::transport::{ConnectionInfo, named_fault};
-use crate::wire::{level_needed, session_id};
+use crate::wire::session_id;
 use link::LeaderStreams;
 
 /// The maximum number of requests read in a row before the stream polls for answers.
@@ -219,17 +219,7 @@ where
             pending: Pending::Failed(Box::default()),
             _counted: None,
         };
-        let counted = batch
-            .as_ref()
-            .and(self.connection.as_ref())
-            .map(|connection| connection.count_append(&self.context, trace.partition, trace.bytes))
-            .transpose()
-            .map(Option::flatten);
-        let proposed = counted.and_then(|counted| {
-            let (pending, bytes) = self.propose(batch, trace)?;
-            Ok((pending, bytes, counted))
-        });
-        match proposed {
+        match self.propose(batch, trace) {
             Ok((pending, bytes, counted)) => {
                 taken._counted = counted;
                 // On a slow network, the client would resend such batches faster than they commit.
@@ -267,22 +257,17 @@ where
         &mut self,
         batch: Option<v1::Batch>,
         mut trace: Box<AppendTrace>,
-    ) -> Result<(Pending, usize), ApiError> {
+    ) -> Result<(Pending, usize, Option<CountedAppend>), ApiError> {
         let partition = trace.partition;
-        let served = self.context.to_write(partition)?;
-        let batch = batch.ok_or_else(missing_batch)?;
-        self.caller.admit_batch(&batch)?;
         let queued = self.queues[self.queue_of(partition)].len();
-        if self.is_shared()
-            && queued + self.in_flight >= limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX
-        {
-            let resource = Resource::PartitionAppends;
-            return Err(ApiError::TooMuch { resource });
-        }
-        match Route::of(&served, self.forwarded)? {
-            Route::Local => {
-                let named =
-                    batch_to_propose(&self.context, &served, &self.caller, batch, trace.bytes)?;
+        let has_share = !self.is_shared()
+            || queued + self.in_flight < limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX;
+        let (context, connection) = (&self.context, self.connection.as_ref());
+        let admitted = admit_append(context, &self.caller, connection, batch, &trace, has_share)?;
+        let (served, batch) = (admitted.partition, admitted.batch);
+        match admitted.forward {
+            None => {
+                let named = batch_to_propose(context, &served, &self.caller, batch, trace.bytes)?;
                 let bytes = match self.is_shared() {
                     // Use the request's size, as the connection's per-partition limit does.
                     true => trace.bytes,
@@ -293,19 +278,15 @@ where
                     session: named.session,
                     receiver,
                 };
-                Ok((pending, bytes))
+                Ok((pending, bytes, admitted.counted))
             }
-            Route::Forward(leader) => {
+            Some((leader, room)) => {
                 session_id(&batch.session)?;
-                let needed = level_needed(&batch);
-                served.check_leaders_level(leader.id, needed)?;
-                let bytes = trace.bytes;
-                let room = served.reserve_append(bytes)?;
                 let request = v1::AppendRequest {
                     partition: partition.0,
                     batch: Some(batch),
                 };
-                let id = leader.id;
+                let (id, bytes) = (leader.id, trace.bytes);
                 let link = self.links.send(
                     &self.context,
                     served.metrics(),
@@ -315,7 +296,7 @@ where
                     room,
                 )?;
                 trace.forward_to(id);
-                Ok((Pending::Forwarded { link, trace }, bytes))
+                Ok((Pending::Forwarded { link, trace }, bytes, admitted.counted))
             }
         }
     }

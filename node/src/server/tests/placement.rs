@@ -12,7 +12,9 @@ use tonic::transport::Channel;
 use super::routing::{find_message, open_session, reason_of, subscription};
 use super::*;
 
-async fn eventually<T, E: std::fmt::Debug>(mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
+pub(super) async fn eventually<T, E: std::fmt::Debug>(
+    mut attempt: impl AsyncFnMut() -> Result<T, E>,
+) -> T {
     let deadline = Instant::now() + 3 * PATIENCE;
     loop {
         match attempt().await {

@@ -2,19 +2,22 @@ use std::time::Duration;
 
 use huntlog_proto::v1;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
-use huntlog_raft::{LocalIdentity, NodeId, PartitionId};
+use huntlog_raft::{LocalIdentity, NodeId};
 use tokio::net::TcpListener;
+use tonic::Code;
+use tonic_types::StatusExt as _;
 
 use super::*;
+use crate::routing::FORWARDED_BY;
 use crate::routing::scripted_leader::{ScriptedLeader, leader_at};
-use crate::telemetry::Metrics;
+use crate::server::tests::Nodes;
 
 fn peers() -> Peers {
     let identity = LocalIdentity {
         node_id: NodeId(1),
         ..LocalIdentity::default()
     };
-    Peers::new(identity, std::sync::Arc::new(huntlog_raft::Tcp))
+    Peers::new(identity, Arc::new(huntlog_raft::Tcp))
 }
 
 async fn append_to(leader: &RemoteNode) -> ApiError {
@@ -22,13 +25,12 @@ async fn append_to(leader: &RemoteNode) -> ApiError {
     let channel = leader
         .channel(&peers, Purpose::Forward)
         .expect("an address");
-    let request = leader.request(&peers, &Caller::local(), v1::AppendRequest::default());
+    let request = leader.request(&peers, "local", v1::AppendRequest::default());
     let status = EventServiceClient::new(channel)
         .append(request)
         .await
         .expect_err("nobody answers");
-    assert!(!is_from_huntlog(&status));
-    leader.failure(&status)
+    leader.failure(&status, Operation::Write)
 }
 
 /// I10: if the connection is refused, the request cannot have been applied.
@@ -65,15 +67,18 @@ async fn a_connection_that_ends_may_have_carried_the_request() {
 #[test]
 fn statuses_of_nodes_are_told_from_the_transports() {
     let ours = ApiError::NoLeader.into_status(Operation::Write);
-    assert!(is_from_huntlog(&ours));
-    assert!(!is_from_huntlog(&Status::unavailable("connection reset")));
+    let leader = leader_at(NodeId(2), "127.0.0.1:1".to_owned());
+    let failure = |status| leader.failure(&status, Operation::Read);
+    assert!(matches!(failure(ours), ApiError::Relayed(_)));
+    let reset = Status::unavailable("connection reset");
+    assert!(matches!(failure(reset), ApiError::HolderLost { .. }));
 }
 
 #[test]
 fn a_late_answer_is_a_passed_deadline() {
     let leader = leader_at(NodeId(2), "127.0.0.1:1".to_owned());
     assert!(matches!(
-        leader.failure(&Status::deadline_exceeded("late")),
+        leader.failure(&Status::deadline_exceeded("late"), Operation::Write),
         ApiError::Deadline
     ));
 }
@@ -81,7 +86,7 @@ fn a_late_answer_is_a_passed_deadline() {
 #[test]
 fn forwarded_requests_say_who_forwards_them() {
     let leader = leader_at(NodeId(2), "127.0.0.1:1".to_owned());
-    let mut request = leader.request(&peers(), &Caller::local(), ());
+    let mut request = leader.request(&peers(), "local", ());
     request.set_timeout(Duration::from_secs(1));
     let call = Call::new(request.metadata(), Caller::local());
     assert!(call.forwarded);
@@ -95,15 +100,17 @@ async fn forwarded(
     session: &str,
     time: Duration,
 ) -> Result<Response<v1::AppendResponse>, Status> {
-    forwarded_until(std::future::pending(), leader, session, time).await
+    forwarded_until(false, leader, session, time).await
 }
 
+/// The forwarding node leads its own cluster, so any other leader counts as deposed.
 async fn forwarded_until(
-    deposed: impl Future<Output = ()>,
+    ends_when_deposed: bool,
     leader: &RemoteNode,
     session: &str,
     time: Duration,
 ) -> Result<Response<v1::AppendResponse>, Status> {
+    let nodes = Nodes::start_upgraded().await;
     let mut asked = Request::new(());
     asked.set_timeout(time);
     let call = Call::new(asked.metadata(), Caller::local());
@@ -114,16 +121,18 @@ async fn forwarded_until(
             ..v1::Batch::default()
         }),
     };
-    forward_unary(
-        &peers(),
-        &Metrics::new("test", 1, "test").partition(PartitionId(0)),
-        leader,
-        deposed,
-        &call,
-        message,
-        async |channel, request| EventServiceClient::new(channel).append(request).await,
-    )
-    .await
+    let hop = Hop {
+        ends_when_deposed,
+        ..Hop::to_leader(
+            &Arc::new(peers()),
+            &nodes.partition(NodeId(1)),
+            leader.clone(),
+        )
+    };
+    let send = async |channel, request| EventServiceClient::new(channel).append(request).await;
+    let result = hop.forward(&call, message, send).await;
+    nodes.stop_all().await;
+    result
 }
 
 #[tokio::test]
@@ -166,8 +175,7 @@ async fn a_silent_leader_is_not_waited_for_beyond_the_deadline() {
 async fn a_deposed_leader_is_not_waited_for() {
     let (leader, _) = ScriptedLeader::start(NodeId(2), 0, false).await;
     let time = Duration::from_mins(1);
-    let deposed = tokio::time::sleep(Duration::from_millis(1));
-    let status = forwarded_until(deposed, &leader, "silent", time).await;
+    let status = forwarded_until(true, &leader, "silent", time).await;
     let status = status.expect_err("nobody answers");
     let info = status.get_details_error_info().expect("details");
     assert_eq!(info.reason, "UNREACHABLE");

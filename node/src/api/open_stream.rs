@@ -1,0 +1,94 @@
+//! An open `Read` or `Subscribe` stream, local or relayed: its permit, its task, and its end.
+
+use std::sync::Arc;
+
+use futures::future::OptionFuture;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::sleep_until;
+
+use super::page_sender::Interruption;
+use crate::admission::{MessageBudget, PageQueueWatch, Stopped};
+use crate::partition::Partition;
+use crate::routing::{Call, NodeContext};
+use crate::status::{ApiError, Operation};
+
+/// A stream that counts against the node's limit for its kind.
+pub(super) struct OpenStream {
+    context: Arc<NodeContext>,
+    is_subscription: bool,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl OpenStream {
+    pub(super) fn read(context: &Arc<NodeContext>) -> Result<Self, ApiError> {
+        let _permit = context.budgets().reserve_read()?;
+        context.metrics().node.reads.inc();
+        Ok(Self {
+            context: context.clone(),
+            is_subscription: false,
+            _permit,
+        })
+    }
+
+    pub(super) fn subscription(context: &Arc<NodeContext>) -> Result<Self, ApiError> {
+        let _permit = context.budgets().reserve_subscriber()?;
+        context.metrics().node.subscribers.inc();
+        Ok(Self {
+            context: context.clone(),
+            is_subscription: true,
+            _permit,
+        })
+    }
+
+    /// Returns the budget for the stream's pages.
+    pub(super) fn budget(&self) -> MessageBudget {
+        match self.is_subscription {
+            true => self.context.budgets().subscriber_budget().clone(),
+            false => self.context.budgets().read_budget().clone(),
+        }
+    }
+
+    /// Runs `send` in a task, and then gives the client the final status. The stream ends early if
+    /// this node stops serving the `replica` that it needs.
+    pub(super) fn spawn(
+        self,
+        call: &Call,
+        replica: Option<Arc<Partition>>,
+        watch: PageQueueWatch,
+        send: impl Future<Output = Result<(), Interruption>> + Send + 'static,
+    ) {
+        let (deadline, deadline_named) = (call.deadline, call.deadline_named);
+        tokio::spawn(async move {
+            let context = &self.context;
+            let gone = OptionFuture::from(replica.as_ref().map(|it| context.until_gone(it)));
+            let ended = tokio::select! {
+                ended = send => ended,
+                () = watch.abandoned() => return,
+                Some(error) = gone => Err(error.into()),
+                () = context.drained(), if self.is_subscription => Err(context.why_draining().into()),
+                // The stream times out only if the client has set a deadline. The default deadline
+                // limits only the time to open the stream.
+                () = sleep_until(deadline), if deadline_named => Err(ApiError::Deadline.into()),
+            };
+            match ended {
+                Ok(()) => watch.finish(Ok(())),
+                Err(Interruption::Failed(error)) => {
+                    watch.finish(Err(error.into_status(Operation::Read)));
+                }
+                Err(Interruption::Stopped(Stopped::Gone)) => {}
+                Err(Interruption::Stopped(Stopped::Stalled)) => {
+                    context.metrics().node.subscribers_dropped.inc();
+                }
+            }
+        });
+    }
+}
+
+impl Drop for OpenStream {
+    fn drop(&mut self) {
+        match self.is_subscription {
+            true => self.context.metrics().node.subscribers.dec(),
+            false => self.context.metrics().node.reads.dec(),
+        };
+    }
+}

@@ -516,6 +516,8 @@ pub const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 64;
 pub const PLACEMENT_INTERVAL: Duration = Duration::from_millis(200);
 /// The time after which a replica that has left a node takes a snapshot, and again until it unloads.
 pub const DORMANT_UNLOAD_AFTER: Duration = Duration::from_secs(10);
+/// The time after which a dormant replica asks for that snapshot again.
+pub const DORMANT_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time for which an unloaded replica waits for its leader's report, before it trusts its log.
 pub const DORMANT_REPORT_WAIT: Duration = Duration::from_secs(3);
 /// The entries whose size is read from the index at once, and the precision of a replica's size.

@@ -120,7 +120,10 @@ mod tests {
                     heal_after: std::time::Duration::from_millis(n),
                     partitions: [crate::PartitionId(63)].into(),
                     zone: "a".to_owned(),
-                    retention: Some(huntlog_proto::peer::Retention { max_age_seconds: n, max_bytes: 0 }),
+                    retention: Some(peer::Retention {
+                        max_age_seconds: n,
+                        max_bytes: 0,
+                    }),
                     successor: Some(NodeId(n + 1)),
                     pools: vec!["gps".to_owned()],
                     leaving: n == 2,

@@ -242,14 +242,14 @@ impl Peers {
         }
     }
 
-    /// Drops the connections and the state of `peer` at `address`, which is no longer a
-    /// member.
-    pub fn forget(&self, peer: NodeId, address: &str) {
+    /// Drops the connections and the state of `peer`, which is no longer a member. Its
+    /// replacement may have the same address.
+    pub fn forget(&self, peer: NodeId) {
         self.lost.lock().remove(&peer);
         self.beats.lock().remove(&peer);
         self.channels
             .lock()
-            .retain(|(known, ..), _| known != address);
+            .retain(|(_, known, _), _| *known != Some(peer));
     }
 
     /// Returns a client of the peer service of `peer`, at `address`.

@@ -76,6 +76,8 @@ pub(super) async fn read_view(
     read_mark(&partition, level, call).await?;
     let staleness = staleness(&partition, level);
     let view = partition.replica().machine().view().clone();
+    // The replica may have left during the wait, and an unloaded one has no hunts.
+    context.to_read(partition.id())?;
     let as_of = v1::AsOf {
         partition: view.partition().0,
         offset: view.end_offset(),

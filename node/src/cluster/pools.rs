@@ -100,7 +100,11 @@ impl MemberChanger {
                 };
                 self.list_pool(&first, &members, &pool).await?;
                 let placed = Some(first.raft().state().members()).filter(Members::is_placed);
-                warnings.extend(placed.iter().flat_map(|it| self.state().survey(it).warnings()));
+                warnings.extend(
+                    placed
+                        .iter()
+                        .flat_map(|it| self.state().survey(it).warnings()),
+                );
                 tracing::info!(pool = pool.name, partitions = ?pool.partitions(), "a pool was added");
                 (pool, Change::Made)
             }
@@ -141,16 +145,24 @@ impl MemberChanger {
         if !force && !found.is_empty() {
             return Err(MemberError::OldConsumers(found));
         }
-        let mut warnings = Vec::from_iter(found.iter().map(|it| format!("{it}: it may miss the pool's events")));
+        let mut warnings = Vec::from_iter(
+            found
+                .iter()
+                .map(|it| format!("{it}: it may miss the pool's events")),
+        );
         for id in members.nodes.keys().filter(|id| !responding.contains(id)) {
             // The clients of a node that has just failed have yet to show up on the others.
             if !force && liveness.silence_of(*id) < Some(limits::PLACEMENT_SILENCE_MAX) {
                 return Err(MemberError::PoolPending {
                     pool: pool.to_owned(),
-                    cause: format!("node {id} has just stopped responding, so its clients are unknown"),
+                    cause: format!(
+                        "node {id} has just stopped responding, so its clients are unknown"
+                    ),
                 });
             }
-            warnings.push(format!("node {id} does not respond, so its clients were not checked"));
+            warnings.push(format!(
+                "node {id} does not respond, so its clients were not checked"
+            ));
         }
         Ok(warnings)
     }
@@ -313,7 +325,8 @@ impl MemberChanger {
             answer.histories.iter().any(|it| it.partition == pool.first)
         };
         are_founded
-            && self.state()
+            && self
+                .state()
                 .greet_all(&others)
                 .await
                 .into_iter()

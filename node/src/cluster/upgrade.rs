@@ -10,14 +10,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use huntlog_machine::{CommandResult, FIRST_LEVEL, LevelRange, RELEASE_0_4, encode_raise_level};
-use huntlog_proto::peer;
 use huntlog_raft::{Members, NodeId, PartitionId, RaftStatus, Stopped};
 
 use super::membership::changer::{Change, MemberChanger};
 use super::membership::checks::active_level;
 use super::membership::error::MemberError;
 use super::pools::found_pool_partition;
-use super::probe::{probe_member, reported_levels};
+use super::probe::reported_levels;
 use crate::limits;
 use crate::partition::Partition;
 

@@ -56,7 +56,10 @@ async fn load_if_kept(
     let (id, raft) = (partition.id(), partition.raft());
     if cluster.is_none_or(|it| it.keeps(raft.node_id(), id)) {
         let loaded = raft.loader().load().await;
-        drop(loaded.map_err(|source| PartitionStartError::Load { partition: id, source })?);
+        drop(loaded.map_err(|source| PartitionStartError::Load {
+            partition: id,
+            source,
+        })?);
     } else if !raft.loader().is_loaded() {
         partition.set_elsewhere(Some(Elsewhere::default()));
     }

@@ -5,7 +5,7 @@ mod heartbeats;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
@@ -20,7 +20,7 @@ use crate::cluster::{
     ClusterState, reserve_pool, respond_to_comparison, respond_to_log_comparison, take_adoption,
 };
 use crate::limits;
-use crate::partition::{Partition, Partitions, ReadIndexError, Running, wall_clock_ms};
+use crate::partition::{Partition, Partitions, ReadIndexError, wall_clock_ms};
 use crate::status::{ApiError, Operation};
 
 use crate::transport::ConnectionInfo;

@@ -19,9 +19,9 @@ use super::watchers::{
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
-    follow_members, follow_pools, form, measure_disk, pace_heartbeats, probe_members, raise_to_founding_level,
-    reconcile_members, refuse_stale_directory, remember_peers, watch_placement,
-    write_first_members,
+    follow_members, follow_pools, form, measure_disk, pace_heartbeats, probe_members,
+    raise_to_founding_level, reconcile_members, refuse_stale_directory, remember_peers,
+    watch_placement, write_first_members,
 };
 use crate::config::Config;
 use crate::consumer::{Coordinators, watch_groups};

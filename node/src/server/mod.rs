@@ -240,7 +240,12 @@ impl Node {
     }
 }
 
-fn own_node(config: &Config, context: &NodeContext, storage: &Storage, security: Arc<Security>) -> OwnNode {
+fn own_node(
+    config: &Config,
+    context: &NodeContext,
+    storage: &Storage,
+    security: Arc<Security>,
+) -> OwnNode {
     OwnNode {
         zone: config.node.zone.clone(),
         pools: config.node.pools.clone(),

@@ -448,7 +448,9 @@ impl ErrorMapping {
             MemberError::LevelTooLow { have, need } => {
                 Self::level(table::LEVEL_TOO_LOW, *have, *need)
             }
-            MemberError::Unfit(_) | MemberError::NoRoom { .. } | MemberError::TooManyPartitions { .. } => table::INVALID.into(),
+            MemberError::Unfit(_)
+            | MemberError::NoRoom { .. }
+            | MemberError::TooManyPartitions { .. } => table::INVALID.into(),
             MemberError::TooFewNodes { nodes, replicas } => table::TOO_FEW_NODES
                 .with("actual", nodes)
                 .with("expected", replicas),

@@ -125,7 +125,7 @@ impl Storage {
         self.owner.pipeline.writer.queue.queued()
     }
 
-    /// Time that the disk has spent on the write under way; zero if there is none.
+    /// Time that the disk has spent on the write in progress, or that the next one has waited.
     pub fn write_age(&self) -> Duration {
         self.owner.pipeline.writer.queue.write_age()
     }

@@ -164,7 +164,9 @@ impl AdminApi {
                 .await;
         }
         let replaces = Some(NodeId(request.replaces_node_id)).filter(|id| id.0 != 0);
-        let added = self.changer.add(&partition, id, node, replaces, request.force);
+        let added = self
+            .changer
+            .add(&partition, id, node, replaces, request.force);
         let added = within(&call, added).await?;
         Ok(Response::new(v1::AddMemberResponse {
             member: member(&partition, id),

@@ -13,8 +13,8 @@ use huntlog_raft::{Ballot, NodeId, PartitionId};
 use tokio::time::Instant;
 
 use super::spread::{Seat, spread_leaders};
-use crate::cluster::roster::table::Table;
 use crate::cluster::probe::{probe_member, runs_partition};
+use crate::cluster::roster::table::Table;
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::{Partition, election_priority};
@@ -50,7 +50,9 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
             let options = voters.iter().copied().filter(can_lead);
             let seat = Seat {
                 leader: partition.leader_id().filter(can_lead)?,
-                options: options.map(|node| (node, election_priority(id, &voters, node))).collect(),
+                options: options
+                    .map(|node| (node, election_priority(id, &voters, node)))
+                    .collect(),
                 pool: layout.pool_of(id).map_or(0, |it| it.first),
             };
             Some((id, seat))
@@ -70,7 +72,10 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
                 (*vote, *since) = (state.vote, Instant::now());
             }
             let is_movable = state.leads() && (is_new || since.elapsed() >= cool_down);
-            if let Some(to) = moves.get(id).filter(|to| is_movable && can_take(partition, **to)) {
+            if let Some(to) = moves
+                .get(id)
+                .filter(|to| is_movable && can_take(partition, **to))
+            {
                 transfers.push(hand_over(&cluster, partition, *to, is_new));
             }
         }

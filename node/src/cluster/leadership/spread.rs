@@ -46,7 +46,11 @@ fn next_transfers(seats: &Seats) -> Option<Vec<(PartitionId, NodeId)>> {
         let edge = move |(to, turn): (&NodeId, &usize)| {
             let own_turn = Reverse(seat.options.get(&seat.leader));
             (
-                (Reverse(gap(seat.leader, *to, Some(seat.pool))), *turn, own_turn),
+                (
+                    Reverse(gap(seat.leader, *to, Some(seat.pool))),
+                    *turn,
+                    own_turn,
+                ),
                 *id,
                 seat.leader,
                 *to,
@@ -111,9 +115,21 @@ mod tests {
     fn the_founder_hands_each_partition_to_the_first_in_its_election_order() {
         let voters = BTreeSet::from([1, 2, 3].map(NodeId));
         let seat = |id| {
-            let turn = |node: &NodeId| (*node, crate::partition::election_priority(id, &voters, *node));
+            let turn = |node: &NodeId| {
+                (
+                    *node,
+                    crate::partition::election_priority(id, &voters, *node),
+                )
+            };
             let options = voters.iter().map(turn).collect();
-            (id, Seat { leader: NodeId(1), options, pool: 0 })
+            (
+                id,
+                Seat {
+                    leader: NodeId(1),
+                    options,
+                    pool: 0,
+                },
+            )
         };
         let moves = spread_leaders((0..64).map(PartitionId).map(seat).collect());
         assert_eq!(moves.len(), 42);

@@ -64,7 +64,10 @@ impl ClusterState {
             let (is_dormant, snapshot) = (partition.is_dormant(), storage.snapshots().newest(*id));
             Some(peer::StoredReplica {
                 partition: id.0,
-                log_bytes: meters.entry(*id).or_default().measure(partition.replica().log())?,
+                log_bytes: meters
+                    .entry(*id)
+                    .or_default()
+                    .measure(partition.replica().log())?,
                 snapshot_bytes: snapshot.map_or(0, |it| it.size_bytes),
                 is_dormant,
             })

@@ -95,7 +95,11 @@ impl LeaderReport {
 }
 
 /// Sends `report` to every other member once. One that misses it gets it with its next hello.
-pub(in crate::cluster) fn announce(cluster: &ClusterState, report: &peer::LeaderReport, sending: &mut JoinSet<()>) {
+pub(in crate::cluster) fn announce(
+    cluster: &ClusterState,
+    report: &peer::LeaderReport,
+    sending: &mut JoinSet<()>,
+) {
     let (peers, own) = (cluster.peers(), cluster.identity().local().node_id);
     for (id, node) in cluster.partitions().members() {
         if id != own

@@ -63,7 +63,9 @@ impl ClusterState {
             node_id: self.identity().local().node_id.0,
             levels: levels.collect(),
             histories,
-            replicas: replicas.filter(|_| partitions.len() > 1 || is_placed).collect(),
+            replicas: replicas
+                .filter(|_| partitions.len() > 1 || is_placed)
+                .collect(),
             fit_to_lead: health.is_ready() && !health.warnings.contains_key(&Condition::DiskHangs),
             has_storage_fault: health.has_storage_fault(),
             draining: partitions.values().any(|it| it.lead().is_drained()),

@@ -96,7 +96,10 @@ impl Liveness {
     }
 
     pub(in crate::cluster) fn is_answering(&self, node: NodeId) -> bool {
-        self.reports.lock().get(&node).is_some_and(|it| it.is_current)
+        self.reports
+            .lock()
+            .get(&node)
+            .is_some_and(|it| it.is_current)
     }
 
     /// Returns the last response of `node`, however old it is.

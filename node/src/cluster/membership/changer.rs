@@ -17,15 +17,16 @@ use huntlog_raft::{
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::checks::{
-    active_level, check_caught_up, check_member, check_new, check_newcomer, check_quorum, lags_little,
+    active_level, check_caught_up, check_member, check_new, check_newcomer, check_quorum,
+    lags_little,
 };
 use super::driver::mark_leaving;
-use crate::cluster::roster::committed::{Stage, removal};
 use super::error::MemberError;
 use crate::cluster::bootstrap::adoption::give_cluster;
 use crate::cluster::client_port::{ClientPort, ask_client_port, nobody_at};
-use crate::cluster::roster::table::update;
 use crate::cluster::probe::{Recipient, probe_member, probe_peer, reported_levels, runs_partition};
+use crate::cluster::roster::committed::{Stage, removal};
+use crate::cluster::roster::table::update;
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::{AdminError, Partition};
@@ -89,7 +90,9 @@ impl MemberChanger {
         let own = self.state.identity().local();
         let replaces = replaces.filter(|old| !members.has_removed(*old));
         if replaces == Some(id) {
-            return Err(MemberError::Unfit("a node cannot replace itself; give the new one an id never used before"));
+            return Err(MemberError::Unfit(
+                "a node cannot replace itself; give the new one an id never used before",
+            ));
         }
         replaces.map_or(Ok(()), |old| check_member(&members, old))?;
         let leaving = replaces.filter(|_| members.is_placed());
@@ -99,7 +102,8 @@ impl MemberChanger {
                 let responding = self.state.refresh_reports(&members).await;
                 let mut survey = self.state.survey(&members);
                 mark_leaving(&mut survey, old, Some(id), &responding)?;
-                self.store(permit, partition, &survey.table, &members).await?;
+                self.store(permit, partition, &survey.table, &members)
+                    .await?;
             } else {
                 drop(permit);
             }
@@ -124,7 +128,8 @@ impl MemberChanger {
         self.check_newcomer_level(partition, &node.peer_address, &answer)
             .await?;
         if members.is_placed() {
-            self.prepare_first_copy(partition, &members, &node.peer_address, &answer).await?;
+            self.prepare_first_copy(partition, &members, &node.peer_address, &answer)
+                .await?;
         }
         // Check that clients reach the same node.
         let address = &node.client_address;

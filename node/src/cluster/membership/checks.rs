@@ -31,7 +31,11 @@ pub(in crate::cluster) fn check_new(
         return Err(MemberError::IdRetired(id));
     }
     let wanted = [&node.peer_address, &node.client_address];
-    for (by, member) in members.nodes.iter().filter(|(id, _)| Some(**id) != replaces) {
+    for (by, member) in members
+        .nodes
+        .iter()
+        .filter(|(id, _)| Some(**id) != replaces)
+    {
         for address in wanted {
             if [&member.peer_address, &member.client_address].contains(&address) {
                 return Err(MemberError::AddressTaken {

@@ -5,7 +5,7 @@ use huntlog_raft::{LocalIdentity, MemberNode, Members, MembersChange, NodeId, PR
 
 use super::{check_new, check_newcomer};
 use crate::cluster::MemberError;
-use crate::cluster::membership::committed::{is_retired, removal};
+use crate::cluster::roster::committed::{is_retired, removal};
 use crate::limits;
 
 fn node(NodeId(n): NodeId) -> MemberNode {
@@ -89,28 +89,28 @@ fn of_very_many_removed_ids_all_lower_ones_count_as_used() {
 #[test]
 fn ids_and_addresses_are_new() {
     let mut now = members(&[1, 2, 3], &[4]);
-    assert!(check_new(&now, NodeId(5), &node(NodeId(5))).is_ok());
+    assert!(check_new(&now, NodeId(5), &node(NodeId(5)), None).is_ok());
     let at_client_port = MemberNode {
         peer_address: node(NodeId(4)).client_address,
         ..node(NodeId(5))
     };
-    let taken = check_new(&now, NodeId(5), &at_client_port);
+    let taken = check_new(&now, NodeId(5), &at_client_port, None);
     assert!(matches!(
         taken,
         Err(MemberError::AddressTaken { by: NodeId(4), .. })
     ));
     now = without(&now, NodeId(4));
-    let retired = check_new(&now, NodeId(4), &node(NodeId(4)));
+    let retired = check_new(&now, NodeId(4), &node(NodeId(4)), None);
     assert!(matches!(retired, Err(MemberError::IdRetired(NodeId(4)))));
     // The address of a removed member can be used again.
     let moved_in = MemberNode {
         uuid: String::new(),
         ..node(NodeId(4))
     };
-    assert!(check_new(&now, NodeId(5), &moved_in).is_ok());
+    assert!(check_new(&now, NodeId(5), &moved_in, None).is_ok());
     let learners: Vec<u64> = (4..4 + limits::MEMBERS_MAX as u64 - 3).collect();
     let full = members(&[1, 2, 3], &learners);
-    let refused = check_new(&full, NodeId(99), &node(NodeId(99)));
+    let refused = check_new(&full, NodeId(99), &node(NodeId(99)), None);
     assert!(matches!(refused, Err(MemberError::TooMany { .. })));
 }
 

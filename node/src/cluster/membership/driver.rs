@@ -69,7 +69,10 @@ pub(super) fn mark_leaving(
     let row = survey.table.row_mut(id);
     let was_leaving = std::mem::replace(&mut row.leaving, true);
     row.successor = successor.or(row.successor);
-    let (nodes, replicas) = (count_staying(&survey.table, responding), survey.table.replicas);
+    let (nodes, replicas) = (
+        count_staying(&survey.table, responding),
+        survey.table.replicas,
+    );
     match was_leaving || is_spare || nodes >= replicas as usize {
         true => Ok(()),
         false => Err(MemberError::TooFewNodes { nodes, replicas }),

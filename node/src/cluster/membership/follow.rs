@@ -1,13 +1,13 @@
 //! A node's reactions to changes of its cluster's members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{FutureExt as _, future};
 use huntlog_raft::{LogId, NodeId, PartitionId, RaftStatus};
 
-use crate::cluster::roster::committed::CommittedMembership;
 use crate::cluster::identity::{IdentityFault, RemovedFromCluster};
+use crate::cluster::roster::committed::CommittedMembership;
 use crate::cluster::state::ClusterState;
 use crate::partition::{LogClock, Partition, Running};
 use crate::telemetry::Attempts;
@@ -41,7 +41,7 @@ pub async fn follow_members(
     let own = identity.local();
     // The memberships already handled, by partition.
     let mut seen: BTreeMap<PartitionId, MembershipIds> = BTreeMap::new();
-    let mut known: BTreeMap<NodeId, String> = BTreeMap::new();
+    let mut known: BTreeSet<NodeId> = BTreeSet::new();
     loop {
         let (started, all) = (partitions.started_count(), partitions.all());
         let next = tokio::select! {
@@ -72,18 +72,10 @@ pub async fn follow_members(
         }
         cluster.memory().keep_only(partition.id(), &here);
         let members = partitions.members();
-        known.retain(|id, address| {
-            let stays = members.contains_key(id);
-            if !stays {
-                cluster.peers().forget(*id, address);
-            }
-            stays
-        });
-        known.extend(
-            members
-                .iter()
-                .map(|(id, node)| (*id, node.peer_address.clone())),
-        );
+        for removed in known.extract_if(.., |id| !members.contains_key(id)) {
+            cluster.peers().forget(removed);
+        }
+        known.extend(members.keys());
         // The stored members also give a group its first membership (`finish_forming`), so they
         // stay as they are until every original group has one. On a node that was added they give
         // none, and with placement it may never get all groups.

@@ -40,7 +40,9 @@ pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partit
         let known = rosters.borrow_and_update().clone().map(|it| it.members);
         let known = known.filter(|it| !Goal::of(partition.id(), &members, it).is_reached());
         let stepped = match &known {
-            _ if members.joint => (partition.lead().finish_members_change().await).map(|()| Step::Taken),
+            _ if members.joint => {
+                (partition.lead().finish_members_change().await).map(|()| Step::Taken)
+            }
             Some(known) => cluster.take_step(&partition, &members, known).await,
             None => tokio::select! {
                 _ = rosters.changed() => continue,
@@ -73,7 +75,9 @@ fn peers_of(partition: &Partition, group: &Members) -> Peers {
     let responding = members.keys().copied().collect();
     members.retain(|id, it| *id == own || it.matched >= group.log_id);
     let present = BTreeSet::from_iter(members.into_keys());
-    let caught_up = present.iter().filter(|id| partition.lead().has_caught_up(**id));
+    let caught_up = present
+        .iter()
+        .filter(|id| partition.lead().has_caught_up(**id));
     Peers {
         own,
         responding,
@@ -82,7 +86,10 @@ fn peers_of(partition: &Partition, group: &Members) -> Peers {
     }
 }
 
-async fn hand_to(partition: &Partition, successors: &BTreeSet<NodeId>) -> Result<Step, ProposeError> {
+async fn hand_to(
+    partition: &Partition,
+    successors: &BTreeSet<NodeId>,
+) -> Result<Step, ProposeError> {
     match partition.lead().transfer(successors).await {
         Ok(_) => Ok(Step::Taken),
         Err(error) => Err(ProposeError::Unfinished(error.to_string())),
@@ -112,7 +119,10 @@ impl ClusterState {
             }
         }
         let (goal, peers) = (Goal::of(id, group, &cluster), peers_of(partition, group));
-        let Some(change) = goal.next_change(&peers).filter(|it| Some(it) == due.as_ref()) else {
+        let Some(change) = goal
+            .next_change(&peers)
+            .filter(|it| Some(it) == due.as_ref())
+        else {
             return Ok(Step::Waiting);
         };
         let (step, node) = match change {
@@ -147,8 +157,16 @@ impl ClusterState {
         let changed = partition.raft().change_members(change, group.log_id);
         changed.await?;
         match cluster.is_placed() {
-            true => tracing::info!(partition = id.0, step, node = node.0, "a step of a move is done"),
-            false => tracing::info!(partition = id.0, "a partition has applied a membership change"),
+            true => tracing::info!(
+                partition = id.0,
+                step,
+                node = node.0,
+                "a step of a move is done"
+            ),
+            false => tracing::info!(
+                partition = id.0,
+                "a partition has applied a membership change"
+            ),
         }
         Ok(Step::Taken)
     }

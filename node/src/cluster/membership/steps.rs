@@ -92,7 +92,8 @@ impl<'a> Goal<'a> {
         let promoted = learners.find(|id| peers.caught_up.contains(id) && can_toggle(id));
 
         // Without placement the operator has removed the voter, and it waits for no silent node.
-        let counts = |id: &&NodeId| is_placed || voters.contains(id) || peers.responding.contains(id);
+        let counts =
+            |id: &&NodeId| is_placed || voters.contains(id) || peers.responding.contains(id);
         let is_early = is_placed && planted!(RemovedBeforePromoted);
         let has_spare =
             voters.len() + usize::from(is_early) > self.voters.iter().filter(counts).count();
@@ -101,7 +102,9 @@ impl<'a> Goal<'a> {
         let leaving = leaving
             .filter(|id| has_spare && (all_stay || !peers.present.contains(id)) && can_toggle(id))
             .min_by_key(|id| (peers.present.contains(id), *id == peers.own));
-        leaving.map(take_out).or(promoted.map(MembersChange::Promote))
+        leaving
+            .map(take_out)
+            .or(promoted.map(MembersChange::Promote))
     }
 }
 

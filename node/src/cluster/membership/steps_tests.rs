@@ -13,7 +13,10 @@ fn members(voters: &[u64], learners: &[u64], retired: &[u64]) -> Members {
     let nodes = &set(voters) | &set(learners);
     Members {
         log_id: None,
-        nodes: nodes.into_iter().map(|id| (id, MemberNode::default())).collect(),
+        nodes: nodes
+            .into_iter()
+            .map(|id| (id, MemberNode::default()))
+            .collect(),
         voters: set(voters),
         voters_to_be: set(voters),
         retired: set(retired),
@@ -78,7 +81,10 @@ fn a_move_keeps_a_responding_voter_while_a_staying_one_is_silent() {
 #[test]
 fn a_move_ends_with_the_demoted_voter_dropped() {
     let cluster = placed(&[2, 3, 4]);
-    assert_eq!(step(&cluster, &members(&[2, 3, 4], &[1], &[]), ALL, &[]), "drop 1");
+    assert_eq!(
+        step(&cluster, &members(&[2, 3, 4], &[1], &[]), ALL, &[]),
+        "drop 1"
+    );
     assert!(Goal::of(ID, &members(&[2, 3, 4], &[], &[]), &cluster).is_reached());
 }
 
@@ -91,7 +97,10 @@ fn no_step_loses_the_quorum() {
 
 #[test]
 fn an_outdated_roster_takes_nothing_back() {
-    let (old, new) = (members(&[1, 2, 3], &[4], &[]), members(&[2, 3, 4], &[5], &[1]));
+    let (old, new) = (
+        members(&[1, 2, 3], &[4], &[]),
+        members(&[2, 3, 4], &[5], &[1]),
+    );
     assert_eq!(step(&old, &new, &[1, 2, 3, 4, 5], &[]), "wait");
 }
 

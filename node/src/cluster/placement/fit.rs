@@ -121,7 +121,10 @@ impl Survey {
             ));
         }
         let first = self.offset_to_keep(partition, to, from)?;
-        let has_all = |id| self.first_offset(partition, id).is_some_and(|it| it <= first);
+        let has_all = |id| {
+            self.first_offset(partition, id)
+                .is_some_and(|it| it <= first)
+        };
         if let Some(begins) = self.first_offset(partition, to).filter(|it| *it > first) {
             return Some(format!(
                 "the history of node {to} begins at offset {begins}, and that of node {from} at {first}"
@@ -132,7 +135,9 @@ impl Survey {
         let has_source = (voters.iter()).any(|id| self.can_lead(partition, *id) && has_all(*id));
         (!has_copy && !has_source).then(|| {
             let cause = &self.state(partition, from).cause;
-            format!("only node {from} has the history from offset {first}, and cannot send it: {cause}")
+            format!(
+                "only node {from} has the history from offset {first}, and cannot send it: {cause}"
+            )
         })
     }
 

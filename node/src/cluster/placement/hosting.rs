@@ -127,7 +127,13 @@ pub async fn follow_hosting(cluster: Arc<ClusterState>, partition: Arc<Partition
             if !partition.unload().await {
                 let partition = partition.clone();
                 // The snapshot task reports a failure.
-                saving.spawn(async move { drop(partition.take_snapshot(limits::SNAPSHOT_TIMEOUT).await) });
+                saving.spawn(async move {
+                    drop(
+                        partition
+                            .take_snapshot(limits::DORMANT_SNAPSHOT_TIMEOUT)
+                            .await,
+                    )
+                });
             }
             needed_at = Instant::now();
         }

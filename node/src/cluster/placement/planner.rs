@@ -59,7 +59,10 @@ impl Reason {
                 "replicas",
                 "the partition has another number of replicas than wanted",
             ),
-            Self::Heal => ("heal", "the old node has been silent or stalled for the healing delay"),
+            Self::Heal => (
+                "heal",
+                "the old node has been silent or stalled for the healing delay",
+            ),
             Self::Leave => ("leave", "the old node is being removed"),
             Self::Pool => ("pool", "the old node is not meant for this pool"),
             Self::Zones => ("zones", "the old node shares its zone with another replica"),
@@ -170,7 +173,9 @@ impl Survey {
         let mut blocked = None;
         for reason in Reason::ALL {
             match choice.decide(reason) {
-                Some(outcome @ Outcome::Blocked(_)) => blocked = blocked.or(Some((reason, outcome))),
+                Some(outcome @ Outcome::Blocked(_)) => {
+                    blocked = blocked.or(Some((reason, outcome)))
+                }
                 Some(outcome) => return Some((reason, outcome)),
                 None => {}
             }
@@ -281,7 +286,10 @@ impl Choice<'_> {
                 && !(is_stalled && self.holders.contains(&id))
         };
         let none = || Outcome::Blocked("no other node can take a replica".to_owned());
-        match (self.choose(from, is_repair, allows).unwrap_or_else(none), from) {
+        match (
+            self.choose(from, is_repair, allows).unwrap_or_else(none),
+            from,
+        ) {
             (Outcome::Blocked(cause), Some(from)) if is_repair => {
                 let trouble = &self.survey.state(self.partition, from).cause;
                 Outcome::Blocked(format!("{trouble}, and {cause}"))
@@ -363,7 +371,9 @@ impl Choice<'_> {
         // A node that makes no progress in partition 0 would make none here.
         let state = match holds {
             true => survey.state(partition, to),
-            false => survey.state(partition, to).max(survey.state(PartitionId(0), to)),
+            false => survey
+                .state(partition, to)
+                .max(survey.state(PartitionId(0), to)),
         };
         let by_state = match state.standing {
             Standing::Ready => Verdict::Now,
@@ -380,7 +390,11 @@ impl Choice<'_> {
             None if holds => None,
             None => self.holders.iter().map(obstacle).min().flatten(),
         };
-        let lacks = |id: &PartitionId| !survey.voters_of(*id).contains(&to) && survey.has_quorum(*id) && survey.standing(*id, to) < Standing::Stalled;
+        let lacks = |id: &PartitionId| {
+            !survey.voters_of(*id).contains(&to)
+                && survey.has_quorum(*id)
+                && survey.standing(*id, to) < Standing::Stalled
+        };
         let is_receiving = survey.table.rows[&to].partitions.iter().any(lacks);
         match by_history {
             Some(cause) => Verdict::Unable(cause),
@@ -405,7 +419,8 @@ impl Choice<'_> {
         let pool = layout
             .pool_of(self.partition)
             .map_or(0..layout.original, |it| it.partitions());
-        let count = |first, end| (row.partitions.range(PartitionId(first)..PartitionId(end))).count();
+        let count =
+            |first, end| (row.partitions.range(PartitionId(first)..PartitionId(end))).count();
         (count(pool.start, pool.end), count(0, layout.total()))
     }
 

@@ -1,16 +1,20 @@
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use huntlog_ids::Pool;
+use huntlog_ids::Layout;
+use huntlog_proto::peer;
+use huntlog_proto::v1::PlacementState::{self, Blocked, Done, Working};
 use huntlog_raft::Assignment;
 use proptest::prelude::*;
 
+use super::super::survey::{Node, State};
 use super::*;
+use crate::cluster::roster::table::Table;
+
+const GIB: u64 = 1 << 30;
 
 /// A cluster whose moves finish whenever it is told so.
-struct Model {
-    table: Table,
-    facts: Facts,
-}
+struct Model(Survey);
 
 impl Model {
     /// Starts with all partitions on the first three nodes, of which there is one for each zone.
@@ -22,33 +26,53 @@ impl Model {
                     .map(PartitionId)
                     .collect(),
                 zone: (*zone).to_owned(),
+                retention: Some(peer::Retention::default()),
                 ..Assignment::default()
             };
             (NodeId(id), row)
         };
         let rows: BTreeMap<_, _> = (1..).zip(zones).map(row).collect();
-        let facts = Facts {
-            standings: rows.keys().map(|id| (*id, Standing::Ready)).collect(),
-            holders: BTreeMap::new(),
+        let history = |partition| peer::History {
+            partition,
+            stored_offset: Some(0),
+            ..peer::History::default()
+        };
+        let replica = |partition| peer::StoredReplica {
+            partition,
+            ..peer::StoredReplica::default()
+        };
+        let node = Node {
+            responds: true,
+            disk: Some(peer::DiskReport {
+                free_bytes: 100 * GIB,
+                replicas: (0..layout.total()).map(replica).collect(),
+            }),
+            histories: Some((0..layout.total()).map(history).collect()),
+            ..Node::default()
+        };
+        let mut model = Self(Survey {
+            nodes: rows.keys().map(|id| (*id, node.clone())).collect(),
+            table: Table {
+                replicas: 3,
+                heal_after: Duration::from_secs(600),
+                rows,
+            },
             layout,
-        };
-        let table = Table {
-            replicas: 3,
-            heal_after: Duration::ZERO,
-            rows,
-        };
-        let mut model = Self { table, facts };
+            voters: BTreeMap::new(),
+        });
         model.finish_moves();
         model
     }
 
     fn finish_moves(&mut self) {
-        let all = (0..self.facts.layout.total()).map(PartitionId);
-        self.facts.holders = all.map(|id| (id, self.table.hosts(id))).collect();
+        let all = self.0.partitions();
+        self.0.voters = all.map(|id| (id, self.0.table.hosts(id))).collect();
     }
 
     fn plan(&mut self) -> Vec<Decision> {
-        plan(&mut self.table, &self.facts)
+        let decisions = self.0.plan();
+        assert_eq!(self.0.plan(), [], "the decisions do not cease");
+        decisions
     }
 
     /// Plans and moves until nothing is left, and returns the reasons.
@@ -66,11 +90,60 @@ impl Model {
     }
 
     fn set(&mut self, node: u64, standing: Standing) {
-        self.facts.standings.insert(NodeId(node), standing);
+        let cause = format!("node {node} is {standing:?}");
+        self.node(node).state = State { standing, cause };
+        self.node(node).responds = standing < Standing::Silent;
+    }
+
+    fn node(&mut self, id: u64) -> &mut Node {
+        self.0.nodes.get_mut(&NodeId(id)).expect("a member")
+    }
+
+    fn row(&mut self, id: u64) -> &mut Assignment {
+        self.0.table.row_mut(NodeId(id))
+    }
+
+    fn retain(&mut self, id: u64, max_age_seconds: u64, max_bytes: u64) {
+        self.row(id).retention = Some(peer::Retention {
+            max_age_seconds,
+            max_bytes,
+        });
+    }
+
+    fn history(&mut self, id: u64, partition: usize) -> &mut peer::History {
+        &mut self.node(id).histories.as_mut().expect("reported")[partition]
+    }
+
+    fn disk(&mut self, id: u64) -> &mut peer::DiskReport {
+        self.node(id).disk.as_mut().expect("measured")
+    }
+
+    fn stall(&mut self, id: u64, partition: u32) {
+        let state = State {
+            standing: Standing::Dead,
+            cause: "a link is cut".to_owned(),
+        };
+        self.node(id).stalls.insert(PartitionId(partition), state);
+    }
+
+    fn hosts(&self, partition: u32) -> Vec<u64> {
+        let hosts = self.0.table.hosts(PartitionId(partition));
+        hosts.iter().map(|id| id.0).collect()
+    }
+
+    #[track_caller]
+    fn assert_outlook(&self, partition: u32, state: PlacementState, cause: &str) {
+        let (found, obstacle) = self.0.outlook(PartitionId(partition));
+        let obstacle = obstacle.unwrap_or_default();
+        assert!(
+            found == state && obstacle.contains(cause),
+            "{found:?}: {obstacle}"
+        );
     }
 
     fn counts(&self) -> Vec<usize> {
-        self.table
+        self.0
+            .table
             .rows
             .values()
             .map(|row| row.partitions.len())
@@ -93,7 +166,7 @@ fn only_the_healing_delay_moves_the_replicas_of_a_silent_node() {
     let mut model = Model::new(&[""; 4], Layout::new(4));
     model.settle();
     for standing in [
-        Standing::Unready,
+        Standing::Starting,
         Standing::Full,
         Standing::Silent,
         Standing::Missing,
@@ -126,9 +199,9 @@ fn a_move_to_a_node_that_fails_is_given_up() {
 #[test]
 fn a_move_whose_target_fails_after_its_promotion_goes_to_another_node() {
     let mut model = Model::new(&[""; 5], Layout::new(1));
-    model.table.row_mut(NodeId(1)).leaving = true;
+    model.row(1).leaving = true;
     model.plan();
-    model.facts.holders = [(PartitionId(0), [1, 2, 3, 4].map(NodeId).into())].into();
+    model.0.voters = [(PartitionId(0), [1, 2, 3, 4].map(NodeId).into())].into();
     model.set(4, Standing::Missing);
     assert_eq!(model.settle(), [Reason::Retarget]);
     assert_eq!(model.counts(), [0, 1, 1, 0, 1]);
@@ -138,12 +211,12 @@ fn a_move_whose_target_fails_after_its_promotion_goes_to_another_node() {
 fn a_dead_voter_is_replaced_while_a_move_waits_for_it() {
     let mut model = Model::new(&[""; 5], Layout::new(1));
     // Node 3 has yet to be demoted in favour of node 4, and node 5 is to replace node 1.
-    model.facts.holders = [(PartitionId(0), [1, 2, 3, 4].map(NodeId).into())].into();
+    model.0.voters = [(PartitionId(0), [1, 2, 3, 4].map(NodeId).into())].into();
     for (from, to) in [(3, 4), (1, 5)] {
-        model.table.row_mut(NodeId(from)).partitions.clear();
-        model.table.row_mut(NodeId(to)).partitions = [PartitionId(0)].into();
+        model.row(from).partitions.clear();
+        model.row(to).partitions = [PartitionId(0)].into();
     }
-    model.table.row_mut(NodeId(1)).leaving = true;
+    model.row(1).leaving = true;
     model.set(4, Standing::Dead);
     assert_eq!(model.settle(), [Reason::Retarget]);
     assert_eq!(model.counts(), [0, 1, 1, 0, 1]);
@@ -158,21 +231,204 @@ fn dedicated_nodes_get_their_pool_and_nothing_else() {
     }];
     let mut model = Model::new(&[""; 6], Layout { original: 2, pools });
     for id in 4..=6 {
-        model.table.row_mut(NodeId(id)).pools = vec!["gps".to_owned()];
+        model.row(id).pools = vec!["gps".to_owned()];
     }
     model.settle();
     assert_eq!(model.counts(), [2, 2, 2, 4, 4, 4]);
     assert_eq!(
-        model.table.hosts(PartitionId(5)),
+        model.0.table.hosts(PartitionId(5)),
         [4, 5, 6].map(NodeId).into()
     );
     model.set(6, Standing::Dead);
+    assert_eq!(model.settle(), [Reason::Heal; 4]);
+    assert_eq!(model.counts()[3..], [4, 4, 0], "general nodes only fill up");
+    model.set(6, Standing::Ready);
+    assert_eq!(model.settle(), [Reason::Pool; 4]);
+}
+
+#[test]
+fn a_dedicated_node_takes_a_foreign_replica_only_to_heal_and_gives_it_back() {
+    let mut model = Model::new(&[""; 4], Layout::new(1));
+    model.row(4).pools = vec!["gps".to_owned()];
+    model.row(3).leaving = true;
+    assert_eq!(model.settle(), []);
+    model.assert_outlook(0, Blocked, "no other node");
+    model.row(3).leaving = false;
+    model.set(3, Standing::Dead);
+    assert_eq!(model.settle(), [Reason::Heal]);
+    model.set(3, Standing::Ready);
+    assert_eq!(model.settle(), [Reason::Pool]);
+}
+
+#[test]
+fn a_replica_goes_only_to_a_retention_as_long_by_age_and_by_bytes() {
+    for (age, bytes, moves) in [
+        (60, 100, true),
+        (0, 0, true),
+        (59, 0, false),
+        (0, 99, false),
+    ] {
+        let mut model = Model::new(&[""; 4], Layout::new(1));
+        model.retain(3, 60, 100);
+        model.retain(4, age, bytes);
+        model.set(3, Standing::Dead);
+        assert_eq!(model.settle().len(), usize::from(moves), "{age} {bytes}");
+        if !moves {
+            model.assert_outlook(0, Blocked, "less history");
+        }
+    }
+}
+
+#[test]
+fn a_move_is_undone_if_its_copy_lacks_history_that_no_retention_has_deleted() {
+    for is_trimmed in [false, true] {
+        let mut model = Model::new(&[""; 4], Layout::new(1));
+        model.row(3).leaving = true;
+        model.plan();
+        model.history(4, 0).stored_offset = Some(7);
+        model.history(4, 0).is_trimmed = is_trimmed;
+        model.plan();
+        assert_eq!(model.hosts(0) == [1, 2, 4], is_trimmed);
+        assert_eq!(
+            model.0.progress(),
+            if is_trimmed { Working } else { Blocked }
+        );
+    }
+}
+
+#[test]
+fn the_longest_history_is_the_source_and_stays_if_it_cannot_lead() {
+    let mut model = Model::new(&[""; 4], Layout::new(2));
+    for id in [1, 2] {
+        model.retain(id, 60, 0);
+        model.history(id, 1).stored_offset = Some(7);
+        model.history(id, 1).is_trimmed = true;
+    }
+    assert_eq!(model.0.source(PartitionId(1), NodeId(1)), NodeId(3));
+    model.row(3).leaving = true;
+    model.set(3, Standing::Drained);
     model.settle();
-    assert_eq!(
-        model.table.hosts(PartitionId(5)).len(),
-        3,
-        "the number comes first"
-    );
+    model.assert_outlook(1, Blocked, "only node 3 has the history");
+}
+
+#[test]
+fn fewer_replicas_keep_the_longest_retention() {
+    let mut model = Model::new(&[""; 5], Layout::new(4));
+    model.0.table.replicas = 5;
+    model.settle();
+    for id in 1..=4 {
+        model.retain(id, 60, 0);
+    }
+    model.0.table.replicas = 3;
+    model.settle();
+    assert_eq!(model.counts(), [2, 2, 2, 2, 4]);
+}
+
+#[test]
+fn a_copy_starts_only_where_it_fits_and_stops_when_the_room_is_gone() {
+    let mut model = Model::new(&[""; 4], Layout::new(2));
+    model.disk(1).replicas[1].log_bytes = 4 * GIB;
+    model.disk(4).free_bytes = 6 * GIB - 1;
+    model.set(3, Standing::Dead);
+    model.settle();
+    model.assert_outlook(1, Blocked, "the disk of node 4");
+
+    model.disk(4).free_bytes = 6 * GIB;
+    model.plan();
+    model.disk(4).free_bytes = 4 * GIB;
+    model.disk(4).replicas[1].log_bytes = 2 * GIB;
+    assert_eq!(model.plan(), [], "the copy's own bytes do not stop it");
+    model.disk(4).free_bytes = 3 * GIB;
+    model.plan();
+    assert_eq!(model.hosts(1), [1, 2, 3]);
+}
+
+#[test]
+fn a_finished_copy_takes_room_until_it_is_measured() {
+    let mut model = Model::new(&[""; 4], Layout::new(3));
+    for partition in [1, 2] {
+        model.disk(1).replicas[partition].log_bytes = 4 * GIB;
+        model.disk(4).replicas[partition].is_dormant = true;
+    }
+    model.disk(4).free_bytes = 10 * GIB;
+    model.set(3, Standing::Dead);
+    model.settle();
+    assert_eq!(model.counts()[3], 2);
+}
+
+#[test]
+fn a_stalled_voter_is_healed_and_a_stalled_move_retargeted_or_reported() {
+    let mut model = Model::new(&[""; 5], Layout::new(2));
+    for id in [4, 5] {
+        // Keeps the balance out of this.
+        model.row(id).pools = vec!["gps".to_owned()];
+    }
+    model.stall(3, 1);
+    for (target, next) in [(4, 5), (5, 5)] {
+        model.plan();
+        model.assert_outlook(1, Working, "");
+        model.stall(target, 1);
+        model.plan();
+        assert_eq!(model.hosts(1), [1, 2, next]);
+    }
+    model.assert_outlook(1, Blocked, "a link is cut");
+    assert_eq!(model.hosts(0), [1, 2, 3]);
+}
+
+#[test]
+fn a_removal_waits_for_a_better_node_that_is_starting_and_healing_does_not() {
+    for (standing, hosts) in [(Standing::Ready, [1, 2, 3]), (Standing::Dead, [1, 2, 4])] {
+        let mut model = Model::new(&["a", "b", "c", "a", "c"], Layout::new(1));
+        model.set(5, Standing::Starting);
+        model.row(3).leaving = true;
+        model.set(3, standing);
+        model.plan();
+        assert_eq!(model.hosts(0), hosts);
+        assert_eq!(model.0.progress(), Working);
+    }
+}
+
+#[test]
+fn a_successor_gets_every_replica_once() {
+    let mut model = Model::new(&[""; 6], Layout::new(10));
+    model.set(6, Standing::Missing);
+    model.settle();
+    let replicas = model.row(3).partitions.clone();
+    (model.row(3).leaving, model.row(3).successor) = (true, Some(NodeId(6)));
+    model.set(6, Standing::Ready);
+    assert_eq!(model.settle(), [Reason::Leave; 6]);
+    assert_eq!(model.row(6).partitions, replicas);
+}
+
+#[test]
+fn a_leaving_node_takes_a_replica_to_heal() {
+    let mut model = Model::new(&[""; 4], Layout::new(1));
+    model.row(4).leaving = true;
+    model.set(1, Standing::Dead);
+    assert_eq!(model.settle(), [Reason::Heal]);
+    assert_eq!(model.hosts(0), [2, 3, 4]);
+}
+
+#[test]
+fn an_impossible_balance_is_only_a_warning() {
+    let mut model = Model::new(&[""; 4], Layout::new(4));
+    model.retain(4, 60, 0);
+    assert_eq!(model.settle(), []);
+    assert_eq!(model.0.progress(), Done);
+    assert!(model.0.warnings()[0].contains("unevenly"));
+}
+
+#[test]
+fn only_a_majority_in_one_zone_is_a_warning() {
+    for (zones, warns) in [
+        (["a", "b", "c", "a", "b"], false),
+        (["a", "b", "c", "a", "a"], true),
+    ] {
+        let mut model = Model::new(&zones, Layout::new(2));
+        model.0.table.replicas = 5;
+        model.settle();
+        assert_eq!(model.0.warnings().len(), usize::from(warns));
+    }
 }
 
 proptest! {
@@ -186,22 +442,22 @@ proptest! {
         is_dead: bool,
     ) {
         let mut model = Model::new(&zones, Layout::new(partitions));
-        model.table.replicas = replicas;
+        model.0.table.replicas = replicas;
         model.settle();
         prop_assume!(zones.len() > replicas as usize);
         match is_dead {
             true => model.set(gone, Standing::Dead),
-            false => model.table.row_mut(NodeId(gone)).leaving = true,
+            false => model.row(gone).leaving = true,
         }
         model.settle();
-        let mut rows = model.table.rows.clone();
+        let mut rows = model.0.table.rows.clone();
         prop_assert!(rows.remove(&NodeId(gone)).expect("a member").partitions.is_empty());
         let zone_of = |id: &NodeId| match rows[id].zone.as_str() {
             "" => id.to_string(),
             zone => zone.to_owned(),
         };
         let available = BTreeSet::from_iter(rows.keys().map(zone_of)).len();
-        for hosts in model.facts.holders.values() {
+        for hosts in model.0.voters.values() {
             prop_assert_eq!(hosts.len(), replicas as usize);
             prop_assert_eq!(BTreeSet::from_iter(hosts.iter().map(zone_of)).len(), available.min(hosts.len()));
         }

@@ -80,8 +80,7 @@ impl Survey {
             let standing = self.standing(PartitionId(0), id);
             matches!(standing, Standing::Starting | Standing::Silent)
         };
-        let is_emptied =
-            |id: &NodeId| self.table.rows[id].leaving && self.replicas_of(*id) == 0;
+        let is_emptied = |id: &NodeId| self.table.rows[id].leaving && self.replicas_of(*id) == 0;
         // A node is not ready while a partition of its own lacks a quorum, and is removed only once
         // every leader has confirmed that it has left.
         let is_changing = self.table.replicas > 0
@@ -137,7 +136,10 @@ impl Survey {
                 };
                 let states = awaited.iter().map(|id| self.state(partition, *id));
                 let mut states = states.filter(|it| is_moving && it.standing >= Standing::Silent);
-                (PlacementState::Working, states.next().map(|it| it.cause.clone()))
+                (
+                    PlacementState::Working,
+                    states.next().map(|it| it.cause.clone()),
+                )
             }
         }
     }
@@ -184,7 +186,9 @@ impl Survey {
     fn by_zone(&self, nodes: impl IntoIterator<Item = NodeId>) -> BTreeMap<&str, usize> {
         let mut counts = BTreeMap::new();
         for id in nodes {
-            *counts.entry(self.table.rows[&id].zone.as_str()).or_default() += 1;
+            *counts
+                .entry(self.table.rows[&id].zone.as_str())
+                .or_default() += 1;
         }
         counts.remove("");
         counts
@@ -202,7 +206,9 @@ impl Survey {
             }
         }
         let describe = |(zone, partitions)| {
-            format!("zone `{zone}` has a majority of the replicas of partitions {partitions:?}, which stop if it is lost")
+            format!(
+                "zone `{zone}` has a majority of the replicas of partitions {partitions:?}, which stop if it is lost"
+            )
         };
         majorities.into_iter().map(describe).collect()
     }
@@ -222,7 +228,8 @@ impl Survey {
         let mut warnings = self.zone_majorities(|id| self.table.hosts(id));
         for id in self.staying() {
             let row = &self.table.rows[&id];
-            let unknown = |pool: &&String| *pool != DEFAULT_POOL && self.layout.pool(pool).is_none();
+            let unknown =
+                |pool: &&String| *pool != DEFAULT_POOL && self.layout.pool(pool).is_none();
             warnings.extend(row.pools.iter().filter(unknown).map(|pool| {
                 format!("node {id} is dedicated to the pool `{pool}`, which does not exist")
             }));

@@ -45,7 +45,9 @@ impl LeaderState {
                 node_id: id.0,
                 duration_ms: u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX),
                 cause: match obstacle {
-                    Obstacle::Silent => format!("node {id} does not respond to node {}", self.node_id),
+                    Obstacle::Silent => {
+                        format!("node {id} does not respond to node {}", self.node_id)
+                    }
                     _ => describe(self.node_id, *id, *obstacle),
                 },
             }
@@ -65,7 +67,10 @@ impl LeaderState {
     /// Returns whether a learner is catching up, and makes progress.
     pub fn sends_copy(&self) -> bool {
         let members = self.group.state().members();
-        let mut learners = members.nodes.keys().filter(|id| !members.voters.contains(id));
+        let mut learners = members
+            .nodes
+            .keys()
+            .filter(|id| !members.voters.contains(id));
         learners.any(|id| !self.has_caught_up(*id) && !self.stalls.lock().rounds.contains_key(id))
     }
 }

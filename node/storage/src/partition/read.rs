@@ -4,9 +4,9 @@ use super::PartitionLog;
 use crate::entry::LogEntry;
 use crate::error::ReadError;
 use crate::index::IndexFault;
+use crate::segment::FRAME_HEADER_BYTES;
 use crate::segment_files::EntryFault;
 use crate::state::PartitionState;
-use crate::segment::FRAME_HEADER_BYTES;
 use std::ops::Range;
 use std::time::Instant;
 

@@ -105,9 +105,10 @@ impl ClusterState {
     }
 
     /// Renews the reports of this node and the other `members`, for a decision that must not rest on
-    /// old ones. Returns the nodes that have responded.
+    /// old ones. Returns the nodes that have responded. It does not wait for those known to be silent.
     pub(in crate::cluster) async fn refresh_reports(&self, members: &Members) -> BTreeSet<NodeId> {
-        let (responses, ()) = tokio::join!(self.greet_all(members), self.note_own_report());
+        let members = self.without_silent(members);
+        let (responses, ()) = tokio::join!(self.greet_all(&members), self.note_own_report());
         let responding = responses.into_iter().filter(|(_, it)| it.is_ok());
         let own = self.identity().local().node_id;
         responding.map(|(id, _)| id).chain([own]).collect()

@@ -224,7 +224,7 @@ impl MemberChanger {
         newcomer: &peer::HelloResponse,
     ) -> Result<(), MemberError> {
         let (state, own) = (self.state(), first.raft().node_id());
-        state.refresh_reports(&state.without_silent(members)).await;
+        state.refresh_reports(members).await;
         let survey = state.survey(members);
         let needed = survey.copy_bytes(first.id(), NodeId(newcomer.node_id));
         if let Some((needed, disk)) = needed.zip(newcomer.disk.as_ref())
@@ -315,7 +315,7 @@ impl MemberChanger {
     /// removed node exits, and a group might still need its vote.
     async fn has_left_all(&self, members: &Members, node: NodeId) -> bool {
         let (state, liveness) = (self.state(), self.state().liveness());
-        let asked = state.refresh_reports(&state.without_silent(members)).await;
+        let asked = state.refresh_reports(members).await;
         let has_left = |report: LeaderReport| {
             let is_member = report.voters.contains(&node) || report.learners.contains(&node);
             report.settled && !is_member && asked.contains(&report.leader())

@@ -20,8 +20,10 @@ use crate::partition::Partition;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Taken,
-    /// None is due, or safe.
+    /// None is due.
     Waiting,
+    /// One is due, but would lose history.
+    Refused,
     /// One is due, but the leader of partition 0 does not confirm the table.
     Unconfirmed,
 }
@@ -57,6 +59,10 @@ pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partit
             && known.is_some_and(|it| cluster.survey(&it).has_quorum(PartitionId(0)))
         {
             drop(partition.lead().give_up().await);
+        }
+        if matches!(stepped, Ok(Step::Refused)) {
+            // Each attempt greets all nodes.
+            tokio::time::sleep(limits::CLOCK_EXCHANGE_INTERVAL).await;
         }
         if let Err(error) = stepped {
             tracing::debug!(partition = partition.id().0, %error, "the membership change is not applied to this partition yet");
@@ -109,7 +115,7 @@ impl ClusterState {
         let due = Goal::of(id, group, known).next_change(&peers_of(partition, group));
         let mut reporting = BTreeSet::new();
         if due.is_some() && known.is_placed() {
-            reporting = self.refresh_reports(&self.without_silent(known)).await;
+            reporting = self.refresh_reports(known).await;
             // Nodes can return to a partition, so an outdated table could undo a later move.
             if id != PartitionId(0) {
                 let Some(confirmed) = self.confirmed_members().await else {
@@ -134,7 +140,7 @@ impl ClusterState {
         };
         // The planner has checked the history by older reports, and before the copy (I34).
         if cluster.is_placed() {
-            let survey = self.survey(&cluster).with_voters(id, &group.voters);
+            let survey = self.survey(&cluster).for_leader(id, &group.voters);
             let source = survey.source(id, peers.own);
             let is_safe = match change {
                 MembersChange::Add(..) if source != peers.own => {
@@ -147,7 +153,7 @@ impl ClusterState {
                 _ => true,
             };
             if !is_safe {
-                return Ok(Step::Waiting);
+                return Ok(Step::Refused);
             }
         }
         // The next leader takes this node out.
@@ -156,18 +162,12 @@ impl ClusterState {
         }
         let changed = partition.raft().change_members(change, group.log_id);
         changed.await?;
-        match cluster.is_placed() {
-            true => tracing::info!(
-                partition = id.0,
-                step,
-                node = node.0,
-                "a step of a move is done"
-            ),
-            false => tracing::info!(
-                partition = id.0,
-                "a partition has applied a membership change"
-            ),
-        }
+        tracing::info!(
+            partition = id.0,
+            step,
+            node = node.0,
+            "a step of a move is done"
+        );
         Ok(Step::Taken)
     }
 

@@ -183,11 +183,13 @@ impl Survey {
             return sources.clone().all(is_old).then_some(0);
         };
         // An earlier copy that begins before the source's history may share nothing with it.
-        let overlaps = self.first_offset(partition, to) >= self.first_offset(partition, source);
+        let overlaps = self.first_offset(partition, to) >= self.first_offset(partition, source)
+            || (self.table.rows.get(&to)).is_some_and(|it| it.partitions.contains(&partition));
         let has = self.stored(partition, to).filter(|_| overlaps);
-        let lacking = (whole.log_bytes).saturating_sub(has.map_or(0, |it| it.log_bytes));
         // The entries get records and an index. A node keeps two snapshots while it writes a third.
-        Some(lacking + lacking / 4 + 3 * whole.snapshot_bytes)
+        let size =
+            |it: &peer::StoredReplica| it.log_bytes + it.log_bytes / 4 + 3 * it.snapshot_bytes;
+        Some(size(whole).saturating_sub(has.map_or(0, size)))
     }
 
     /// Judges whether `to` has room for `partition`, besides its other copies in progress.

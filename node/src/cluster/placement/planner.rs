@@ -227,14 +227,12 @@ impl Choice<'_> {
 
     /// Ends a move that cannot finish, or replaces a node that it waits for in vain.
     fn retarget(&self) -> Option<Outcome> {
-        let (targets, outgoing) = (&self.hosts - &self.holders, &self.holders - &self.hosts);
-        let back = outgoing.iter().copied().min_by_key(|id| self.standing(*id));
-        let can_stay = |id| self.standing(id) < Standing::Silent && !self.is_leaving(id);
+        let (targets, back) = (&self.hosts - &self.holders, self.best_outgoing());
         let must_stop = |id: &&NodeId| {
             let standing = self.survey.nodes[id].state.standing;
             standing == Standing::Full
                 || standing >= Standing::Stalled
-                || self.is_leaving(**id) && back.is_some_and(can_stay)
+                || self.is_leaving(**id) && back.is_some_and(|id| self.can_stay(id))
                 || matches!(self.survey.room(self.partition, **id), Verdict::Unable(_))
                 || (self.survey.promotion_obstacle(self.partition, **id)).is_some()
         };
@@ -278,19 +276,26 @@ impl Choice<'_> {
 
     /// Chooses a node that takes the place of `from`, or without it one more.
     fn replace(&self, from: Option<NodeId>) -> Outcome {
-        let is_repair = from.is_none_or(|id| self.standing(id) >= Standing::Missing);
-        // A stalled move is not undone, or it would begin again as soon as the evidence is gone.
+        // For the target of a stalled move, the voter that it was to replace decides.
         let is_stalled = from.is_some_and(|id| !self.holders.contains(&id));
-        let allows = |id| {
-            (is_repair || self.survey.rank(self.partition, id) < Rank::Leaving)
-                && !(is_stalled && self.holders.contains(&id))
+        let old = if is_stalled {
+            self.best_outgoing()
+        } else {
+            from
         };
+        let is_repair = old.is_none_or(|id| self.standing(id) >= Standing::Missing);
+        let allows = |id| match old.filter(|old| self.can_stay(*old)) {
+            // Undone or sent elsewhere for nothing, it would begin again once the evidence is gone.
+            _ if is_stalled && self.holders.contains(&id) => false,
+            Some(old) => self.gain(old, id, from).is_some(),
+            None => is_repair || self.survey.rank(self.partition, id) < Rank::Leaving,
+        };
+        // A node that is being replaced waits for the new one, which level 10 cannot record.
+        let is_urgent = is_repair && !old.is_some_and(|id| self.is_leaving(id));
         let none = || Outcome::Blocked("no other node can take a replica".to_owned());
-        match (
-            self.choose(from, is_repair, allows).unwrap_or_else(none),
-            from,
-        ) {
-            (Outcome::Blocked(cause), Some(from)) if is_repair => {
+        let outcome = self.choose(from, is_urgent, allows).unwrap_or_else(none);
+        match (outcome, from) {
+            (Outcome::Blocked(cause), Some(from)) if is_repair || is_stalled => {
                 let trouble = &self.survey.state(self.partition, from).cause;
                 Outcome::Blocked(format!("{trouble}, and {cause}"))
             }
@@ -312,14 +317,14 @@ impl Choice<'_> {
                 let standing = self.standing(to);
                 standing < Standing::Stalled
                     && standing != Standing::Drained
-                    && self.gain(from, to) == Some(reason)
+                    && self.gain(from, to, Some(from)) == Some(reason)
             })
         }))
     }
 
-    /// Returns what improves if a replica moves, if anything does.
-    fn gain(&self, from: NodeId, to: NodeId) -> Option<Reason> {
-        let (before, after) = (self.misfit(from, Some(from)), self.misfit(to, Some(from)));
+    /// Returns what improves if `to` rather than `from` has the place of the host `replaced`.
+    fn gain(&self, from: NodeId, to: NodeId, replaced: Option<NodeId>) -> Option<Reason> {
+        let (before, after) = (self.misfit(from, replaced), self.misfit(to, replaced));
         let (in_pool, in_all) = self.load(to);
         match after.cmp(&before) {
             _ if after.0 >= Rank::Leaving => None,
@@ -330,12 +335,12 @@ impl Choice<'_> {
         }
     }
 
-    /// Chooses among the other nodes that `allows` accepts; `None` if there is none. Only a repair
-    /// passes over a better node that is not ready yet.
+    /// Chooses among the other nodes that `allows` accepts; `None` if there is none. Only an urgent
+    /// move passes over a better node that is not ready yet.
     fn choose(
         &self,
         from: Option<NodeId>,
-        is_repair: bool,
+        is_urgent: bool,
         allows: impl Fn(NodeId) -> bool,
     ) -> Option<Outcome> {
         let successor = from.and_then(|id| self.survey.table.rows[&id].successor);
@@ -349,9 +354,9 @@ impl Choice<'_> {
                 matches!(verdict, Verdict::Unable(_)),
                 Some(*id) != successor,
                 misfit.0 >= Rank::Leaving,
-                is_repair && must_wait && !is_ready,
+                is_urgent && must_wait && !is_ready,
                 misfit,
-                is_repair && must_wait,
+                is_urgent && must_wait,
                 self.load(*id),
                 must_wait,
                 !self.holders.contains(id),
@@ -422,6 +427,16 @@ impl Choice<'_> {
         let count =
             |first, end| (row.partitions.range(PartitionId(first)..PartitionId(end))).count();
         (count(pool.start, pool.end), count(0, layout.total()))
+    }
+
+    /// Returns the voter in the best state among those that are to go.
+    fn best_outgoing(&self) -> Option<NodeId> {
+        let outgoing = self.holders.difference(&self.hosts).copied();
+        outgoing.min_by_key(|id| self.standing(*id))
+    }
+
+    fn can_stay(&self, node: NodeId) -> bool {
+        self.standing(node) < Standing::Silent && !self.is_leaving(node)
     }
 
     fn standing(&self, node: NodeId) -> Standing {

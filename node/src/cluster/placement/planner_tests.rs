@@ -376,11 +376,51 @@ fn a_stalled_voter_is_healed_and_a_stalled_move_retargeted_or_reported() {
 }
 
 #[test]
+fn a_stalled_balancing_move_stays_and_is_reported() {
+    let mut model = Model::new(&[""; 6], Layout::new(2));
+    model.row(6).pools = vec!["gps".to_owned()];
+    model.plan();
+    let (target, hosts) = (model.hosts(1)[2], model.hosts(1));
+    assert!(target > 3);
+    model.stall(target, 1);
+    assert_eq!((model.plan(), model.hosts(1)), (vec![], hosts));
+    model.assert_outlook(1, Blocked, "a link is cut");
+}
+
+#[test]
+fn a_running_copy_is_not_shown_as_blocked_by_a_second_failure() {
+    let mut model = Model::new(&[""; 6], Layout::new(1));
+    model.0.table.replicas = 5;
+    model.settle();
+    model.set(1, Standing::Dead);
+    model.set(2, Standing::Dead);
+    model.plan();
+    assert_eq!(model.0.outlook(PartitionId(0)), (Working, None));
+}
+
+#[test]
+fn a_leader_gives_up_history_only_if_the_planner_misses_its_node_too() {
+    let mut model = Model::new(&[""; 4], Layout::new(2));
+    model.history(4, 1).stored_offset = Some(7);
+    model.set(3, Standing::Dead);
+    model.settle();
+    let (id, voters) = (PartitionId(1), [1, 2, 3].map(NodeId).into());
+    let obstacle = |survey: Survey| {
+        survey
+            .for_leader(id, &voters)
+            .promotion_obstacle(id, NodeId(4))
+    };
+    assert!(obstacle(model.0.clone()).is_some());
+    model.stall(3, 0);
+    assert_eq!(obstacle(model.0.clone()), None);
+}
+
+#[test]
 fn a_removal_waits_for_a_better_node_that_is_starting_and_healing_does_not() {
     for (standing, hosts) in [(Standing::Ready, [1, 2, 3]), (Standing::Dead, [1, 2, 4])] {
         let mut model = Model::new(&["a", "b", "c", "a", "c"], Layout::new(1));
         model.set(5, Standing::Starting);
-        model.row(3).leaving = true;
+        model.row(3).leaving = standing == Standing::Ready;
         model.set(3, standing);
         model.plan();
         assert_eq!(model.hosts(0), hosts);

@@ -112,6 +112,7 @@ impl Survey {
         let is_moving = hosts != voters;
         let due = self.consider(partition).filter(|_| self.table.replicas > 0);
         let is_troubled = worst.standing >= Standing::Stalled;
+        let works = |id: &NodeId| self.standing(partition, *id) < Standing::Silent;
         let mut outgoing = voters.difference(&hosts);
         let stays = outgoing.find_map(|id| self.demotion_obstacle(partition, *id));
         match (due, stays) {
@@ -122,19 +123,14 @@ impl Survey {
                 (PlacementState::Done, None)
             }
             _ if !self.has_quorum(PartitionId(0)) => blocked("partition 0 has no quorum"),
+            _ if hosts.difference(&voters).any(works) => (PlacementState::Working, None),
             (Some((_, Outcome::Blocked(cause))), _) if !is_moving || is_troubled => blocked(&cause),
             (_, Some(cause)) if hosts.is_subset(&voters) => blocked(&cause),
             (None, _) if is_troubled && self.table.heal_after.is_zero() => {
                 blocked(&format!("{}, and healing is off", worst.cause))
             }
             _ => {
-                // A move that replaces a failed voter finishes without the other voters.
-                let is_repair = |id: &NodeId| self.standing(partition, *id) >= Standing::Silent;
-                let awaited = match voters.difference(&hosts).any(is_repair) {
-                    true => &hosts - &voters,
-                    false => hosts,
-                };
-                let states = awaited.iter().map(|id| self.state(partition, *id));
+                let states = hosts.iter().map(|id| self.state(partition, *id));
                 let mut states = states.filter(|it| is_moving && it.standing >= Standing::Silent);
                 (
                     PlacementState::Working,

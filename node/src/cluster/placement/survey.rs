@@ -71,14 +71,23 @@ impl Survey {
         self.voters.get(&partition).cloned().unwrap_or_default()
     }
 
-    /// Replaces the reported voters of `partition`, for its leader, which knows them best.
-    pub(in crate::cluster) fn with_voters(
+    /// Adapts the survey for the leader of `partition`, which checks a step of the planner's move.
+    pub(in crate::cluster) fn for_leader(
         mut self,
         partition: PartitionId,
         voters: &BTreeSet<NodeId>,
     ) -> Self {
         let members = voters.iter().filter(|id| self.nodes.contains_key(id));
         self.voters.insert(partition, members.copied().collect());
+        for (id, node) in &mut self.nodes {
+            if node.responds {
+                // A planner of release 0.10.0 chooses nodes of that release, and never gives up.
+                self.table.row_mut(*id).retention.get_or_insert_default();
+            } else if !node.stalls.contains_key(&PartitionId(0)) {
+                // Only this node's link may be cut, so the other's history is not lost.
+                node.state.standing = Standing::Silent;
+            }
+        }
         self
     }
 

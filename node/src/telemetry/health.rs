@@ -49,10 +49,12 @@ impl HealthState {
 
     /// Returns whether the disk is nearly full or hangs, or a replica is quarantined, dormant or not.
     pub fn has_storage_fault(&self) -> bool {
-        let mut reports = self.dormant.values().chain([&self.unready]).flatten();
-        self.warnings.contains_key(&Condition::DiskNearlyFull)
-            || self.warnings.contains_key(&Condition::DiskHangs)
-            || reports.any(|(it, _)| it.kind == Condition::PartitionQuarantined)
+        let faults = [
+            Condition::DiskNearlyFull,
+            Condition::DiskHangs,
+            Condition::PartitionQuarantined,
+        ];
+        faults.iter().any(|it| self.warnings.contains_key(it))
     }
 
     /// Returns the reports that `trouble` belongs to, and whether they count.

@@ -21,9 +21,9 @@ async fn a_node_with_a_shorter_retention_gets_no_replica_by_removal_or_healing()
 
     let removal = start_remove_command(&cluster, 3).await;
     for partition in 0..2 {
-        blocked_by(&cluster, partition, "history").await;
+        blocked_by(&cluster, partition, "dedicated").await;
     }
-    run(&all, wait).await.failed(3, "history");
+    run(&all, wait).await.failed(3, "dedicated");
     removal.abort();
     let cancelled = patient_client(&cluster).cancel_removal(3).await;
     assert!(!cancelled.expect("cancelled").already_done);

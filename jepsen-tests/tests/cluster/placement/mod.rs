@@ -92,7 +92,8 @@ pub(crate) async fn place(cluster: &Cluster, heal_after: Option<Duration>) {
         heal_after: heal_after.map(|delay| delay.try_into().expect("a short delay")),
     };
     let set = async || {
-        let node = cluster.nodes().iter().find(|node| node.runs())?;
+        // The first node may be drained.
+        let node = cluster.nodes().iter().rfind(|node| node.runs())?;
         let channel = cluster.channel(&node.spec().client_address()).await?;
         let mut admin = AdminServiceClient::new(channel);
         admin.set_placement(request).await.ok()

@@ -292,8 +292,16 @@ impl Choice<'_> {
         };
         // A node that is being replaced waits for the new one, which level 10 cannot record.
         let is_urgent = is_repair && !old.is_some_and(|id| self.is_leaving(id));
-        let none = || Outcome::Blocked("no other node can take a replica".to_owned());
-        let outcome = self.choose(from, is_urgent, allows).unwrap_or_else(none);
+        let mut others = self.survey.staying().filter(|id| !self.hosts.contains(id));
+        let mut none =
+            || match others.find(|id| self.survey.rank(self.partition, *id) == Rank::Foreign) {
+                Some(id) => format!(
+                    "no other node can take a replica: node {id} is dedicated to other pools"
+                ),
+                None => "no other node can take a replica".to_owned(),
+            };
+        let outcome = self.choose(from, is_urgent, allows);
+        let outcome = outcome.unwrap_or_else(|| Outcome::Blocked(none()));
         match (outcome, from) {
             (Outcome::Blocked(cause), Some(from)) if is_repair || is_stalled => {
                 let trouble = &self.survey.state(self.partition, from).cause;

@@ -188,8 +188,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A partition has fewer reachable replicas than placement asks for"
-          description: "The partition survives fewer failures until the node returns or is healed. Start the missing node, or wait for the healing delay. Healing needs a reachable node that has no replica of the partition yet."
+          summary: "A partition has fewer working replicas than it should have"
+          description: "The partition survives fewer failures. A replica that makes no progress does not count, even if its node responds. Start the missing node, repair the disk or link of a stalled replica, or wait for the healing delay. Healing needs a node that has no replica of the partition yet. If a cluster has grown with `--replicas 1`, set 3 once it has three nodes."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#under_replicated
       - alert: HuntlogMoveBlocked
@@ -199,9 +199,19 @@ groups:
           severity: warning
         annotations:
           summary: "A replica cannot be moved or rebuilt"
-          description: "A removal, a repair or a rebalancing waits. Nothing is lost. Remove the cause that the message names: start or add a node, or free disk space. The move then continues by itself."
+          description: "A removal, a repair or a rebalancing waits. Nothing is lost. Remove the cause that the message names, and the move continues by itself. The target must make progress, keep at least as much history as the node that the replica leaves, and have 1 GiB of disk left after the copy. `huntctl member remove ID --cancel` ends a removal."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#move_blocked
+      - alert: HuntlogZoneMajority
+        expr: 'max by (job) (huntlog_health{code="zone_majority"} == 1)'
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "One zone has a majority of a partition's voters, although there are enough zones"
+          description: "The partition stops if that zone fails. Wait for the moves in progress. Otherwise give each zone a working node that can take the replica: one for the same pools, with enough retention and disk space."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#zone_majority
       - alert: HuntlogOldConsumers
         expr: 'huntlog_health{code="old_consumers"} == 1'
         for: 1m
@@ -662,6 +672,16 @@ groups:
           description: "The node stops when the disk is full, and the other replicas grow as fast. Enlarge the disk, or set `retention.max_bytes` and restart the node."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#disk_filling
+      - alert: HuntlogDormantReplicas
+        expr: 'huntlog_dormant_bytes > on (job, instance) 0.25 * huntlog_disk_size_bytes'
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: "Replicas that have left a node still take up space on its disk"
+          description: "The space is not available to the node's other replicas, or to new ones. Only the node's retention frees this space. If the disk gets short, enlarge it, or replace the node with `huntctl member replace`. Delete nothing in the data directory."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#dormant_replicas
       - alert: HuntlogSyncSlow
         expr: 'huntlog:sync_seconds:p99 > 0.1024 or huntlog:sync_seconds:p99 > 0.0256 > on (job) group_left 4 * quantile by (job) (0.5, huntlog:sync_seconds:p99 > 0)'
         for: 5m

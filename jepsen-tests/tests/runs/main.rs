@@ -52,7 +52,8 @@ fn said(output: &Output) -> String {
 fn unknown_names_are_answered_with_the_known_ones() {
     let workload = refused("run --workload chess --nemesis none --out x", &[]);
     assert!(
-        workload.contains("chess") && workload.contains("log, claim, sessions, membership, mixed"),
+        workload.contains("chess")
+            && workload.contains("log, claim, sessions, membership, placement"),
         "{workload}"
     );
     let nemesis = refused("run --workload log --nemesis fire --out x", &[]);

@@ -369,6 +369,7 @@ pub(crate) enum MemberCommand {
     /// have the old one's addresses. With placement, it gets the old one's replicas. Safe to repeat.
     Replace {
         /// The id of the node to remove.
+        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         old: u64,
         #[command(flatten)]
         node: NewNode,

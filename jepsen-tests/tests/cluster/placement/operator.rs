@@ -67,6 +67,8 @@ async fn a_removal_needs_responding_nodes_gives_way_to_healing_and_can_be_cancel
 
     // The healing delay is far from over.
     cluster.node(4).kill().await.expect("killed");
+    let shown = run(&all[..1], "placement show").await.done();
+    assert_ne!(shown["state"], "done", "before any hello has been missed");
     for id in 1..=3 {
         shown_so(&cluster, id, "a silent node", |it| silence(it, 4).is_some()).await;
     }

@@ -71,18 +71,14 @@ impl AdminApi {
         call: Call,
     ) -> Result<v1::GetPlacementResponse, ApiError> {
         self.context.check_started()?;
+        let cluster = self.changer.state();
+        let deadline = (call.deadline).min(tokio::time::Instant::now() + limits::HELLO_TIMEOUT);
         // With a quorum, the answer includes every change that was acknowledged.
-        if self
-            .context
-            .to_read(PartitionId(0))
-            .is_ok_and(|it| !it.lead().is_silent())
-        {
-            let deadline = call
-                .deadline
-                .min(tokio::time::Instant::now() + limits::HELLO_TIMEOUT);
-            drop(tokio::time::timeout_at(deadline, self.changer.state().confirmed_members()).await);
+        let first = self.context.to_read(PartitionId(0));
+        if first.is_ok_and(|it| !it.lead().is_silent()) {
+            drop(tokio::time::timeout_at(deadline, cluster.confirmed_members()).await);
         }
-        Ok(self.changer.state().describe_placement())
+        Ok(cluster.describe_placement(deadline).await)
     }
 
     pub(super) async fn grow(

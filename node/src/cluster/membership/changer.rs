@@ -88,7 +88,8 @@ impl MemberChanger {
     ) -> Result<Added, MemberError> {
         let (permit, members) = self.begin(partition).await?;
         let own = self.state.identity().local();
-        let replaces = replaces.filter(|old| !members.has_removed(*old));
+        let removed = replaces.filter(|old| members.has_removed(*old));
+        let replaces = replaces.filter(|_| removed.is_none());
         if replaces == Some(id) {
             return Err(MemberError::Unfit(
                 "a node cannot replace itself; give the new one an id never used before",
@@ -160,6 +161,9 @@ impl MemberChanger {
         after.nodes.insert(id, node);
         let mut survey = self.state.survey(&after);
         warnings.extend(survey.single_replica());
+        warnings.extend(
+            removed.map(|old| format!("node {old} was removed earlier, so no member leaves")),
+        );
         // In one step, so that no replica moves to another node first.
         if let Some(old) = leaving {
             mark_leaving(&mut survey, old, Some(id), &[id].into())?;

@@ -31,10 +31,15 @@ pub(in crate::cluster) fn check_new(
         return Err(MemberError::IdRetired(id));
     }
     let wanted = [&node.peer_address, &node.client_address];
+    // The replaced member may have replaced one at the same address, which is still leaving.
+    let is_replaced = |id: NodeId, member: &MemberNode| {
+        let is_leaving = member.assignment.as_ref().is_some_and(|row| row.leaving);
+        replaces.is_some_and(|old| old == id || is_leaving)
+    };
     for (by, member) in members
         .nodes
         .iter()
-        .filter(|(id, _)| Some(**id) != replaces)
+        .filter(|(id, it)| !is_replaced(**id, it))
     {
         for address in wanted {
             if [&member.peer_address, &member.client_address].contains(&address) {

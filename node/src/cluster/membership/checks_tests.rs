@@ -100,6 +100,8 @@ fn ids_and_addresses_are_new() {
         Err(MemberError::AddressTaken { by: NodeId(4), .. })
     ));
     now = without(&now, NodeId(4));
+    assert!(check_new(&now, NodeId(5), &node(NodeId(1)), Some(NodeId(1))).is_ok());
+    assert!(check_new(&now, NodeId(5), &node(NodeId(1)), Some(NodeId(2))).is_err());
     let retired = check_new(&now, NodeId(4), &node(NodeId(4)), None);
     assert!(matches!(retired, Err(MemberError::IdRetired(NodeId(4)))));
     // The address of a removed member can be used again.

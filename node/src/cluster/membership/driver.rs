@@ -64,8 +64,10 @@ pub(super) fn mark_leaving(
     responding: &BTreeSet<NodeId>,
 ) -> Result<(), MemberError> {
     let is_empty = |id| survey.replicas_of(id) == 0;
+    // A member that has replicas of its own must not be preferred to the zones and the balance.
+    let successor = successor.filter(|it| is_empty(*it));
     let is_spare = is_empty(id) && !responding.contains(&id)
-        || successor.is_some_and(|it| is_empty(it) && responding.contains(&it));
+        || successor.is_some_and(|it| responding.contains(&it));
     let row = survey.table.row_mut(id);
     let was_leaving = std::mem::replace(&mut row.leaving, true);
     row.successor = successor.or(row.successor);
@@ -187,6 +189,11 @@ impl MemberChanger {
         id: NodeId,
     ) -> Result<Change, MemberError> {
         let (permit, members) = self.begin(first).await?;
+        if members.has_removed(id) {
+            return Err(MemberError::Unfit(
+                "the removal has finished, and cannot be cancelled; add the machine again, emptied, under a new id",
+            ));
+        }
         check_member(&members, id)?;
         let Some(mut table) = Table::of(&members).filter(|it| it.rows[&id].leaving) else {
             return Ok(Change::AlreadyMade);

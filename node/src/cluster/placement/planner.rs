@@ -307,6 +307,9 @@ impl Choice<'_> {
                 let trouble = &self.survey.state(self.partition, from).cause;
                 Outcome::Blocked(format!("{trouble}, and {cause}"))
             }
+            (Outcome::Blocked(cause), Some(from)) => {
+                Outcome::Blocked(format!("node {from} is leaving, and {cause}"))
+            }
             (outcome, _) => outcome,
         }
     }

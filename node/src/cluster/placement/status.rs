@@ -5,21 +5,32 @@ use std::sync::Arc;
 
 use huntlog_proto::v1::{self, PlacementState};
 use huntlog_raft::{NodeId, PartitionId};
+use tokio::time::Instant;
 
 use super::planner::{Outcome, Rank, Reason};
-use super::survey::{Standing, Survey};
+use super::survey::{Node, Standing, Survey};
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::telemetry::Condition;
 use crate::wire::{DEFAULT_POOL, pools_to_proto};
 
 impl ClusterState {
-    /// Describes the placement for an operator.
-    pub fn describe_placement(&self) -> v1::GetPlacementResponse {
+    /// Describes the placement for an operator. It is done only if its nodes respond by `deadline`.
+    pub async fn describe_placement(&self, deadline: Instant) -> v1::GetPlacementResponse {
         let Some(committed) = self.liveness().committed() else {
             return v1::GetPlacementResponse::default();
         };
         let survey = self.survey(&committed.members);
+        let mut state = survey.progress();
+        if state == PlacementState::Done && committed.members.is_placed() {
+            // A node may have died since the last round of hellos.
+            let asked = tokio::time::timeout_at(deadline, self.refresh_reports(&committed.members));
+            let responding = asked.await.unwrap_or_default();
+            let is_gone = |(id, node): (_, &Node)| node.responds && !responding.contains(id);
+            if survey.nodes.iter().any(is_gone) {
+                state = PlacementState::Working;
+            }
+        }
         let table = &survey.table;
         let nodes = table.rows.iter().map(|(id, row)| v1::NodePlacement {
             node_id: id.0,
@@ -55,7 +66,7 @@ impl ClusterState {
             partitions: partitions.collect(),
             pools: pools_to_proto(&survey.layout),
             warnings: stuck.into_iter().chain(survey.warnings()).collect(),
-            state: survey.progress().into(),
+            state: state.into(),
         }
     }
 }
@@ -261,7 +272,7 @@ pub async fn watch_placement(cluster: Arc<ClusterState>) {
     }
     let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut unblocked = tokio::time::Instant::now();
+    let mut unblocked = Instant::now();
     loop {
         rounds.tick().await;
         let partitions = cluster.partitions();
@@ -296,7 +307,7 @@ pub async fn watch_placement(cluster: Arc<ClusterState>) {
         // The planner removes many obstacles by itself.
         let obstacle = survey.and_then(Survey::first_obstacle);
         if obstacle.is_none() {
-            unblocked = tokio::time::Instant::now();
+            unblocked = Instant::now();
         }
         let is_lasting = unblocked.elapsed() > limits::PLACEMENT_SILENCE_MAX;
         health.set_warning(Condition::MoveBlocked, obstacle.filter(|_| is_lasting));

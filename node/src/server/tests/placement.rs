@@ -83,7 +83,9 @@ async fn a_node_without_the_replica_serves_every_request() {
     );
     admin.set_placement(set(3)).await.expect("set");
     let placement = eventually(async || {
-        let placement = nodes.cluster_state(NodeId(1)).describe_placement();
+        let deadline = tokio::time::Instant::now() + limits::HELLO_TIMEOUT;
+        let cluster = nodes.cluster_state(NodeId(1));
+        let placement = cluster.describe_placement(deadline).await;
         let mut all = placement.partitions.iter();
         match all.all(|it| it.voter_ids == it.target_ids && it.voter_ids.len() == 3) {
             true => Ok(placement),

@@ -41,7 +41,9 @@ impl Placed {
         admin.set_placement(request).await.expect("set");
         let partition = PartitionId(1);
         let relay = eventually(async || {
-            let placement = nodes.cluster_state(NodeId(1)).describe_placement();
+            let deadline = tokio::time::Instant::now() + crate::limits::HELLO_TIMEOUT;
+            let cluster = nodes.cluster_state(NodeId(1));
+            let placement = cluster.describe_placement(deadline).await;
             let mut all = placement.partitions.iter();
             let is_done = all.all(|it| it.voter_ids == it.target_ids && it.voter_ids.len() == 3);
             let lacks = |id: &NodeId| is_done && nodes.context(*id).to_read(partition).is_err();

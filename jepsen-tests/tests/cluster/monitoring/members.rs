@@ -135,6 +135,8 @@ async fn a_node_ends_again_and_again() {
 #[ignore = "scripts/test --all conditions"]
 async fn a_retention_is_taken_back_too_late() {
     let mut ward = Ward::start(3, "").await;
+    // A stopping leader's segment would end with its successor's first entry, which has no age.
+    ward.order("leader transfer --to 2").await;
     let load = Load::start(&ward.cluster, 1).await;
     load.progress(&ward.cluster, 20).await;
     ward.order("snapshot").await;

@@ -1,4 +1,4 @@
-//! What the nodes know of each other: heartbeats, hellos, and the reports that those carry.
+//! Heartbeats and hellos between the nodes, and the reports that hellos carry.
 
 mod disk;
 mod heartbeats;

@@ -93,7 +93,7 @@ impl fmt::Display for Decision {
     }
 }
 
-/// What the planner can do for one reason, from best to worst.
+/// The result of planning for one reason, from best to worst.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// Take a replica from the first node, and give the second one.

@@ -16,7 +16,7 @@ use crate::sim::{Fault, Outcome, WorldKind};
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     /// The seeds: one seed, or A..B with B included.
-    #[arg(long, default_value = "1..100")]
+    #[arg(long, default_value = "1..300")]
     seeds: Seeds,
     /// The bugs, separated by commas; all when not given.
     #[arg(long, value_delimiter = ',', value_name = "NAME,..")]

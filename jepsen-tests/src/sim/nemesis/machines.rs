@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use huntlog_storage::Crash;
 
-use super::{Active, Hit, Nemesis, Scene, Undo};
+use super::{Hit, Nemesis, Scene, Undo};
 use crate::sim::faults::Fault;
 use crate::sim::world::{ClockFault, World};
 
@@ -123,13 +123,11 @@ impl Nemesis {
         id: u64,
         wrong: ClockFault,
     ) -> Option<Hit> {
-        // In worlds with a low session limit, only one node's clock is wrong at a time. If most
+        // In worlds with a low session limit, only one node's clock is ever wrong. If most
         // clocks were wrong, the log's time could stand still for the rest of the run. No
         // session would then become idle and be evicted, so a client could wait for ever to
-        // open a new session.
-        let is_of_another =
-            |active: &Active| matches!(active.undo, Undo::SetRight { node, .. } if node != id);
-        if world.setup.has_few_sessions() && self.active.iter().any(is_of_another) {
+        // open a new session. A corrected clock counts too, while its peers keep an old reading.
+        if world.setup.has_few_sessions() && *self.wrong_clock.get_or_insert(id) != id {
             return None;
         }
         let number = self.number();

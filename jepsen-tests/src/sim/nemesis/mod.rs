@@ -115,6 +115,8 @@ pub(super) struct Nemesis {
     /// The most recently added node. While it is set, the next change of members removes a
     /// node.
     spare: Option<u64>,
+    /// The only node whose clock may be wrong, in a world with a low session limit.
+    wrong_clock: Option<u64>,
     /// Whether the fault `Finalize` was ever injected. From then on no node is downgraded.
     finalizing: bool,
     /// Whether all nodes are upgraded in the end.
@@ -169,6 +171,7 @@ impl Nemesis {
             next_id: world.nodes.len() as u64 + 1,
             faults: 0,
             spare: None,
+            wrong_clock: None,
             finalizing: false,
             ends_upgraded,
             moving: Moving::new(world),

@@ -13,6 +13,7 @@ mod field;
 pub mod input;
 mod names;
 mod outcome;
+pub mod path;
 mod payload;
 mod scoreboard;
 mod source;

@@ -1,0 +1,62 @@
+//! The paths that commands write to.
+
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// Returns the absolute form of a destination that a user has named.
+///
+/// # Errors
+/// When it starts with `SCHEME://` or `USER@HOST:`. Writing there would make a local directory of
+/// that name, which its user would take for a remote copy.
+pub fn destination(path: PathBuf) -> Result<PathBuf, String> {
+    let text = path.to_string_lossy();
+    let is_remote = text.split_once(':').is_some_and(|(start, rest)| {
+        !start.contains('/') && (rest.starts_with("//") || start.contains('@'))
+    });
+    if is_remote {
+        return Err("it looks remote, and this command writes only local files; name a local path and copy the result with a tool such as rclone or rsync, or put ./ before it if it is local".to_owned());
+    }
+    std::path::absolute(path).map_err(|error| error.to_string())
+}
+
+/// Gives something that root has just created to the owner of the directory that it is in. That
+/// owner is usually a service's user, who could not use it otherwise.
+///
+/// # Errors
+/// When either cannot be examined, or the owner cannot be changed.
+pub fn inherit_owner(path: &Path) -> io::Result<()> {
+    let parent = path.parent().filter(|it| *it != Path::new(""));
+    let parent = fs::metadata(parent.unwrap_or(Path::new(".")))?;
+    match fs::symlink_metadata(path)?.uid() == 0 && parent.uid() != 0 {
+        true => lchown(path, Some(parent.uid()), Some(parent.gid())),
+        false => Ok(()),
+    }
+}
+
+/// Creates a directory and its missing parents, open to their owner only. See [`inherit_owner`].
+///
+/// # Errors
+/// When one cannot be created.
+pub fn create_private_dir(path: &Path) -> io::Result<()> {
+    let missing = Vec::from_iter(path.ancestors().take_while(|it| !it.exists()));
+    let mut builder = fs::DirBuilder::new();
+    builder.recursive(true).mode(0o700).create(path)?;
+    let mut created = missing.into_iter().rev().filter(|it| it.exists());
+    created.try_for_each(inherit_owner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn destination_refuses_only_what_looks_remote() {
+        for remote in ["s3://bucket/path", "file:///srv", "ops@vault:/srv", "ops@[::1]:b"] {
+            assert!(destination(remote.into()).is_err(), "{remote}");
+        }
+        for local in ["./s3://bucket", "./ops@vault:b", "at-04:30", "a@b", "/srv/a@b:c"] {
+            assert!(destination(local.into()).is_ok_and(|it| it.is_absolute()), "{local}");
+        }
+    }
+}

@@ -14,8 +14,10 @@ pub use config::{ConfigCommand, ConfigFailure};
 pub use inspect::{InspectArgs, InspectFailure};
 pub use restore::{RestoreArgs, RestoreFailure};
 
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Args, Command as Clap, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use huntlog_json::path::destination;
 
 use crate::auth::Policy;
 use crate::config::{Config, Fault, Faults, KEYS, Loaded, Severity, Sources, disagreements, flag};
@@ -89,6 +91,7 @@ pub enum Command {
     /// Write the manual pages into a directory.
     Manual {
         /// The directory, such as /usr/local/share/man/man1.
+        #[arg(value_parser = PathBufValueParser::new().try_map(destination))]
         dir: PathBuf,
     },
 }
@@ -352,6 +355,8 @@ mod tests {
         for arguments in [
             &["huntlog-node"][..],
             &["huntlog-node", "check"],
+            &["huntlog-node", "manual", "s3://bucket/man1"],
+            &["huntlog-node", "config", "init", "ops@vault:node.toml"],
             &["huntlog-node", "run", "--raft-hartbeat-ms", "5"],
         ] {
             let error = Cli::try_parse_from(arguments).expect_err("no command line");

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -200,6 +201,7 @@ async fn run_node(
     (mut signals, mut hangup): (StopSignals, Signal),
     logs: &LogQueue,
 ) -> ExitStatus {
+    let data_dir = std::path::absolute(&config.node.data_dir).unwrap_or_default();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         node = config.node.id,
@@ -207,9 +209,16 @@ async fn run_node(
         client = %config.listen.client,
         peer = %config.listen.peer,
         admin = %config.listen.admin,
-        data_dir = %config.node.data_dir.display(),
+        data_dir = %data_dir.display(),
         "starting"
     );
+    let owner = data_dir.metadata().map_or(0, |it| it.uid());
+    if owner != 0 && rustix::process::geteuid().is_root() {
+        tracing::warn!(
+            owner,
+            "the node runs as root in another user's data directory, and that user cannot read its new files; stop it, give the files back with `chown -R`, and run it as that user"
+        );
+    }
     let started = tokio::select! {
         started = Node::start(config, metrics) => started,
         () = signals.recv() => return ExitStatus::Success,

@@ -9,7 +9,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use huntlog_client::ClientOptions;
 use huntlog_json::time::parse_duration;
-use huntlog_load::args::{PlayArguments, ReplayArguments};
+use huntlog_load::args::{PlayArguments, ReplayArguments, destination_parser};
 use huntlog_load::bench::args::{BenchCommand, ClusterCommand::Connect};
 
 use crate::command::args::{
@@ -241,6 +241,7 @@ pub(crate) enum Command {
     /// Write the manual pages into a directory.
     Manual {
         /// The directory, such as /usr/local/share/man/man1.
+        #[arg(value_parser = destination_parser())]
         dir: PathBuf,
     },
 }

@@ -9,6 +9,8 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use huntlog_json::path::destination;
 use unicode_normalization::UnicodeNormalization as _;
 
 use super::recording::Layout;
@@ -26,7 +28,7 @@ pub struct RunArguments {
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub rate: Option<u64>,
     /// The file in which to record acknowledgements, for `verify`.
-    #[arg(long)]
+    #[arg(long, value_parser = destination_parser())]
     pub ledger: Option<PathBuf>,
     /// Create --signal-file once this share of the events is acknowledged,
     /// such as 50%.
@@ -35,7 +37,7 @@ pub struct RunArguments {
     /// The file to create at --signal-at. A script can wait for this file, and then inject
     /// a fault in the middle of the run. With --mark-file, the run slows down until the
     /// script has written the mark file, for ten seconds at most.
-    #[arg(long, requires = "signal_at")]
+    #[arg(long, requires = "signal_at", value_parser = destination_parser())]
     pub signal_file: Option<PathBuf>,
     /// The file in which a script records when it injected a fault: the wall times just
     /// before and just after the fault, in nanoseconds since 1970, or one number for both.
@@ -82,6 +84,11 @@ pub struct PlayArguments {
     pub events: u64,
     #[command(flatten)]
     pub run: RunArguments,
+}
+
+/// Returns the parser of an argument that names a file or a directory to write. See [`destination`].
+pub fn destination_parser() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(destination)
 }
 
 /// Normalises the hunt's id to NFC, as the cluster does with new ids, so that the events in the

@@ -23,7 +23,9 @@ mod service;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::{CommandFactory as _, Parser, Subcommand};
+use huntlog_json::path::destination;
 
 use config::{Config, Identity};
 use failure::{EXIT_CODES, Failure};
@@ -65,7 +67,10 @@ enum Command {
     /// Print completions for a shell.
     Completions { shell: clap_complete::Shell },
     /// Write the manual pages into a directory.
-    Manual { dir: PathBuf },
+    Manual {
+        #[arg(value_parser = PathBufValueParser::new().try_map(destination))]
+        dir: PathBuf,
+    },
 }
 
 async fn run(Arguments { config, command }: Arguments) -> Result<(), Failure> {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::fs::{MetadataExt as _, chown};
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::Command;
 use std::time::Duration;
@@ -58,6 +59,38 @@ fn config_show_reads_back_what_config_init_wrote() {
     let (status, out, errors) = run("huntlog-node", &["config", "init", "--tls-cert=a"], &[]);
     assert_eq!((status, &*out), (2, ""));
     assert!(errors.contains("config init: error: tls.key"), "{errors}");
+}
+
+#[test]
+fn manual_refuses_a_remote_directory() {
+    for program in ["huntlog-node", "huntlog-notifier"] {
+        let (status, _, errors) = run(program, &["manual", "s3://bucket/man1"], &[]);
+        assert!(status == 2 && errors.contains("looks remote"), "{errors}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn root_in_a_service_directory_gives_files_away_or_warns() {
+    const SERVICE: u32 = 7650;
+    let mut cluster = Cluster::prepare(1, "").expect("files");
+    let (etc, data) = (cluster.dir().join("etc"), cluster.node(1).spec().data_dir());
+    for dir in [&etc, &data] {
+        fs::create_dir_all(dir).expect("made");
+        // Only root can give a directory away.
+        if chown(dir, Some(SERVICE), Some(0)).is_err() {
+            return;
+        }
+    }
+    let file = etc.join("new/node.toml");
+    let init = ["config", "init", file.to_str().expect("UTF-8")];
+    assert_eq!(run("huntlog-node", &init, &[]).0, 0);
+    assert_eq!(file.metadata().expect("written").uid(), SERVICE);
+
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    cluster.node(1).stop().await.expect("stopped");
+    let log = cluster.node(1).log();
+    assert!(log.contains("runs as root in another user's"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -65,7 +65,8 @@ impl InspectArgs {
     /// # Errors
     /// When the directory is in use or cannot be read, or `report` cannot be written.
     pub fn inspect(&self, report: &mut impl Write) -> Result<ExitStatus, InspectFailure> {
-        if huntlog_backup::Directory::find(&self.dir).is_some() {
+        let generations = huntlog_backup::generations::list(&self.dir).unwrap_or_default();
+        if !generations.is_empty() || huntlog_backup::Directory::find(&self.dir).is_some() {
             return Err(InspectFailure::Backup(self.dir.display().to_string()));
         }
         let style = "{bar:40} {bytes}/{total_bytes} {binary_bytes_per_sec}, {eta} to go";

@@ -58,8 +58,9 @@ fn check_count(raw: &RawValue<'_>, members: usize, findings: &mut Findings) {
         0 => "is empty; list every node that forms the cluster, this one included, or leave \
               the key out to wait for a cluster"
             .to_owned(),
-        1 => "has a single node, so a disk failure loses all data; use 3 or 5 nodes in \
-              production"
+        1 => "has a single node, so a disk failure loses everything since the last backup \
+              that was copied elsewhere; back up every minute and copy it off site, or use 3 or \
+              5 nodes"
             .to_owned(),
         _ if members > max => format!(
             "has {members} nodes, but at most {max} are allowed; use 3 or 5, since more voters \

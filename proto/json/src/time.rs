@@ -18,7 +18,9 @@ pub enum TimeError {
     #[error("{0:?} is before the year 1")]
     TooEarly(String),
     /// Text that is not a time at all.
-    #[error("{text:?} is not RFC 3339, such as 2018-03-16T19:18:19Z: {source}")]
+    #[error(
+        r#"{text:?} is not a valid time; write it like 2026-03-01T14:05:00Z, "2026-03-01 14:05:00 UTC" or "2026-03-01 15:05:00 +0100""#
+    )]
     Invalid {
         /// The text given.
         text: String,
@@ -52,16 +54,22 @@ pub fn parse_duration(text: &str) -> Result<Duration, TimeError> {
     Ok(duration)
 }
 
-/// Parses an RFC 3339 time, such as 2018-03-16T19:18:19Z.
+/// Parses an RFC 3339 time, such as 2018-03-16T19:18:19Z. Also takes the forms of git, systemd and
+/// databases: a weekday before the date, and a space before the offset or `UTC`.
 pub fn parse_time(text: &str) -> Result<prost_types::Timestamp, TimeError> {
+    let weekdays = ["Mon ", "Tue ", "Wed ", "Thu ", "Fri ", "Sat ", "Sun "];
+    let dated = weekdays.iter().find_map(|day| text.strip_prefix(day));
+    let joined = (dated.unwrap_or(text).replace(" UTC", "Z"))
+        .replace(" +", "+")
+        .replace(" -", "-");
     // An offset and a time zone can contradict each other.
-    let parsed = match text.contains('[') {
-        true => text.parse::<Zoned>().map(|time| time.timestamp()),
-        false => text.parse::<Timestamp>(),
+    let parsed = match joined.contains('[') {
+        true => joined.parse::<Zoned>().map(|time| time.timestamp()),
+        false => joined.parse::<Timestamp>(),
     };
     let time = parsed.map_err(|source| {
         let text = text.to_owned();
-        match format!("{text}Z").parse::<Timestamp>() {
+        match format!("{joined}Z").parse::<Timestamp>() {
             Ok(_) => TimeError::NoOffset(text),
             Err(_) => TimeError::Invalid { text, source },
         }
@@ -123,6 +131,22 @@ mod tests {
         assert!(parse_time("2027-07-01T10:00[Europe/Berlin]").is_ok());
         let offset = parse_time("2018-03-16T21:18:19+02:00").expect("valid");
         assert_eq!(format_time(&offset), "2018-03-16T19:18:19Z");
+    }
+
+    #[test]
+    fn times_of_git_and_systemd_are_parsed() {
+        for text in [
+            "2026-03-01 15:05:00 +0100",
+            "2026-03-01 09:05:00 -0500",
+            "2026-03-01 14:05:00 UTC",
+            "Sun 2026-03-01 14:05:00 UTC",
+        ] {
+            let time = parse_time(text).expect(text);
+            assert_eq!(format_time(&time), "2026-03-01T14:05:00Z");
+        }
+        // An abbreviation such as CST stands for several zones.
+        let named = parse_time("Sun 2026-03-01 14:05:00 CST").expect_err("it has no offset");
+        assert!(named.to_string().ends_with("15:05:00 +0100\""), "{named}");
     }
 
     #[test]

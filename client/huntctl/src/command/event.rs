@@ -198,7 +198,7 @@ impl Selection {
 async fn tail(
     client: &Client,
     format: Format,
-    selection: Selection,
+    mut selection: Selection,
     limit: u64,
 ) -> Result<(), Failure> {
     let count = selection.count;
@@ -243,6 +243,7 @@ async fn tail(
             StartAll::Cursor(offsets.into())
         }
     };
+    let cluster_id = client.cluster_id().await?;
     let mut subscription = client
         .subscribe_all(start, Some(selection.filter.clone()))
         .await?;
@@ -268,6 +269,11 @@ async fn tail(
         true => ended.is_ok() && limit > 0,
         false => !matches!(ended, Err(Failure::Io { .. })),
     };
+    // A cluster that refuses or is gone may have been restored, which reuses offsets. Only a
+    // position with the cluster's id is checked for that.
+    if matches!(ended, Err(Failure::Refused(_) | Failure::Unavailable(_))) {
+        selection.cluster_id = Some(cluster_id).filter(|id| !id.is_empty());
+    }
     if has_position {
         let from = selection.position(subscription.cursor().offsets().to_vec());
         output::print_message(&format!("continue with --from {from}"));

@@ -7,6 +7,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use huntlog_conditions::{Condition, Severity};
 use huntlog_json::time::parse_duration;
+use huntlog_load::args::destination_parser;
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArguments {
@@ -37,6 +38,7 @@ pub(crate) enum DebugCommand {
     /// Write everything that a bug report needs into an archive, redacted.
     Bundle {
         /// The archive, such as huntlog.tar.gz.
+        #[arg(value_parser = destination_parser())]
         file: PathBuf,
         /// Leave the names of hunts and sessions readable.
         #[arg(long)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use flate2::{Compression, write::GzEncoder};
 use futures::future::{OptionFuture, join_all};
 use huntlog_client::{CallError, Client, proto};
+use huntlog_json::path::inherit_owner;
 use huntlog_json::time::wall_ns;
 use huntlog_load::nodes::NodeReport;
 use serde_json::{Value, json};
@@ -47,6 +48,7 @@ pub(super) async fn write_bundle(
     // no partial archive.
     let unwritten = || Failure::io(format!("writing {}", path.display()));
     let file = NamedTempFile::new_in(path.parent().unwrap_or(path)).map_err(unwritten())?;
+    inherit_owner(file.path()).map_err(unwritten())?;
     let redactor = Redactor::new(names);
     let mut contents = Contents::default();
     let mut sample = Sample::default();

@@ -1,5 +1,6 @@
 //! `huntctl doctor`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -30,11 +31,20 @@ pub(crate) async fn run(
     findings.retain(|Finding { condition, .. }| {
         condition.row().severity >= arguments.severity && !arguments.ignore.contains(condition)
     });
+    // A pause is no finding, since operators ask for it. But a restore pauses every group unasked.
+    let nodes = sample.nodes.iter();
+    let gauges = nodes.flat_map(|node| node.metrics.by_label("huntlog_group_paused", "group"));
+    let paused = BTreeSet::from_iter(gauges.filter(|it| it.1 > 0.0).map(|(group, _)| group));
     let printed = match format {
         Format::Json => output::json(&json!({
             "healthy": findings.is_empty(),
             "findings": findings.iter().map(Finding::to_json).collect::<Value>(),
+            "paused_groups": paused,
         })),
+        Format::Table if findings.is_empty() && !paused.is_empty() => output::line(&format!(
+            "healthy, but these groups are paused until `huntctl group resume`: {}",
+            Vec::from_iter(paused).join(", ")
+        )),
         Format::Table => report_lines(&findings)
             .iter()
             .try_for_each(|line| output::line(line)),

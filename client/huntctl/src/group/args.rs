@@ -47,7 +47,13 @@ pub(crate) enum GroupCommand {
         reason: String,
     },
     /// End a pause.
-    Resume { group: String },
+    Resume {
+        #[arg(required_unless_present = "all")]
+        group: Option<String>,
+        /// Every paused group, whatever the reason for its pause.
+        #[arg(long, conflicts_with = "group")]
+        all: bool,
+    },
     /// Deliver everything from another position on. Attempts and holds are forgotten.
     #[command(group = clap::ArgGroup::new("to").required(true).args(["beginning", "end", "to_offset", "to_time"]))]
     Reset(ResetArguments),

@@ -177,6 +177,27 @@ impl Change<'_> {
         self.control(request, report).await
     }
 
+    /// Resumes every group. A failure with one does not keep the others paused.
+    pub(super) async fn resume_all(self) -> Result<(), Failure> {
+        let (mut resumed, mut result) = (Vec::new(), Ok(()));
+        for group in self.client.list_groups(Default::default()).await?.groups {
+            let request = control_request(group.clone(), Action::Resume(()), String::new());
+            match self.client.control_group(request).await {
+                Ok(done) if done.partitions.iter().any(|it| it.changed > 0) => resumed.push(group),
+                Ok(_) => {}
+                Err(error) if result.is_ok() => result = Err(Failure::from(error).during(&group)),
+                Err(error) => output::print_message(&format!("{group}: {error}")),
+            }
+        }
+        if resumed.is_empty() && result.is_ok() {
+            output::print_message("nothing changed: no group is paused");
+        }
+        result.and(match self.format {
+            Format::Json => output::json(&json!({"resumed": resumed})),
+            Format::Table => output::line(&format!("groups resumed: {}", resumed.len())),
+        })
+    }
+
     pub(super) async fn hold(self, key: KeyArguments, reason: String) -> Result<(), Failure> {
         if key.player.is_none() {
             warn_of_player_keys(self.client, &key.group, "holds", "`pause` the group").await;

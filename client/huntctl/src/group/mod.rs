@@ -38,7 +38,10 @@ pub(crate) async fn run(
         GroupCommand::Update { group, policy } => change.update(group, policy).await,
         GroupCommand::Delete { group } => change.delete(group).await,
         GroupCommand::Pause { group, reason } => change.pause(group, reason).await,
-        GroupCommand::Resume { group } => change.resume(group).await,
+        GroupCommand::Resume { group, .. } => match group {
+            Some(group) => change.resume(group).await,
+            None => change.resume_all().await,
+        },
         GroupCommand::Reset(arguments) => change.reset(arguments).await,
         GroupCommand::Hold { key, reason } => change.hold(key, reason).await,
         GroupCommand::Release(arguments) => change.release(arguments).await,

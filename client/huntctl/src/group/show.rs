@@ -79,6 +79,29 @@ fn seconds(duration: Option<prost_types::Duration>) -> f64 {
     })
 }
 
+/// Returns the reason for a pause. A restore puts each partition's own cut into the reason, so the
+/// cuts of several partitions are shown as in a cursor.
+fn pause_reason(states: &[proto::GroupPartition]) -> Option<String> {
+    const BEFORE_CUT: &str = "; offsets from ";
+    let first = states.iter().find_map(|state| state.paused.as_deref())?;
+    if states.len() == 1 {
+        return Some(first.to_owned());
+    }
+    // A group that stays paused through several restores has a cut for each.
+    let mut pieces = first.split(BEFORE_CUT);
+    let mut reason = pieces.next()?.to_owned();
+    for (number, piece) in (1..).zip(pieces) {
+        let cuts = states.iter().filter_map(|state| {
+            let piece = state.paused.as_ref()?.split(BEFORE_CUT).nth(number)?;
+            let (offset, _) = piece.split_once(' ')?;
+            Some(format!("{}:{offset}", partition_of(state)))
+        });
+        let rest = piece.trim_start_matches(|it: char| it.is_ascii_digit());
+        reason += &format!("{BEFORE_CUT}{}{rest}", Vec::from_iter(cuts).join(","));
+    }
+    Some(reason)
+}
+
 /// Returns the figures of some partitions together.
 pub(crate) fn figures(states: &[proto::GroupPartition]) -> Value {
     let lags = || states.iter().filter_map(|state| state.lag);
@@ -89,9 +112,8 @@ pub(crate) fn figures(states: &[proto::GroupPartition]) -> Value {
         .iter()
         .flat_map(|state| &state.workers)
         .map(|it| &it.worker);
-    let paused = states.iter().find_map(|state| state.paused.as_ref());
     let marks = [
-        paused.map(|reason| format!("paused {reason}").trim_end().to_owned()),
+        pause_reason(states).map(|reason| format!("paused {reason}").trim_end().to_owned()),
         states
             .iter()
             .any(|it| it.stalled)

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
+use huntlog_json::path::destination;
 use huntlog_json::time::{parse_duration, parse_time};
 
 use super::moment::{At, Clock};
@@ -97,7 +98,7 @@ fn parse_plot(name: &str) -> Result<PathBuf, String> {
     let others = [".png", ".jpg", ".jpeg", ".gif", ".webp", ".pdf"];
     match others.iter().any(|ending| lower.ends_with(ending)) {
         true => Err("a plot is written as SVG, so end its name in .svg".to_owned()),
-        false => Ok(name.into()),
+        false => destination(name.into()),
     }
 }
 

@@ -102,6 +102,7 @@ pub(crate) async fn history(
     std::fs::write(file, svg).map_err(Failure::io(format!("writing {}", file.display())))?;
     match format {
         Format::Json => {
+            let file = file.to_string_lossy();
             output::json(&json!({"plot": file, "frames": frames.len(), "players": players}))
         }
         Format::Table => output::line(&format!(

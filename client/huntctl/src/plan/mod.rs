@@ -11,8 +11,10 @@ use std::time::Duration;
 use clap::Args;
 use huntlog_client::ClientOptions;
 use huntlog_json::input;
+use huntlog_json::path::inherit_owner;
 use huntlog_json::time::parse_duration;
 use huntlog_load::LoadError;
+use huntlog_load::args::destination_parser;
 use huntlog_load::bench::args::TargetArguments;
 use huntlog_load::bench::{self, Cluster, TrialOptions};
 use huntlog_load::plan::{HuntLoad, Plan, Profile};
@@ -27,7 +29,7 @@ use crate::progress::FEEDBACK;
 #[derive(Debug, Args)]
 pub(crate) struct ProfileArguments {
     /// The file to write.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = destination_parser())]
     out: PathBuf,
     /// About how long to measure, from 20s to 1h.
     #[arg(long, default_value = "5m", value_parser = |text: &str| duration_from(20, text))]
@@ -44,10 +46,10 @@ pub(crate) struct PlanArguments {
     #[arg(long, value_name = "FILE")]
     profile: Option<PathBuf>,
     /// Write a configuration for each node into this directory.
-    #[arg(long, value_name = "DIRECTORY")]
+    #[arg(long, value_name = "DIRECTORY", value_parser = destination_parser())]
     write: Option<PathBuf>,
     /// Draw each resource's use against the load into this SVG file.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = destination_parser())]
     plot: Option<PathBuf>,
     /// Run the peak load on a spawned cluster, and compare it with the predictions.
     #[arg(long)]
@@ -125,6 +127,7 @@ pub(crate) async fn profile(
     let unwritten = || Failure::io(format!("writing {}", out.display()));
     let staged = NamedTempFile::new_in(out.with_file_name("."));
     let mut file = staged.map_err(unwritten())?;
+    inherit_owner(file.path()).map_err(unwritten())?;
     let cluster = cluster_of(&target, destination, endpoints_given, options)?;
     let profile = bench::profile(&target, cluster, duration, FEEDBACK).await?;
     writeln!(file, "{:#}", json!(profile)).map_err(unwritten())?;
@@ -181,7 +184,7 @@ pub(crate) async fn run(
                 directory.display()
             ))?;
         }
-        json["written"] = json!(files);
+        json["written"] = files.iter().map(|file| file.to_string_lossy()).collect();
     }
     if arguments.verify {
         let cluster = cluster_of(target, destination, endpoints_given, options)?;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand};
 use huntlog_access::{METHODS, Rule, TOKEN_PREFIX, check_identity_name, check_name};
+use huntlog_load::args::destination_parser;
 use huntlog_tls::Holder;
 
 use crate::flags::stale;
@@ -18,7 +19,7 @@ pub(crate) enum CertCommand {
     /// Overwrites nothing.
     Init {
         /// The directory to write into.
-        #[arg(long, default_value = "certs")]
+        #[arg(long, default_value = "certs", value_parser = destination_parser())]
         dir: PathBuf,
         /// A node, with every DNS name and IP address that is used to connect to it; repeatable.
         #[arg(long = "node", required = true, value_parser = parse_node, value_name = "ID=HOST,..")]
@@ -56,7 +57,7 @@ pub(crate) struct IssueArguments {
     #[arg(value_parser = parse_holder)]
     pub holder: Holder,
     /// The directory with ca.pem and ca.key, which also gets the new files.
-    #[arg(long, default_value = "certs")]
+    #[arg(long, default_value = "certs", value_parser = destination_parser())]
     pub dir: PathBuf,
     /// The DNS names and IP addresses that are used to connect to a node [default: with --force, those
     /// of the old certificate].
@@ -79,10 +80,10 @@ pub(crate) enum TokenCommand {
         name: String,
         /// Add the token's hash to that identity in this access file. Without it, the line for the
         /// file is printed.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", value_parser = destination_parser())]
         access: Option<PathBuf>,
         /// Do not print the token, but write it into this new file, which only its owner can read.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", value_parser = destination_parser())]
         out: Option<PathBuf>,
     },
 }

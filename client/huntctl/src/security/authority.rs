@@ -1,16 +1,20 @@
 //! A CA in a directory: `cert init` and `cert issue`.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use huntlog_json::path::inherit_owner;
 use huntlog_load::launch::{FIRST_ACCESS, tls_configuration};
-use huntlog_tls::issue::{Authority, valid_for};
+use huntlog_tls::issue::{Authority, Issued, valid_for};
 use huntlog_tls::{Authorities, Certificate, Chain, Holder, in_utc};
+use rustix::fs::{Mode, OFlags};
 use serde_json::{Value, json};
 
 use super::args::{CA_DAYS, IssueArguments, NodeHosts};
+use crate::diagnose::shell_word;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
@@ -41,6 +45,26 @@ fn refuse_existing(files: impl IntoIterator<Item = PathBuf>, remedy: &str) -> Re
     }
 }
 
+/// Writes a certificate and its key. Files that root replaces keep their owner and mode, so that
+/// the node can still read them.
+fn write_issued(issued: &Issued, dir: &Path, stem: &str) -> Result<(), Failure> {
+    let files = files_of(dir, stem).map(|path| (path.metadata().ok(), path));
+    issued.write(dir, stem)?;
+    for (old, path) in files {
+        let set_owner = || {
+            if let Some(old) = old.filter(|_| rustix::process::geteuid().is_root()) {
+                let file = File::from(rustix::fs::open(&path, OFlags::NOFOLLOW, Mode::empty())?);
+                fchown(&file, Some(old.uid()), Some(old.gid()))?;
+                file.set_permissions(old.permissions())?;
+            }
+            inherit_owner(&path)
+        };
+        let context = format!("setting the owner of {}", path.display());
+        set_owner().map_err(Failure::io(context))?;
+    }
+    Ok(())
+}
+
 /// Writes all files of a new cluster into `dir`. Returns the names of the certificates' files,
 /// without extensions.
 fn write_cluster_files(dir: &Path, nodes: &[NodeHosts], days: u16) -> Result<Vec<String>, Failure> {
@@ -69,11 +93,17 @@ fn write_cluster_files(dir: &Path, nodes: &[NodeHosts], days: u16) -> Result<Vec
     let remedy = "choose another --dir, or add a certificate with `huntctl cert issue`";
     refuse_existing(files.chain([access.clone()]), remedy)?;
 
-    fs::create_dir_all(dir).map_err(Failure::io(format!("making {}", dir.display())))?;
+    // The directory is not private: a node has to enter it also where it stays root's.
+    let is_new = |it: &&Path| it.file_name().is_some() && !it.exists();
+    let created = Vec::from_iter(dir.ancestors().take_while(is_new));
+    fs::create_dir_all(dir)
+        .and_then(|()| created.into_iter().rev().try_for_each(inherit_owner))
+        .map_err(Failure::io(format!("making {}", dir.display())))?;
     for (stem, issued) in &all {
-        issued.write(dir, stem)?;
+        write_issued(issued, dir, stem)?;
     }
     fs::write(&access, FIRST_ACCESS)
+        .and_then(|()| inherit_owner(&access))
         .map_err(Failure::io(format!("writing {}", access.display())))?;
     Ok(all.into_iter().map(|(stem, _)| stem).collect())
 }
@@ -103,7 +133,7 @@ pub(super) fn init_directory(
         output::lines(&format!("\n# In the configuration of node {id}:\n{lines}"))?;
     }
     let [ca_key, ca, cert, key] = ["ca.key", "ca.pem", "admin.pem", "admin.key"]
-        .map(|name| dir.join(name).display().to_string());
+        .map(|name| shell_word(&dir.join(name).to_string_lossy()));
     output::lines(&format!(
         "\nKeep {ca_key} off the nodes: it can issue any certificate. To call them as admin:\n  \
          huntctl context add NAME --endpoints HOST:PORT --tls-ca {ca} --tls-cert {cert} --tls-key {key}"
@@ -171,9 +201,7 @@ pub(super) fn issue_certificate(format: Format, arguments: IssueArguments) -> Re
             "the certificate works only until {end}, when its CA expires"
         )]);
     }
-    authority
-        .issue(&holder, &hosts, validity)?
-        .write(&dir, &stem)?;
+    write_issued(&authority.issue(&holder, &hosts, validity)?, &dir, &stem)?;
     let written = written_json(&dir, &stem)?;
     if format == Format::Json {
         return output::json(&written);

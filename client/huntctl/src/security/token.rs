@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use huntlog_access::{TOKEN_PREFIX, TokenHash, add_token, hash_token, token_lines};
+use huntlog_json::path::inherit_owner;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
@@ -31,6 +32,7 @@ pub(crate) fn run(format: Format, command: TokenCommand) -> Result<(), Failure> 
             .mode(0o600)
             .open(path);
         file.and_then(|mut file| writeln!(file, "{token}"))
+            .and_then(|()| inherit_owner(path))
             .map_err(|error| {
                 Failure::Usage(format!(
                     "{}: it cannot be created ({error}); name a new file with --out",

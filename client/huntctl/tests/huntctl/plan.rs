@@ -108,7 +108,7 @@ async fn bad_input_is_refused_before_anything_runs() {
     }
     assert_says(
         &huntctl(&dir, "bench profile --spawn 3 --out none/p", 1).await,
-        "writing none/p",
+        "/none/p: ",
     );
     assert!(!dir.path().join("node1.toml").exists());
 }

@@ -1,7 +1,7 @@
 //! Tests of the commands for certificates, tokens, contexts and access files.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -15,11 +15,9 @@ struct Home(TempDir);
 impl Home {
     fn new() -> Self {
         let home = Self(tempfile::tempdir().expect("a directory"));
-        home.expect(
-            "cert init --node 1=one,10.0.0.1",
-            0,
-            "key = \"certs/node1.key\"",
-        );
+        let dir = home.0.path().canonicalize().expect("it exists");
+        let key = format!("key = \"{}/certs/node1.key\"", dir.display());
+        home.expect("cert init --node 1=one,10.0.0.1", 0, &key);
         home
     }
 
@@ -98,6 +96,66 @@ fn wrong_input_is_explained_and_changes_no_file() {
     }
     assert_eq!(files(), before);
     assert!(!home.0.path().join("new").exists());
+}
+
+#[test]
+fn remote_destinations_are_refused() {
+    let home = Home::new();
+    for line in [
+        "cert init --node 1=a --dir",
+        "cert issue client/a --dir",
+        "token new a --out",
+        "token new admin --access",
+        "debug bundle",
+        "manual",
+        "plan load.toml --write",
+        "plan load.toml --plot",
+        "plan load.toml --verify --spawn 1 --spawn-dir",
+        "hunt history h --plot",
+        "play --ledger",
+        "play --signal-at 1% --signal-file",
+        "bench disk",
+        "bench append --spawn 1 --spawn-dir",
+        "bench profile --spawn 3 --out",
+    ] {
+        for remote in ["s3://bucket/path", "ops@vault:path"] {
+            home.expect(&format!("{line} {remote}"), 2, "looks remote");
+        }
+    }
+    let made = home.json("token new a --out ./ops@vault:path");
+    let file = made["file"].as_str().expect("a path");
+    assert!(file.starts_with('/'), "{file}");
+    assert_eq!(home.read(file), home.read("ops@vault:path"));
+}
+
+#[test]
+fn root_leaves_files_readable_to_the_service_user() {
+    const SERVICE: u32 = 7650;
+    // Only root can give a file away.
+    if !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let home = Home::new();
+    let path = |file: &str| home.0.path().join(file);
+    let owner = |file: &str| fs::metadata(path(file)).map(|it| (it.uid(), it.gid())).ok();
+
+    // A key in root's directory, which the service reads through its group.
+    let key = "certs/node1.key";
+    chown(path(key), None, Some(SERVICE)).expect("given");
+    fs::set_permissions(path(key), fs::Permissions::from_mode(0o640)).expect("set");
+    home.expect("cert issue node/1 --force", 0, "");
+    assert_eq!((owner(key), home.mode(key)), (Some((0, SERVICE)), 0o640));
+
+    // New files in the service's directory.
+    chown(&home.0, Some(SERVICE), Some(SERVICE)).expect("given");
+    home.expect("cert init --node 1=one --dir a/b", 0, "");
+    home.expect("cert issue client/game --dir a/b", 0, "");
+    home.expect("token new admin --access a/b/access.toml --out t", 0, "");
+    home.expect("context add a --token-file t", 0, "");
+    let files = ["a/b/node1.key", "a/b/game.key", "a/b/access.toml"];
+    for file in files.into_iter().chain(["a", "t", CONTEXTS]) {
+        assert_eq!(owner(file), Some((SERVICE, SERVICE)), "{file}");
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@ use huntlog_json::time::parse_duration;
 use super::assertion::{Assertions, parse_assertions};
 use super::figures::{self, Kind};
 use super::payload::STAMP_BYTES;
+use crate::args::destination_parser;
 use crate::error::LoadError;
 
 /// The maximum total size of the appends in flight, in bytes. The load generator holds them in
@@ -86,7 +87,7 @@ pub struct CommonArguments {
     /// The directory for the spawned nodes' files, which are removed at the end. Only a
     /// real disk gives real figures [default: the system's directory for temporary
     /// files].
-    #[arg(long, requires = "spawn", value_name = "DIRECTORY")]
+    #[arg(long, requires = "spawn", value_name = "DIRECTORY", value_parser = destination_parser())]
     pub spawn_dir: Option<PathBuf>,
     /// The nodes' admin addresses, where /metrics is read
     /// [default: each member's host, at its client port + 2].
@@ -117,7 +118,7 @@ pub struct TargetArguments {
     pub spawn_tls: bool,
     /// The directory for the spawned nodes' files, on the disk to measure [default: the system's
     /// directory for temporary files].
-    #[arg(long, requires = "spawn", value_name = "DIRECTORY")]
+    #[arg(long, requires = "spawn", value_name = "DIRECTORY", value_parser = destination_parser())]
     pub spawn_dir: Option<PathBuf>,
     /// The admin addresses of all nodes of a running cluster [default: each member's host, at its
     /// client port + 2].
@@ -368,7 +369,7 @@ pub struct PastArguments {
 pub struct DiskArguments {
     /// A directory on the disk, such as a node's data_dir. The benchmark briefly needs 128
     /// MiB there: it creates the next file of 64 MiB before it removes the previous one.
-    #[arg(default_value = ".", value_name = "DIRECTORY")]
+    #[arg(default_value = ".", value_name = "DIRECTORY", value_parser = destination_parser())]
     pub directory: PathBuf,
     /// The number of bytes to write before each fdatasync.
     #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]

@@ -43,16 +43,12 @@ pub(super) fn read_time(text: &str, zone: Option<&TimeZone>) -> Result<(Timestam
     if let Some(time) = unix_ns(text).and_then(timestamp_of_ns) {
         return Ok((time, false));
     }
-    // Databases put a space before the offset.
-    let mut joined = text
-        .replace(" UTC", "Z")
-        .replace(" +", "+")
-        .replace(" -", "-");
+    let mut padded = text.to_owned();
     // Spreadsheets leave out the leading zero of the hour.
-    if joined.get(10..11) == Some(" ") && joined.get(12..13) == Some(":") {
-        joined.insert(11, '0');
+    if padded.get(10..11) == Some(" ") && padded.get(12..13) == Some(":") {
+        padded.insert(11, '0');
     }
-    match (parse_time(&joined), zone, joined.parse::<DateTime>()) {
+    match (parse_time(&padded), zone, padded.parse::<DateTime>()) {
         (Ok(time), ..) => Ok((time, false)),
         (Err(TimeError::NoOffset(_)), Some(zone), Ok(local)) => {
             let ambiguous = zone.to_ambiguous_timestamp(local);

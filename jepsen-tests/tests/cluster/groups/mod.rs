@@ -5,6 +5,7 @@ mod commands;
 mod failures;
 mod losses;
 pub(crate) mod operating;
+mod restored;
 
 use std::time::Duration;
 

@@ -234,11 +234,13 @@ conditions! {
     // The members and the network between them.
     NoQuorum = "no_quorum", Critical {
         meaning: "No majority of the voters is up and connected",
-        impact: "Nothing can be appended. Nothing that was acknowledged is lost.",
+        impact: "Nothing can be appended to the partitions concerned; with placement, others can \
+            still take writes. Nothing that was acknowledged is lost.",
         next_step: "Start the missing nodes on their own data directories, or repair the \
             network. Never empty a directory, and never start a node on an older copy. If most \
-            disks are lost for good, form a new cluster from the survivors: `huntctl backup \
-            --stale DIR`, then `huntlog-node restore --from DIR`.",
+            disks are lost for good, stop all surviving nodes, and form a new cluster: run \
+            `huntlog-node restore` with a `--from` for each survivor's directory and for the last \
+            backup.",
         command: "huntctl cluster status",
     }
     FailureToleranceZero = "failure_tolerance_zero", Critical {
@@ -613,8 +615,8 @@ conditions! {
     BackupOld = "backup_old", Warning {
         meaning: "The last successful backup is more than 26 hours old",
         impact: "A restore would lose everything since then, and retention may overtake the backup.",
-        next_step: "Run the backup by hand, and act on its error. If you no longer make backups, \
-            run `huntctl backup --forget`.",
+        next_step: "Run `systemctl start huntlog-backup` on the machine that makes the backups, \
+            and act on its error. If you no longer make backups, run `huntctl backup --forget`.",
         command: "journalctl --unit huntlog-backup",
     }
     MemoryNearLimit = "memory_near_limit", Warning {

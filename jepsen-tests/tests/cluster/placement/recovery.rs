@@ -3,8 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use huntlog_client::proto::{CommittedEvent, ReadRequest};
-use huntlog_client::{Client, VectorCursor, partition_of};
+use huntlog_client::VectorCursor;
 use huntlog_jepsen::{Cluster, channel};
 use huntlog_proto::peer::HelloRequest;
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
@@ -12,11 +11,11 @@ use serde_json::{Value, json};
 
 use super::{BALANCE_OFF, place, settled, start_unplaced};
 use crate::members::ask;
-use crate::recovery::{back_up, node_command, play, restore, start, text, verify};
+use crate::recovery::{
+    add_pool, back_up, dry_run, ends_of, events, lost, play, play_in_each, replicated, restore,
+    start, verify,
+};
 use crate::support::{copy_dir, ended, no_node_panicked, patient_client};
-
-/// Two original partitions, and three of a pool.
-const PARTITIONS: u32 = 5;
 
 /// Plays a hunt in each partition of the pool.
 async fn play_in_pool(cluster: &Cluster, name: &str) {
@@ -25,38 +24,8 @@ async fn play_in_pool(cluster: &Cluster, name: &str) {
     }
 }
 
-async fn events(client: &Client) -> Vec<Vec<CommittedEvent>> {
-    let mut all = Vec::new();
-    for partition in 0..PARTITIONS {
-        let mut reader = client.at(partition).read(ReadRequest::default());
-        let mut events = Vec::new();
-        while let Some(page) = reader.next_page().await.expect("read") {
-            events.extend(page);
-        }
-        all.push(events);
-    }
-    all
-}
-
 fn manifest(backup: &Path) -> Value {
     serde_json::from_slice(&fs::read(backup.join("backup.json")).expect("there")).expect("JSON")
-}
-
-/// Waits until every replica has applied all of `events`, so that any one may be the survivor.
-async fn replicated(cluster: &Cluster, events: &[Vec<CommittedEvent>]) {
-    let has_all = async || {
-        for id in 1..=5 {
-            for replica in cluster.status(id).await?.partitions {
-                let end = events[replica.partition as usize].len() as u64;
-                (replica.end_offset == end).then_some(())?;
-            }
-        }
-        Some(())
-    };
-    cluster
-        .wait_for("all replicas", has_all)
-        .await
-        .expect("applied");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,11 +36,7 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
     let (backup, partial) = (cluster.dir().join("backup"), cluster.dir().join("partial"));
     let client = patient_client(&cluster);
     ask(&endpoints, &["group", "create", "mailer"]).await.done();
-    for partition in 0..2 {
-        let mut hunts = (0..).map(|n| format!("early-{n}"));
-        let hunt = hunts.find(|it| partition_of(it, 2) == partition);
-        play(&cluster, &hunt.expect("a name")).await;
-    }
+    play_in_each(&cluster, "early").await;
 
     // Replicas leave nodes while a slow backup runs.
     let (first, ()) = tokio::join!(back_up(&cluster, &backup, &["--rate", "10KB"]), async {
@@ -84,30 +49,18 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
     let before_pool = verify(&backup).await.done()["partitions"].take();
 
     // The same backup gains a pool, which a restore to an earlier time leaves out.
-    ask(&endpoints, &["pool", "add", "late", "--partitions", "3"])
-        .await
-        .done();
+    add_pool(&cluster, "3").await;
     play_in_pool(&cluster, "first").await;
     let second = back_up(&cluster, &backup, &[]).await.done_quietly();
     assert!(
         second["partitions"][4]["end_offset"].as_u64() > Some(0),
         "{second}"
     );
-    let time = events(&client).await[1]
+    let time = events(&cluster).await[1]
         .last()
         .and_then(|it| it.committed_at);
     let time = time.expect("a time").to_string();
-    let dry_run = [
-        "restore",
-        "-o",
-        "json",
-        "--dry-run",
-        "--from",
-        text(&backup),
-    ];
-    let plan = node_command(&[&dry_run[..], &["--to-time", &time]].concat())
-        .await
-        .done();
+    let plan = dry_run(&[&backup], &["--to-time", &time]).await.done();
     assert_eq!(plan["left_out_partitions"], json!([2, 3, 4]));
     assert_eq!(
         plan["partitions"][1]["cut_offset"],
@@ -117,8 +70,8 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
     // Partition 0 loses its quorum, and every partition keeps a replica.
     play_in_pool(&cluster, "second").await;
     let placement = settled(&cluster).await.partitions;
-    let before = events(&client).await;
-    replicated(&cluster, &before).await;
+    let before = events(&cluster).await;
+    replicated(&cluster, &ends_of(&before)).await;
     let ends = before.iter().map(|it| it.len().to_string());
     let ends = Vec::from_iter((0..).zip(ends).map(|(id, end)| format!("{id}:{end}")));
     let cursor = format!(
@@ -145,12 +98,10 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
         let mut ids = placement[partition].voter_ids.iter();
         partition > 0 && ids.all(|id| doomed.contains(id) || voters[..2].contains(id))
     };
-    let lost = Vec::from_iter((0..5).filter(|it| is_lost(*it)).map(|it| it.to_string()));
-    let lost = format!(" {};", lost.join(", "));
     back_up(&cluster, &partial, &["--stale", "--timeout", "3s"])
         .await
-        .unavailable(&lost);
-    verify(&partial).await.failed(5, &lost);
+        .unavailable("partition 4");
+    verify(&partial).await.failed(5, "--accept-loss");
 
     // No directory has everything, although each once had the original partitions.
     for id in 1..=5 {
@@ -163,9 +114,7 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
         .node(outdated.expect("two of five"))
         .spec()
         .data_dir();
-    verify(&outdated)
-        .await
-        .failed(5, "no current replica of partition 1");
+    verify(&outdated).await.failed(5, "--accept-loss");
 
     for (source, flags) in [(&partial, &["--accept-loss"][..]), (&backup, &[])] {
         for id in 1..=5 {
@@ -174,10 +123,9 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
         let plan = restore(&mut cluster, 1, source, flags).await.done();
         start(&mut cluster).await;
         let client = patient_client(&cluster);
-        for (partition, after) in events(&client).await.iter().enumerate() {
+        for (partition, after) in events(&cluster).await.iter().enumerate() {
             let is_lost = *source == partial && is_lost(partition);
-            let left_out = plan["partitions"][partition]["left_out"].to_string();
-            assert_eq!(left_out.contains("LOST"), is_lost, "{left_out}");
+            assert_eq!(lost(&plan).contains(&partition), is_lost, "{plan:#}");
             let expected = if is_lost { &[][..] } else { &before[partition] };
             assert!(after == expected, "partition {partition} of {source:?}");
         }

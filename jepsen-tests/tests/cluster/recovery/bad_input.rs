@@ -62,6 +62,10 @@ async fn a_restore_refuses_what_does_not_fit_and_writes_nothing() {
     restore(&mut three, 2, &backup, &[])
         .await
         .failed(2, "node 1 forms the cluster");
+    // A dry run takes the configuration of any node.
+    restore(&mut three, 2, &backup, &["--dry-run"])
+        .await
+        .failed(2, "set it to 2");
     assert!(!target.exists() && !three.node(1).spec().data_dir().exists());
 
     start(&mut cluster).await;
@@ -122,10 +126,13 @@ async fn a_backup_that_cannot_go_on_stays_usable() {
     back_up(&other, other.dir(), &[])
         .await
         .misused("is not empty");
+    assert!(files(&dir) == before);
     delete_history(&cluster).await;
     back_up(&cluster, &dir, &[])
         .await
         .refused("retention has overtaken");
-    assert!(files(&dir) == before);
+    // The spare manifest may have been written again.
+    let contents = files(&dir).into_values().map(|(_, bytes)| bytes);
+    assert!(contents.eq(before.into_values().map(|(_, bytes)| bytes)));
     assert_eq!(cut_offset(&verify(&dir).await.done()), end);
 }

@@ -1,16 +1,25 @@
 //! Backups and restores on real clusters, through the programs.
 
 mod bad_input;
+mod damage;
+mod destinations;
+mod generations;
+mod placed;
+mod sources;
 mod stored;
+mod survivors;
+mod writers;
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
-use huntlog_client::{Client, ClientOptions};
+use huntlog_client::proto::CommittedEvent;
+use huntlog_client::{Client, ClientOptions, partition_of};
 use huntlog_jepsen::recovery::{Recovery, RestoredPartition};
 use huntlog_jepsen::{Cluster, binary};
 use huntlog_machine::Limits;
@@ -32,14 +41,26 @@ pub(crate) async fn back_up(cluster: &Cluster, dir: &Path, flags: &[&str]) -> An
     .await
 }
 
-pub(crate) async fn node_command(arguments: &[&str]) -> Answer {
+async fn node_command(arguments: &[&str]) -> Answer {
     let mut command = Command::new(binary("huntlog-node").expect("built"));
     let output = command.args(arguments).stdin(Stdio::null()).output();
     output.await.expect("it starts").into()
 }
 
+async fn restore_from(sources: &[impl AsRef<Path>], flags: &[&str]) -> Answer {
+    let mut arguments = vec!["restore", "-o", "json"];
+    for source in sources {
+        arguments.extend(["--from", text(source.as_ref())]);
+    }
+    node_command(&[&arguments, flags].concat()).await
+}
+
+pub(crate) async fn dry_run(sources: &[impl AsRef<Path>], flags: &[&str]) -> Answer {
+    restore_from(sources, &[&["--dry-run"], flags].concat()).await
+}
+
 pub(crate) async fn verify(source: &Path) -> Answer {
-    node_command(&["restore", "-o", "json", "--dry-run", "--from", text(source)]).await
+    dry_run(&[source], &[]).await
 }
 
 /// Restores into the directory of the node `id`.
@@ -50,16 +71,22 @@ pub(crate) async fn restore(
     flags: &[&str],
 ) -> Answer {
     let config = cluster.node(id).spec().config_file();
-    let arguments = [
-        "restore",
-        "-o",
-        "json",
-        "--from",
-        text(source),
-        "--config",
-        text(&config),
-    ];
-    node_command(&[&arguments, flags].concat()).await
+    restore_from(&[source], &[&["--config", text(&config)], flags].concat()).await
+}
+
+/// Restores into a new cluster of one node, and starts it. Returns the plan too.
+async fn restored(
+    partitions: u32,
+    sources: &[impl AsRef<Path>],
+    flags: &[&str],
+) -> (Cluster, Value) {
+    let cluster = Cluster::prepare(1, "").and_then(|it| it.with_partitions(partitions));
+    let mut cluster = cluster.expect("files");
+    let config = cluster.node(1).spec().config_file();
+    let flags = [&["--config", text(&config)], flags].concat();
+    let plan = restore_from(sources, &flags).await.done();
+    start(&mut cluster).await;
+    (cluster, plan)
 }
 
 pub(crate) async fn start(cluster: &mut Cluster) {
@@ -216,6 +243,60 @@ pub(crate) async fn play(cluster: &Cluster, hunt: &str) {
     ask(&cluster.endpoints(), &arguments).await.done();
 }
 
+/// Plays a hunt in each partition outside pools.
+pub(crate) async fn play_in_each(cluster: &Cluster, name: &str) {
+    for partition in 0..cluster.partitions() {
+        let mut hunts = (0..).map(|n| format!("{name}-{n}"));
+        let hunt = hunts.find(|it| partition_of(it, cluster.partitions()) == partition);
+        play(cluster, &hunt.expect("a name")).await;
+    }
+}
+
+/// Adds the pool `late`.
+pub(crate) async fn add_pool(cluster: &Cluster, partitions: &str) {
+    let arguments = ["pool", "add", "late", "--partitions", partitions];
+    ask(&cluster.endpoints(), &arguments).await.done();
+}
+
+/// Reads the events of all partitions, those of pools included.
+pub(crate) async fn events(cluster: &Cluster) -> Vec<Vec<CommittedEvent>> {
+    let client = patient_client(cluster);
+    let partitions = client.placement().await.expect("known").partitions.len();
+    let recovery = Recovery::new(partitions.try_into().expect("a few"));
+    recovery.read(&client).await.expect("read")
+}
+
+pub(crate) fn ends_of(events: &[Vec<CommittedEvent>]) -> Vec<u64> {
+    Vec::from_iter(events.iter().map(|it| it.len() as u64))
+}
+
+/// Waits until every replica has applied the events before `ends`, so that any may be the survivor.
+pub(crate) async fn replicated(cluster: &Cluster, ends: &[u64]) {
+    let has_all = async || {
+        for node in cluster.nodes() {
+            for replica in cluster.status(node.spec().id).await?.partitions {
+                (replica.end_offset >= ends[replica.partition as usize]).then_some(())?;
+            }
+        }
+        Some(())
+    };
+    let applied = cluster.wait_for("all replicas", has_all).await;
+    applied.expect("applied");
+}
+
+/// Returns the present time, as `--to-time` takes it.
+fn now() -> String {
+    prost_types::Timestamp::from(SystemTime::now()).to_string()
+}
+
+fn flip(path: &Path, position: u64) {
+    let file = fs::File::options().read(true).write(true).open(path);
+    let (file, mut byte) = (file.expect("there"), [0]);
+    file.read_exact_at(&mut byte, position).expect("read");
+    file.write_all_at(&[byte[0] ^ 1], position)
+        .expect("written");
+}
+
 async fn backup_time(cluster: &Cluster) -> f64 {
     let metrics = get(&cluster.nodes()[0].spec().admin_address(), "/metrics").await;
     let line = metrics
@@ -225,10 +306,34 @@ async fn backup_time(cluster: &Cluster) -> f64 {
     value.parse().expect("a number")
 }
 
+fn cut_offsets(plan: &Value) -> Vec<u64> {
+    let partitions = plan["partitions"].as_array().expect("a list").iter();
+    Vec::from_iter(partitions.map(|it| it["cut_offset"].as_u64().expect("a number")))
+}
+
 fn cut_offset(plan: &Value) -> u64 {
-    plan["partitions"][0]["cut_offset"]
-        .as_u64()
-        .expect("a number")
+    cut_offsets(plan)[0]
+}
+
+/// Checks that the plan has each partition's events before `ends`.
+#[track_caller]
+fn assert_reaches(plan: &Value, ends: &[u64]) {
+    let cuts = cut_offsets(plan);
+    assert_eq!(cuts.len(), ends.len());
+    let has_all = cuts.iter().zip(ends).all(|(cut, end)| cut >= end);
+    assert!(has_all, "{ends:?} are not all in {plan:#}");
+}
+
+fn source_of(plan: &Value, partition: usize) -> &Path {
+    let source = plan["partitions"][partition]["source"].as_str();
+    Path::new(source.expect("a path"))
+}
+
+/// Returns the partitions for which the plan reports a loss.
+pub(crate) fn lost(plan: &Value) -> Vec<usize> {
+    let partitions = plan["partitions"].as_array().expect("a list");
+    let is_lost = |it: &usize| partitions[*it]["left_out"].to_string().contains("LOST");
+    Vec::from_iter((0..partitions.len()).filter(is_lost))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -37,7 +37,7 @@ pub(super) fn with_fixture() -> (Cluster, PathBuf) {
     with_fixture_of(1)
 }
 
-fn with_fixture_of(format: usize) -> (Cluster, PathBuf) {
+pub(super) fn with_fixture_of(format: usize) -> (Cluster, PathBuf) {
     let cluster = Cluster::prepare(1, "").and_then(|it| it.with_partitions(2));
     let cluster = cluster.expect("files");
     tar(
@@ -72,6 +72,12 @@ pub(super) fn files(dir: &Path) -> BTreeMap<PathBuf, (std::time::SystemTime, Vec
 
 /// Fills a segment, and waits until retention has deleted it. The cluster has the hunt `first`.
 pub(super) async fn delete_history(cluster: &Cluster) {
+    delete_history_with(cluster, async || ()).await;
+}
+
+/// Does the same as [`delete_history`], and calls `before_snapshot` whenever retention is about to
+/// be allowed to delete more.
+pub(super) async fn delete_history_with(cluster: &Cluster, before_snapshot: impl AsyncFn()) {
     let client = patient_client(cluster);
     let producer = client.session("filler").await.expect("a session");
     let home = client.at(client.locate("first").await.expect("a partition"));
@@ -86,6 +92,7 @@ pub(super) async fn delete_history(cluster: &Cluster) {
             .expect("appended");
         // Retention deletes up to a snapshot within the full segment.
         if round > 64 {
+            before_snapshot().await;
             for partition in 0..cluster.partitions() {
                 let taken = client.at(partition).take_snapshot().await;
                 taken.expect("a snapshot");

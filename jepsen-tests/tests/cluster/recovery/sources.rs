@@ -1,0 +1,97 @@
+//! The choice among several sources, and the sources that do not belong together.
+
+use std::fs;
+use std::path::Path;
+
+use huntlog_jepsen::Cluster;
+
+use super::stored::{RETENTION, delete_history_with, files, with_fixture_of};
+use super::writers::Writers;
+use super::{add_pool, assert_reaches, back_up, dry_run, play, source_of, start, verify};
+use crate::support::{copy_dir, end_offset_of};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_killed_under_load_loses_nothing() {
+    let mut cluster = Cluster::start_partitioned(1, 2).await.expect("a cluster");
+    let writers = Writers::start(&cluster).await;
+    // No later entry proves the last one of an idle partition to be committed.
+    add_pool(&cluster, "1").await;
+    play(&cluster, "@late/idle").await;
+    let idle_end = end_offset_of(&cluster, 2).await;
+    writers.progress(&cluster, &[0, 1]).await;
+    cluster.node(1).kill().await.expect("killed");
+
+    let data_dir = cluster.node(1).spec().data_dir();
+    fs::remove_dir_all(data_dir.join("index")).expect("removed");
+    let plan = verify(&data_dir).await.done();
+    assert_reaches(&plan, &[writers.ends(), vec![idle_end]].concat());
+}
+
+#[tokio::test]
+async fn sources_of_different_clusters_are_refused() {
+    let ((_first_files, first), (_second_files, second)) = (with_fixture_of(1), with_fixture_of(2));
+    let refused = dry_run(&[first, second], &["--accept-loss"]).await;
+    refused.failed(5, "different clusters");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn histories_around_a_reverted_directory_are_never_joined() {
+    let mut cluster = Cluster::start(1).await.expect("a cluster");
+    let data_dir = cluster.node(1).spec().data_dir();
+    let [backup, copy, discarded] =
+        ["backup", "copy", "discarded"].map(|it| cluster.dir().join(it));
+    cluster.node(1).stop().await.expect("stopped");
+    copy_dir(&data_dir, &copy);
+    start(&mut cluster).await;
+    play(&cluster, "first").await;
+    back_up(&cluster, &backup, &[]).await.done();
+    let before = files(&backup);
+
+    cluster.node(1).stop().await.expect("stopped");
+    fs::rename(&data_dir, &discarded).expect("moved");
+    fs::rename(&copy, &data_dir).expect("moved");
+    start(&mut cluster).await;
+    // The log is first shorter than the backup, and then repeats its terms and indexes.
+    for hunts in [&[][..], &["second", "third"]] {
+        for hunt in hunts {
+            play(&cluster, hunt).await;
+        }
+        let refused = back_up(&cluster, &backup, &[]).await;
+        refused.refused("history differs");
+        assert!(files(&backup) == before);
+    }
+
+    cluster.node(1).stop().await.expect("stopped");
+    for sources in [[&backup, &data_dir], [&data_dir, &discarded]] {
+        dry_run(&sources, &[]).await.failed(5, "have diverged");
+    }
+    dry_run(&[&backup, &discarded], &[]).await.done();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all recovery"]
+async fn the_longest_history_wins_among_equally_recent_sources() {
+    let mut cluster = Cluster::prepare(1, RETENTION).expect("files");
+    start(&mut cluster).await;
+    let (long, short) = (cluster.dir().join("long"), cluster.dir().join("short"));
+    play(&cluster, "first").await;
+    // A stale run does not record its time, so it adds no entry.
+    let copy = async |dir: &Path| back_up(&cluster, dir, &["--stale"]).await.done();
+    delete_history_with(&cluster, async || drop(copy(&long).await)).await;
+    let (of_long, of_short) = (copy(&long).await, copy(&short).await);
+    assert_eq!(of_long["partitions"], of_short["partitions"]);
+    let alone = verify(&short).await.done();
+    assert!(alone["partitions"][0]["first_offset"].as_u64() > Some(0));
+
+    for sources in [[&long, &short], [&short, &long]] {
+        let plan = dry_run(&sources, &[]).await.done();
+        assert_eq!(source_of(&plan, 0), long);
+        assert_eq!(plan["partitions"][0]["first_offset"], 0);
+    }
+
+    // A later entry counts for more than a longer history.
+    play(&cluster, "second").await;
+    copy(&short).await;
+    let plan = dry_run(&[&long, &short], &[]).await.done();
+    assert_eq!(source_of(&plan, 0), short);
+}

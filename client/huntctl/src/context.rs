@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use huntlog_json::input::LineColumn;
-use huntlog_json::path::{create_private_dir, inherit_owner};
+use huntlog_json::path::{create_dir, inherit_owner};
 use huntlog_tls::{Authorities, Connector, Keys};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
@@ -160,7 +160,7 @@ impl ContextsFile {
     fn write(&self) -> io::Result<()> {
         let text = toml::to_string(self).map_err(io::Error::other)?;
         let directory = self.path.parent().unwrap_or(Path::new("."));
-        create_private_dir(directory)?;
+        create_dir(directory, 0o700)?;
         let mut file = NamedTempFile::new_in(directory)?;
         inherit_owner(file.path())?;
         file.write_all(text.as_bytes())?;

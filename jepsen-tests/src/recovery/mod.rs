@@ -16,7 +16,7 @@ use huntlog_client::proto::{CommittedEvent, Event, ReadRequest};
 use huntlog_client::{AppendError, CallError, Client, ClientOptions, Producer, event};
 use huntlog_ids::LogId;
 use huntlog_machine::Limits;
-use huntlog_node::restore::{BackupSource, Replay, plan};
+use huntlog_node::restore::{BackupSource, Goal, Replay, Source, plan};
 use parking_lot::Mutex;
 
 pub use memory::Memory;
@@ -192,9 +192,12 @@ impl Recovery {
             progress: &|_| (),
         };
         let backups = self.journal.lock().backups.clone();
-        // A backup that retention overtook before any run had finished cannot be opened.
-        for source in backups.iter().flat_map(|(_, it)| BackupSource::open(&**it)) {
-            let verified = plan(&source, None, replay).map(drop);
+        // Retention can overtake a backup before any run has finished.
+        let is_finished =
+            |it: &Memory| Manifest::load(it).is_ok_and(|it| it.is_some_and(|it| it.is_finished()));
+        for (_, backup) in backups.iter().filter(|(_, it)| is_finished(it)) {
+            let source = Source::Backup(BackupSource::open(&**backup, false)?);
+            let verified = plan(&[source], Goal::default(), replay).map(drop);
             self.judged(verified.map_err(|it| format!("I22: a backup does not verify: {it}")));
         }
         Ok(())
@@ -249,8 +252,12 @@ async fn copy(
         ..Settings::default()
     };
     let summary = back_up(client, options, medium, &settings, &|_| ()).await?;
-    if !summary.missing.is_empty() {
-        return Err(CopyError::NoReplica(summary.missing));
+    if let Some(failed) = summary
+        .failed
+        .into_iter()
+        .min_by_key(|it| it.error.is_transient())
+    {
+        return Err(failed.error);
     }
     Ok(summary.manifest)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use huntlog_client::proto::CommittedEvent;
-use huntlog_node::restore::{self, BackupSource, Replay, RestoreError};
+use huntlog_node::restore::{self, BackupSource, Goal, Replay, RestoreError, Source};
 use huntlog_storage::Crash;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -85,9 +85,13 @@ fn replace_cluster(
         config: Some(&config),
         progress: &|_| (),
     };
-    let source = BackupSource::open(backup)?;
-    let (plan, to_time_ms) = match restore::plan(&source, to_time_ms, replay) {
-        Err(RestoreError::Time { .. }) => (restore::plan(&source, None, replay)?, None),
+    let source = [Source::Backup(BackupSource::open(backup, false)?)];
+    let goal = Goal {
+        to_time_ms,
+        accepts_loss: false,
+    };
+    let (plan, to_time_ms) = match restore::plan(&source, goal, replay) {
+        Err(RestoreError::Time { .. }) => (restore::plan(&source, Goal::default(), replay)?, None),
         planned => (planned?, to_time_ms),
     };
     let disk = world.new_disk(members[0]);

@@ -3,6 +3,8 @@
 //! | file | contents |
 //! |---|---|
 //! | `backup.json` | the manifest: the cluster, and the size and checksum of every other file |
+//! | `backup.spare.json` | the manifest at the end of the last run, in case the other is lost |
+//! | `verification` | the result of the last full verification: `passed`, or the fault |
 //! | `pP-N.snapshot` | piece N of the state at which partition P's retained log starts, if retention has deleted its beginning |
 //! | `pP-N.segment` | the next entries of partition P, as a `huntlog.v1.LogEntries` message |
 //!
@@ -13,16 +15,18 @@
 #[cfg(feature = "copy")]
 pub mod copy;
 mod directory;
+pub mod generations;
 mod manifest;
 
 use std::io;
+use std::path::Path;
 
 use bytes::Bytes;
 use huntlog_ids::{LogId, NodeId};
-use huntlog_proto::v1::EntryId;
+use huntlog_proto::v1::{EntryId, KnownDigest};
 
 pub use directory::Directory;
-pub use manifest::{FileKind, Head, MANIFEST, Manifest, PartitionBackup, StoredFile};
+pub use manifest::{Checkpoint, FileKind, Head, MANIFEST, Manifest, PartitionBackup, StoredFile};
 
 /// The place where a backup's files are: a [`Directory`], or memory in the simulation.
 pub trait Medium: Send + Sync {
@@ -63,7 +67,7 @@ pub enum FileError {
         /// The directory.
         dir: String,
         /// The cause, and what to do.
-        why: &'static str,
+        why: String,
     },
     /// The operating system has refused.
     #[error("{operation} {file} failed: {source}")]
@@ -75,6 +79,16 @@ pub enum FileError {
         /// The cause.
         source: io::Error,
     },
+}
+
+impl FileError {
+    fn io(operation: &'static str, path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| Self::Io {
+            operation,
+            file: path.display().to_string(),
+            source,
+        }
+    }
 }
 
 /// Converts a log id to its form on the wire and in segments.
@@ -94,6 +108,17 @@ pub fn log_id(id: EntryId) -> LogId {
         term: id.term,
         node_id: NodeId(id.node_id),
         index: id.log_index,
+    }
+}
+
+/// Converts the digest after an entry to its form in a request.
+#[must_use]
+pub fn known_digest(log_index: u64, digest: [u8; 16]) -> KnownDigest {
+    let half = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| digest[at + byte]));
+    KnownDigest {
+        log_index,
+        high: half(0),
+        low: half(8),
     }
 }
 

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use huntlog_ids::LogId;
-use huntlog_proto::v1::{LogEntries, LogEntry, Pool};
+use huntlog_proto::v1::{KnownDigest, LogEntries, LogEntry, Pool};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
@@ -13,6 +13,7 @@ use crate::{FileError, Medium};
 
 /// The name of the manifest.
 pub const MANIFEST: &str = "backup.json";
+pub(crate) const SPARE: &str = "backup.spare.json";
 
 const FORMAT: u32 = 1;
 /// The format of a backup with pools, whose partitions an earlier release would take for original ones.
@@ -43,10 +44,45 @@ pub struct PartitionBackup {
     pub head: Option<Head>,
     /// The last entry that the files hold or cover.
     pub last: Option<LogId>,
+    /// The newest digest that an interrupted run has received.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<Checkpoint>,
     /// The pieces of the snapshot.
     pub snapshot: Vec<StoredFile>,
     /// The segments.
     pub segments: Vec<StoredFile>,
+}
+
+impl PartitionBackup {
+    /// Returns the newest digest that a node has reported for these entries.
+    #[must_use]
+    pub fn newest_digest(&self) -> Option<KnownDigest> {
+        let of_head = self.head.as_ref().map(|it| (it.log_index, &it.digest));
+        let of_checkpoint = self
+            .checkpoint
+            .as_ref()
+            .map(|it| (it.log_index, &it.digest));
+        let (log_index, digest) = of_checkpoint.or(of_head)?;
+        let bytes = hex::decode(digest).ok()?.try_into().ok()?;
+        Some(crate::known_digest(log_index, bytes))
+    }
+
+    /// Notes that a run has finished the partition.
+    pub fn finish(&mut self, head: Head) {
+        if let Some(file) = self.segments.last_mut().or(self.snapshot.last_mut()) {
+            file.complete_until_ms = file.complete_until_ms.max(head.complete_until_ms);
+        }
+        (self.head, self.checkpoint) = (Some(head), None);
+    }
+}
+
+/// A digest at a log index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// The entry.
+    pub log_index: u64,
+    /// The digest after it, in hex.
+    pub digest: String,
 }
 
 /// The state that a node reported at the end of its stream.
@@ -68,6 +104,10 @@ pub struct StoredFile {
     /// The size.
     pub bytes: u64,
     xxh3_128: String,
+    /// The time up to which the partition is complete without any later file, if a run has ended
+    /// with this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_until_ms: Option<u64>,
 }
 
 /// The kinds of a partition's files.
@@ -103,6 +143,7 @@ impl FileKind {
         files.push(StoredFile {
             bytes: bytes.len() as u64,
             xxh3_128: checksum(bytes),
+            complete_until_ms: None,
         });
         Ok(())
     }
@@ -181,6 +222,18 @@ impl Manifest {
         }
     }
 
+    /// Returns the cluster's name and id, for messages.
+    #[must_use]
+    pub fn cluster(&self) -> String {
+        format!("{} ({})", self.cluster_name, self.cluster_id)
+    }
+
+    /// Returns whether every partition has been copied to its end once.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.partitions.iter().all(|it| it.head.is_some())
+    }
+
     /// Returns the number of all partitions.
     #[must_use]
     pub fn total_partitions(&self) -> u32 {
@@ -211,28 +264,37 @@ impl Manifest {
     /// # Errors
     /// When it cannot be read, is damaged, or has a later format.
     pub fn load(medium: &dyn Medium) -> Result<Option<Self>, FileError> {
+        Self::load_from(medium, MANIFEST)
+    }
+
+    /// Reads the spare manifest, if it is intact. It can be older than the other.
+    pub fn load_spare(medium: &dyn Medium) -> Option<Self> {
+        Self::load_from(medium, SPARE).ok()?
+    }
+
+    fn load_from(medium: &dyn Medium, name: &str) -> Result<Option<Self>, FileError> {
         /// The fields that every format has.
         #[derive(Deserialize)]
         struct Version {
             format: u32,
             release: String,
         }
-        let bytes = match medium.read(MANIFEST) {
+        let bytes = match medium.read(name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|error| unreadable(medium, MANIFEST, error))?,
+            read => read.map_err(|error| unreadable(medium, name, error))?,
         };
         let (first, rest) = bytes.split_at(bytes.iter().position(|it| *it == b'\n').unwrap_or(0));
         if first != first_line(rest).as_bytes() {
-            return Err(damaged(medium, MANIFEST, "it does not match its checksum"));
+            return Err(damaged(medium, name, "it does not match its checksum"));
         }
-        let invalid = |error| damaged(medium, MANIFEST, error);
+        let invalid = |error| damaged(medium, name, error);
         match serde_json::from_slice(&bytes).map_err(invalid)? {
             Version {
                 format: FORMAT | FORMAT_WITH_POOLS,
                 ..
             } => serde_json::from_slice(&bytes).map_err(invalid),
             Version { format, release } => Err(FileError::Format {
-                file: medium.path(MANIFEST),
+                file: medium.path(name),
                 format,
                 release,
             }),
@@ -244,12 +306,25 @@ impl Manifest {
     /// # Errors
     /// When it cannot be written.
     pub fn save(&mut self, medium: &dyn Medium) -> Result<(), FileError> {
+        self.save_as(medium, MANIFEST)
+    }
+
+    /// Replaces the manifest and its spare.
+    ///
+    /// # Errors
+    /// When one cannot be written.
+    pub fn save_both(&mut self, medium: &dyn Medium) -> Result<(), FileError> {
+        self.save(medium)?;
+        self.save_as(medium, SPARE)
+    }
+
+    fn save_as(&mut self, medium: &dyn Medium, name: &str) -> Result<(), FileError> {
         env!("CARGO_PKG_VERSION").clone_into(&mut self.release);
         let text = serde_json::to_string_pretty(self).expect("it has only plain fields") + "\n";
         let rest = &text["{".len()..];
         write(
             medium,
-            MANIFEST,
+            name,
             (first_line(rest.as_bytes()) + rest).as_bytes(),
         )
     }
@@ -264,20 +339,25 @@ impl Manifest {
         files.map(move |(position, file)| (kind.name(partition, position), file))
     }
 
-    /// Checks that every file is there with its size, and returns their total size.
-    ///
-    /// # Errors
-    /// For the first file that is not.
-    pub fn check_sizes(&self, medium: &dyn Medium) -> Result<u64, FileError> {
-        let mut bytes = 0;
-        for (partition, _) in (0..).zip(&self.partitions) {
+    /// Returns the size of all files.
+    #[must_use]
+    pub fn total_bytes(&self) -> u64 {
+        let all = self.partitions.iter();
+        let files = all.flat_map(|it| it.snapshot.iter().chain(&it.segments));
+        files.map(|it| it.bytes).sum()
+    }
+
+    /// Returns each partition's first file that is missing, or has another size.
+    pub fn size_faults<'a>(
+        &'a self,
+        medium: &'a dyn Medium,
+    ) -> impl Iterator<Item = (u32, FileError)> + 'a {
+        (0..self.total_partitions()).filter_map(move |partition| {
             let snapshot = self.files(partition, FileKind::Snapshot);
-            for (name, file) in snapshot.chain(self.files(partition, FileKind::Segment)) {
-                check_size(medium, &name, file)?;
-                bytes += file.bytes;
-            }
-        }
-        Ok(bytes)
+            let mut files = snapshot.chain(self.files(partition, FileKind::Segment));
+            let fault = files.find_map(|(name, file)| check_size(medium, &name, file).err());
+            Some((partition, fault?))
+        })
     }
 
     /// Reads and verifies the pieces of a partition's snapshot, one at a time.

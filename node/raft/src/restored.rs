@@ -2,9 +2,10 @@
 //!
 //! Such a log has no membership: the old ones are blank entries, which leaves the digests as they
 //! were and frees every node id. It ends with entries of node 0, which no member can be, and has a
-//! vote for that node. The node that forms the new cluster appends the first membership.
+//! vote for that node. The node that forms the new cluster appends the first membership,
+//! unless the restore has planned the members and written it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use huntlog_ids::{LogId, NodeId};
@@ -49,6 +50,26 @@ pub fn awaits_members(log: &PartitionLog) -> bool {
     last.is_some_and(|last| log.vote() == Some(vote_after(last)))
 }
 
+/// Returns the first membership of a restored log that ends at `last`, as an entry of `founder`.
+pub fn members_after(
+    last: LogId,
+    founder: NodeId,
+    voters: BTreeSet<NodeId>,
+    members: BTreeMap<NodeId, MemberNode>,
+) -> LogEntry {
+    let membership = Membership::new(vec![voters], raft_nodes(members));
+    LogEntry {
+        id: LogId {
+            node_id: founder,
+            index: last.index + 1,
+            ..last
+        },
+        payload: encode_payload(&Payload::Membership(
+            membership.expect("every voter is a node"),
+        )),
+    }
+}
+
 /// Appends the first membership, if the log awaits it.
 ///
 /// # Errors
@@ -62,17 +83,7 @@ pub async fn append_members(
         return Ok(());
     };
     let voters = members.keys().copied().collect();
-    let membership = Membership::new(vec![voters], raft_nodes(members.clone()));
-    let entry = LogEntry {
-        id: LogId {
-            node_id: own_id,
-            index: last.index + 1,
-            ..last
-        },
-        payload: encode_payload(&Payload::Membership(
-            membership.expect("every voter is a node"),
-        )),
-    };
+    let entry = members_after(last, own_id, voters, members.clone());
     let (done, written) = oneshot::channel();
     log.append(vec![entry], Box::new(|result| drop(done.send(result))));
     written.await.unwrap_or(Err(WriteError::Closed))

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
-use huntlog_json::path::{destination, inherit_owner};
+use huntlog_json::path::{create_dir, destination, inherit_owner};
 use serde_json::Value;
 
 use super::{RunArgs, SettingArgs};
@@ -129,16 +129,13 @@ fn load_flags(settings: &SettingArgs) -> Result<Loaded, Faults> {
 
 fn create(path: &Path, text: &str) -> Result<(), ConfigFailure> {
     let failure = |error| ConfigFailure::File(path.to_owned(), error);
-    let is_new = |it: &&Path| it.file_name().is_some() && !it.exists();
-    let created = Vec::from_iter(path.ancestors().take_while(is_new));
-    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
+    let directory = path.parent().map_or(Ok(()), |it| create_dir(it, 0o777));
     directory.map_err(failure)?;
     let mut file = File::create_new(path).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => ConfigFailure::Exists(path.to_owned()),
         _ => failure(error),
     })?;
-    let owned = created.into_iter().rev().try_for_each(inherit_owner);
-    let written = owned.and_then(|()| file.write_all(text.as_bytes()));
+    let written = inherit_owner(path).and_then(|()| file.write_all(text.as_bytes()));
     written.map_err(|error| {
         // Half a file can be a valid configuration, with the wrong values.
         let _ = fs::remove_file(path);

@@ -141,12 +141,38 @@ pub(crate) fn mint(
     Ok(identity)
 }
 
+/// Gives a new directory the identity that a restore has planned for it among `members`.
+pub(crate) fn mint_member(
+    storage: &Storage,
+    (cluster_name, cluster_id): (&str, &str),
+    node_id: NodeId,
+    partition_count: u32,
+    members: &BTreeMap<NodeId, MemberNode>,
+) -> Result<(), IdentityError> {
+    let bare = |(id, node): (&NodeId, &MemberNode)| member_to_proto(*id, &node.bare());
+    let adoption = peer::AdoptRequest {
+        closed_by_default: true,
+        partition_count,
+        members: members.iter().map(bare).collect(),
+        // The node must not found the partitions that are placed elsewhere.
+        exists: true,
+        ..peer::AdoptRequest::default()
+    };
+    storage.save_identity(&Identity {
+        cluster_id: cluster_id.to_owned(),
+        cluster_name: cluster_name.to_owned(),
+        node_id,
+        node_uuid: members[&node_id].uuid.clone(),
+        members: adoption.encode_to_vec().into(),
+    })
+}
+
 fn is_restored(storage: &Storage) -> bool {
     let mut partitions = storage.partitions().into_iter();
     partitions.any(|id| restored::awaits_members(&storage.partition(id)))
 }
 
-pub(super) fn new_uuid() -> String {
+pub(crate) fn new_uuid() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
 

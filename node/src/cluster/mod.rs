@@ -34,8 +34,8 @@ pub use consistency::digests::{
     Disagreement, compare_digests, compare_with_leader, respond_to_comparison,
 };
 pub use consistency::fork::{Forked, respond_to_log_comparison};
-pub(crate) use identity::mint;
 pub use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch, load_or_mint};
+pub(crate) use identity::{mint, mint_member, new_uuid};
 pub use leadership::balance::balance_leaders;
 pub use leadership::transfer::{drain_partitions, transfer_leader};
 pub use liveness::{measure_disk, pace_heartbeats, probe_members};
@@ -45,6 +45,7 @@ pub use membership::follow::{FollowMembersError, follow_members};
 pub use membership::reconcile::reconcile_members;
 pub use peer_memory::{PeerMemory, remember_peers};
 pub use placement::hosting::follow_hosting;
+pub(crate) use placement::planner::first_assignments;
 pub use placement::status::watch_placement;
 pub use pools::{follow_pools, reserve_pool, write_first_members};
 pub use roster::quorum::{QuorumLoss, keeps_quorum};

@@ -1,20 +1,26 @@
-//! Restoring: the first data directory of a new cluster, from a backup or a stopped node.
+//! Restoring: the data directories of a new cluster, from backups and stopped nodes.
 //!
-//! The source is replayed twice. [`plan`] verifies it and finds each partition's cut, and [`write`]
-//! stores the log through the cut, followed by a fork. Both run the state machine, so a source that
-//! verifies can be restored. The node that starts on the result forms the cluster
-//! (`cluster::finish_restoring`), and Raft copies the log to the others.
+//! The log is replayed twice. [`plan`] verifies the sources and finds each partition's cut, and
+//! [`write`] stores the log through the cut, followed by a fork. Both run the state machine, so a source
+//! that verifies can be restored. The node that starts on the result forms the cluster
+//! (`cluster::finish_restoring`), and Raft copies the log to the others. With a [`Placement`], each
+//! node writes its own share instead.
 
+mod candidate;
+mod placed;
 mod plan;
 mod source;
 mod write;
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use huntlog_backup::FileError;
 use huntlog_machine::{ApplyError, LevelRange, Limits, RestoreError as SnapshotFault};
 use huntlog_raft::{EntryFormatError, MachineRules};
-use huntlog_storage::{FatalError, IdentityError, ReadError, ReadOnlyError, SnapshotError};
+use huntlog_storage::{FatalError, IdentityError, ReadError, SnapshotError};
 
-pub use plan::{PartitionPlan, Plan, plan};
+pub use placed::{Placement, PlannedMember};
+pub use plan::{Goal, PartitionPlan, Plan, plan};
 pub use source::{BackupSource, DirectorySource, Source};
 pub use write::write;
 
@@ -44,22 +50,21 @@ impl Replay<'_> {
     }
 }
 
+fn now_us() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(now.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
+}
+
 /// The reason why a source does not verify, or a restore did not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// A file of the backup is damaged.
     #[error(transparent)]
     Backup(#[from] FileError),
-    /// The data directory cannot be opened.
-    #[error(
-        "the source was not changed, and cannot be opened. If it is damaged, use another node's directory or a backup; if a write failed, free space in {scratch}, or set TMPDIR. The cause: {0}",
-        scratch = std::env::temp_dir().display()
-    )]
-    Directory(#[from] ReadOnlyError),
-    /// Its log cannot be read.
+    /// A data directory's log cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The source lacks something.
+    /// The sources lack something, or contradict each other.
     #[error("{0}")]
     Incomplete(String),
     /// The snapshot at the start of a partition does not restore.

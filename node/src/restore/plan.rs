@@ -1,34 +1,52 @@
-//! The first replay: it verifies the source, and finds the cuts.
+//! The first replay: it verifies the sources, and finds each partition's best source and its cut.
 
-use huntlog_backup::Head;
-use huntlog_machine::View;
-use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
-use super::source::{SourceLog, apply, decode};
-use super::{Replay, RestoreError, Source};
-use crate::limits;
-use crate::partition::wall_clock_ms;
+use huntlog_backup::name_partitions;
+use huntlog_machine::{LogId, Pool};
+use serde::{Deserialize, Serialize};
+
+use super::candidate::{Candidate, Search};
+use super::source::committed_by_majority;
+use super::{Placement, Replay, RestoreError, Source};
+use crate::partition::time_in_words;
 
 /// The cuts of a restore, and the parts that it leaves out.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Plan {
-    /// The id of the source's cluster.
+    /// The id of the sources' cluster.
     pub parent_cluster_id: String,
-    /// The partitions that exist at partition 0's cut, by number.
+    /// The partitions that exist at the cuts, by number.
     pub partitions: Vec<PartitionPlan>,
-    /// The partitions of pools that were added after that cut.
+    /// The partitions of pools that were added after the cuts.
     pub left_out_partitions: Vec<u32>,
+    /// The pools that exist at their own partitions' cuts, and not yet at that of partition 0.
+    pub added_pools: Vec<Pool>,
+    /// Whether the cut becomes the time of the last backup, of which a first backup has no record.
+    pub sets_backup_time: bool,
+    /// The new cluster, if each node restores only its share.
+    #[serde(flatten)]
+    pub placement: Option<Placement>,
 }
 
 /// The cut of one partition.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PartitionPlan {
     /// The partition.
     pub partition: u32,
+    /// The path of its source; `None` if none has an entry of it.
+    pub source: Option<String>,
+    /// The time up to which every acknowledged batch is known to be kept.
+    pub complete_until_ms: Option<u64>,
+    /// The size of the entries that are kept.
+    pub log_bytes: u64,
     /// The first offset whose event is kept. The state covers the earlier ones too.
     pub first_offset: u64,
     /// The last entry that is kept; `None` if the source has none.
     pub cut_log_index: Option<u64>,
+    /// That entry's id.
+    pub cut_log_id: Option<LogId>,
     /// The offset after the last event that is kept.
     pub cut_offset: u64,
     /// The log time at the cut; 0 if no entry has one.
@@ -43,165 +61,266 @@ pub struct PartitionPlan {
     pub overdue_hunt_count: usize,
     /// The first of those hunts.
     pub overdue_hunts: Vec<String>,
-    /// The number of partitions that the state at the cut lists. Only partition 0 lists all pools.
+    /// The pools that the state at the cut lists. Only partition 0 lists all.
     #[serde(skip)]
-    listed: u32,
+    pub pools: Vec<Pool>,
+    /// The time of the last restore before the cut; 0 if there was none.
+    #[serde(skip)]
+    pub restored_at_ms: u64,
+    /// Whether the state at the cut has the time of a backup.
+    #[serde(skip)]
+    pub has_backup_time: bool,
 }
 
-/// The log times that a partition's source covers; `None` where it sets no limit.
-#[derive(Default)]
-struct Times {
-    /// The time of the snapshot at its start.
-    base_ms: Option<u64>,
-    first_entry_ms: Option<u64>,
-    last_entry_ms: u64,
-    complete_until_ms: Option<u64>,
+/// The operator's choices.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Goal {
+    /// The time after which everything is left out.
+    pub to_time_ms: Option<u64>,
+    /// Whether a partition may end where its sources are damaged or outdated.
+    pub accepts_loss: bool,
 }
 
-/// Verifies `source` by replaying it, and cuts each partition at its end, or after its last entry
-/// at or before `to_time_ms`. Blocks.
+/// The copies of one partition, the best first.
+struct Copies(Vec<Candidate>);
+
+/// Verifies `sources` by replaying them, and cuts each partition at the end of its best copy, or after
+/// its last entry at or before the goal's time. Blocks.
 ///
 /// # Errors
-/// When the source is damaged before a cut, or does not cover the time.
-pub fn plan(
-    source: &dyn Source,
-    to_time_ms: Option<u64>,
-    replay: Replay<'_>,
-) -> Result<Plan, RestoreError> {
-    let (mut partitions, mut times) = (Vec::new(), Vec::new());
-    let (mut partition, mut total) = (0, source.partitions());
-    while partition < total {
-        let log = source.open(partition, &replay.rules(partition))?;
-        let (planned, covered) = plan_partition(log, to_time_ms, replay)?;
-        if partition == 0 {
-            total = total.max(planned.listed);
-        }
-        partitions.push(planned);
-        times.push(covered);
-        partition += 1;
+/// When the sources contradict each other, lack or have damaged something before a cut, or do not
+/// cover the time.
+pub fn plan(sources: &[Source<'_>], goal: Goal, replay: Replay<'_>) -> Result<Plan, RestoreError> {
+    let first = sources[0].origin();
+    check_cluster(sources, &first.name, &first.cluster_id)?;
+    let known = sources.iter().map(|it| it.origin().total_partitions);
+    let known = known.max().unwrap_or(0);
+    let find = |partition| Copies::find(sources, partition, goal.to_time_ms, replay);
+    let mut all = (0..known).map(find).collect::<Result<Vec<_>, _>>()?;
+
+    // The other partitions must not lose their pools because partition 0 lags or is damaged.
+    let listed = all[0].best().cut.pools.last();
+    let mut total = listed.map_or(first.partitions, |it| it.partitions().end);
+    let mut added_pools = Vec::new();
+    while let Some(pool) =
+        (all.iter().flat_map(|it| &it.best().cut.pools)).find(|it| it.first == total)
+    {
+        total = pool.partitions().end;
+        added_pools.push(pool.clone());
     }
+    all.truncate(total as usize);
+    all.extend((known..total).map(find).collect::<Result<Vec<_>, _>>()?);
+
+    let losses = Vec::from_iter(all.iter().map(|it| it.loss(goal.to_time_ms)));
+    check_coverage(&all, &losses, goal)?;
+    let partitions = all.into_iter().zip(losses);
+    let partitions =
+        Vec::from_iter(partitions.map(|(it, loss)| it.into_plan(loss, goal.to_time_ms)));
     if partitions.iter().all(|it| it.cut_log_index.is_none()) {
-        let text = "the source has no entry that is known to be committed; use another";
+        let text = "the source has no intact entry that is known to be committed; use another";
         return Err(RestoreError::Incomplete(text.to_owned()));
     }
-    let from_ms = times.iter().filter_map(|it| it.base_ms).max();
-    let from_ms = from_ms.or(times.iter().filter_map(|it| it.first_entry_ms).min());
-    // In a stale copy or a data directory, nothing shows that an idle partition has missed no entry.
-    let newest_ms = times.iter().map(|it| it.last_entry_ms).max().unwrap_or(0);
-    let ends = times.iter().map(|it| {
-        it.complete_until_ms
-            .unwrap_or(newest_ms)
-            .max(it.last_entry_ms)
-    });
-    let (from_ms, to_ms) = (from_ms.unwrap_or(0), ends.min().unwrap_or(0));
-    if to_time_ms.is_some_and(|time_ms| !(from_ms..=to_ms).contains(&time_ms)) {
-        return Err(RestoreError::Time { from_ms, to_ms });
-    }
+    let has_backup = sources.iter().any(|it| matches!(it, Source::Backup(_)));
     Ok(Plan {
-        parent_cluster_id: source.cluster_id().to_owned(),
+        parent_cluster_id: first.cluster_id.clone(),
+        sets_backup_time: has_backup && !partitions[0].has_backup_time,
         partitions,
-        left_out_partitions: (total..source.total_partitions()).collect(),
+        left_out_partitions: (total..known).collect(),
+        added_pools,
+        placement: None,
     })
 }
 
-fn plan_partition(
-    log: SourceLog<'_>,
-    to_time_ms: Option<u64>,
-    replay: Replay<'_>,
-) -> Result<(PartitionPlan, Times), RestoreError> {
-    let SourceLog {
-        mut machine,
-        chunks,
-        head,
-        mut left_out,
-    } = log;
-    let first_offset = machine.view().end_offset();
-    let mut times = Times {
-        base_ms: Some(machine.view().time_ms()).filter(|ms| *ms > 0),
-        last_entry_ms: machine.view().time_ms(),
-        complete_until_ms: head.and_then(|it| it.complete_until_ms),
-        ..Times::default()
+/// Checks that all `sources` are of the cluster that `name` is of.
+pub(super) fn check_cluster(
+    sources: &[Source<'_>],
+    name: &str,
+    cluster_id: &str,
+) -> Result<(), RestoreError> {
+    let mut origins = sources.iter().map(Source::origin);
+    match origins.find(|it| it.cluster_id != cluster_id) {
+        None => Ok(()),
+        Some(other) => Err(RestoreError::Incomplete(format!(
+            "{name} and {} are of different clusters, {cluster_id} and {}; leave one out; a restored cluster has a new id",
+            other.name, other.cluster_id
+        ))),
+    }
+}
+
+/// Checks that the partitions cover the goal's time, and lose nothing unless that is accepted.
+fn check_coverage(
+    all: &[Copies],
+    losses: &[Option<String>],
+    goal: Goal,
+) -> Result<(), RestoreError> {
+    let candidates = || all.iter().flat_map(|it| &it.0);
+    let starts = all.iter().filter_map(|it| it.best().base).map(|(_, ms)| ms);
+    let from_ms = starts.filter(|ms| *ms > 0).max();
+    let from_ms = from_ms.or(candidates().filter_map(|it| it.first_entry_ms).min());
+    let newest_ms = candidates().map(|it| it.last_entry_ms).max().unwrap_or(0);
+    let end_of = |it: &Copies| match it.0.iter().any(|it| it.is_open_ended) {
+        true => it.complete_until_ms().max(newest_ms),
+        false => it.complete_until_ms(),
     };
-    let mut cut = None;
-    let replayed = (|| {
-        let mut is_verified = has_reached(machine.view(), head);
-        for chunk in chunks {
-            let entries = chunk?;
-            for entry in &entries {
-                let stamp_ms = decode(entry).map(|it| it.stamp_ms());
-                let stamp_ms = stamp_ms.filter(|_| !planted!(CutOneEntryLate));
-                let time_ms = machine.view().time_ms().max(stamp_ms.unwrap_or(0));
-                if cut.is_none() && to_time_ms.is_some_and(|to_ms| time_ms > to_ms) {
-                    cut = Some(describe(machine.view()));
-                }
-                times.last_entry_ms = apply(&mut machine, entry)?.time_ms;
-                if times.last_entry_ms > 0 {
-                    times.first_entry_ms.get_or_insert(times.last_entry_ms);
-                }
-                is_verified |= has_reached(machine.view(), head);
+    let whole = all.iter().zip(losses).filter(|(_, loss)| loss.is_none());
+    let to_ms = whole.map(|(it, _)| end_of(it)).min();
+    let (from_ms, to_ms) = (from_ms.unwrap_or(0), to_ms.unwrap_or(u64::MAX));
+
+    let lost = (0..)
+        .zip(losses)
+        .filter_map(|(id, loss)| Some((id, loss.as_ref()?)));
+    let (ids, causes): (Vec<u32>, Vec<_>) = lost
+        .map(|(id, it)| (id, format!("partition {id}: {it}")))
+        .unzip();
+    if !ids.is_empty() && !goal.accepts_loss {
+        let usable_ms = all
+            .iter()
+            .map(end_of)
+            .min()
+            .filter(|ms| *ms >= from_ms.max(1));
+        let usable = usable_ms.map(|ms| {
+            format!(
+                "; all partitions are intact up to --to-time {}",
+                time_in_words(ms)
+            )
+        });
+        return Err(RestoreError::Incomplete(format!(
+            "events would be lost in {}; {}; add a source with another --from, or --accept-loss restores all that is intact{}",
+            name_partitions(&ids),
+            causes.join("; "),
+            usable.unwrap_or_default()
+        )));
+    }
+    let to_ms = to_ms.min(all.iter().map(end_of).max().unwrap_or(0));
+    match goal
+        .to_time_ms
+        .is_some_and(|ms| !(from_ms..=to_ms).contains(&ms))
+    {
+        true => Err(RestoreError::Time { from_ms, to_ms }),
+        false => Ok(()),
+    }
+}
+
+impl Copies {
+    /// Replays each source's copy of `partition`, and checks that they have one history.
+    fn find(
+        sources: &[Source<'_>],
+        partition: u32,
+        to_time_ms: Option<u64>,
+        replay: Replay<'_>,
+    ) -> Result<Self, RestoreError> {
+        let tails = Vec::from_iter(sources.iter().filter_map(|it| it.tail(partition)));
+        let proven = committed_by_majority(&tails);
+        let claims = sources.iter().map(|it| it.claim(partition, proven));
+        let mut probes = BTreeSet::from_iter(claims.filter_map(|it| it.last));
+        let mut copies = loop {
+            let search = Search {
+                partition,
+                proven,
+                to_time_ms,
+                probes: &probes,
+            };
+            let copies = sources
+                .iter()
+                .map(|it| Candidate::replay(it, &search, replay));
+            let copies = copies.collect::<Result<Vec<_>, _>>()?;
+            // A damaged copy ends before its claim, so the others have to be compared there too.
+            let ends = BTreeSet::from_iter(copies.iter().filter_map(|it| it.last));
+            if copies.len() == 1 || ends.is_subset(&probes) {
+                break copies;
             }
-            (replay.progress)(entries.iter().map(|it| it.payload.len() as u64).sum());
-        }
-        match head.filter(|_| !is_verified) {
-            None => Ok(()),
-            Some(head) => Err(RestoreError::Digest {
-                partition: machine.view().partition().0,
-                log_index: head.log_index,
-                digest: head.digest.clone(),
-            }),
-        }
-    })();
-
-    let end = describe(machine.view());
-    let mut planned = match (cut, replayed) {
-        (None, replayed) => replayed.map(|()| end)?,
-        (Some(cut), replayed) => {
-            let entries = end.cut_log_index.unwrap_or(0) - cut.cut_log_index.unwrap_or(0);
-            let events = end.cut_offset - cut.cut_offset;
-            left_out.push(format!(
-                "{events} events in {entries} entries after --to-time"
-            ));
-            // A time before the damage can still be restored.
-            left_out.extend(
-                replayed
-                    .err()
-                    .map(|error| format!("all later entries: {error}")),
-            );
-            cut
-        }
-    };
-    if planned.cut_log_index.is_none() {
-        left_out.push("everything, since the source has no committed entry of it".to_owned());
+            probes.extend(ends);
+        };
+        check_agreement(&copies)?;
+        copies.sort_by_key(|it| {
+            let base_ms = it.base.map_or(0, |(_, ms)| ms);
+            let too_new_ms = to_time_ms.map(|ms| base_ms.saturating_sub(ms));
+            let is_outdated = it.claim.outdated.is_some();
+            (
+                too_new_ms,
+                Reverse(it.cut.cut_log_index),
+                it.is_wrong(),
+                it.base,
+                is_outdated,
+            )
+        });
+        Ok(Self(copies))
     }
-    (planned.first_offset, planned.left_out) = (first_offset, left_out);
-    Ok((planned, times))
+
+    fn best(&self) -> &Candidate {
+        &self.0[0]
+    }
+
+    /// Returns the latest time that a copy proves. The best has all entries of the others, unless it
+    /// is only the best for an earlier time.
+    fn complete_until_ms(&self) -> u64 {
+        let usable = self.0.iter().filter(|it| it.last <= self.best().last);
+        usable.map(|it| it.complete_until_ms).max().unwrap_or(0)
+    }
+
+    /// Returns why the best copy is known to lack acknowledged entries, if it is.
+    fn loss(&self, to_time_ms: Option<u64>) -> Option<String> {
+        let best = self.best();
+        if to_time_ms.is_some_and(|ms| {
+            ms < best.last_entry_ms || ms <= self.complete_until_ms() && !best.is_wrong()
+        }) {
+            return None;
+        }
+        let hiding = self
+            .0
+            .iter()
+            .filter(|it| it.claim.last > best.last || best.is_wrong());
+        let mut causes =
+            Vec::from_iter(hiding.filter_map(|it| Some(it.fault.as_ref()?.to_string())));
+        if self.0.iter().all(|it| it.claim.outdated.is_some()) {
+            let outdated = |it: &Candidate| {
+                Some(format!(
+                    "{} {}",
+                    it.cut.source.as_ref()?,
+                    it.claim.outdated?
+                ))
+            };
+            causes.extend(self.0.iter().filter_map(outdated));
+        }
+        (!causes.is_empty()).then(|| causes.join("; "))
+    }
+
+    fn into_plan(mut self, loss: Option<String>, to_time_ms: Option<u64>) -> PartitionPlan {
+        let until_ms = self.complete_until_ms().min(to_time_ms.unwrap_or(u64::MAX));
+        let faults = self.0.iter().filter_map(|it| it.fault.as_ref());
+        let notes = match loss {
+            Some(cause) => vec![format!("all events after its cut are LOST: {cause}")],
+            None => faults
+                .map(|it| format!("a part that is not needed: {it}"))
+                .collect(),
+        };
+        let mut planned = self.0.swap_remove(0).cut;
+        planned.left_out.extend(notes);
+        planned.complete_until_ms = Some(until_ms).filter(|ms| *ms > 0);
+        if planned.cut_log_index.is_none() {
+            planned.source = None;
+            let text = "everything, since no source has a committed entry of it";
+            planned.left_out.push(text.to_owned());
+        }
+        planned
+    }
 }
 
-fn has_reached(view: &View, head: Option<&Head>) -> bool {
-    let both = view.digest().zip(head);
-    both.is_some_and(|(ours, head)| {
-        ours.index == head.log_index && hex::encode(ours.digest.0) == head.digest
-    })
-}
-
-pub(super) fn describe(view: &View) -> PartitionPlan {
-    let overdue = || view.due_by(u64::try_from(wall_clock_ms()).unwrap_or(0));
-    PartitionPlan {
-        partition: view.partition().0,
-        cut_log_index: view.last_applied().map(|id| id.index),
-        cut_offset: view.end_offset(),
-        cut_time_ms: view.time_ms(),
-        digest: view
-            .digest()
-            .map(|it| hex::encode(it.digest.0))
-            .unwrap_or_default(),
-        groups: view.groups().map(|group| group.name.to_string()).collect(),
-        overdue_hunt_count: overdue().count(),
-        overdue_hunts: overdue()
-            .take(limits::HUNTS_DUE_NAMED_MAX)
-            .map(Into::into)
-            .collect(),
-        listed: view.layout().total(),
-        ..PartitionPlan::default()
+/// Checks that the copies have the same digest wherever two of them have one.
+fn check_agreement(copies: &[Candidate]) -> Result<(), RestoreError> {
+    for (position, one) in copies.iter().enumerate() {
+        for other in &copies[..position] {
+            let differs = |(index, digest): &(&u64, &huntlog_machine::Digest)| {
+                other.digests.get(*index).is_some_and(|it| it != *digest)
+            };
+            if let Some((index, _)) = one.digests.iter().find(differs) {
+                let [first, second] = [other, one].map(|it| it.cut.source.as_deref().unwrap_or(""));
+                return Err(RestoreError::Incomplete(format!(
+                    "the histories of {first} and {second} have diverged, at or before log index {index} of partition {}, as when a node was set back to an older copy; name only the sources of the history to keep",
+                    one.cut.partition
+                )));
+            }
+        }
     }
+    Ok(())
 }

@@ -1,27 +1,26 @@
 //! The second replay: it writes the new data directory.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use bytes::Bytes;
 use huntlog_machine::{
-    Cut, EntryBuilder, Fork, LATEST_LEVEL, Machine, encode_fork, encode_raise_level, release_of,
+    Cut, EntryBuilder, Fork, LATEST_LEVEL, Machine, PoolCommand, encode_backup_time, encode_fork,
+    encode_partitions, encode_pool_command, encode_raise_level, release_of,
 };
 use huntlog_raft::{LogId, NodeId, PartitionId, SnapshotDescription, restored};
 use huntlog_storage::{LogEntry, PartitionLog, Storage};
 
-use super::plan::describe;
-use super::source::apply;
-use super::{PartitionPlan, Plan, Replay, RestoreError, Source};
-use crate::cluster::mint;
+use super::candidate::describe;
+use super::source::{SourceLog, apply};
+use super::{PartitionPlan, Plan, Replay, RestoreError, Source, now_us};
+use crate::cluster::{mint, mint_member};
 use crate::config::Config;
 
-/// Writes `source` through the cuts of `plan` into the empty `target`, for the node of `config`.
+/// Writes `sources` through the cuts of `plan` into the empty `target`, for the node of `config`.
 /// No node may start on the directory unless this succeeds. Blocks.
 ///
 /// # Errors
-/// When the target cannot be written, or the source has changed since the plan was made.
+/// When the target cannot be written, or a source has changed since the plan was made.
 pub fn write(
-    source: &dyn Source,
+    sources: &[Source<'_>],
     plan: &Plan,
     replay: Replay<'_>,
     config: &Config,
@@ -30,10 +29,19 @@ pub fn write(
     let release = release_of(LATEST_LEVEL).expect("it is this release's");
     target.raise_data_version(LATEST_LEVEL, release)?;
     let (name, id) = (&config.cluster.name, NodeId(config.node.id));
-    mint(target, name, id, source.partitions())?;
+    let original = sources[0].origin().partitions;
+    match &plan.placement {
+        None => drop(mint(target, name, id, original)?),
+        Some(it) => mint_member(target, (name, &it.cluster_id), id, original, &it.nodes())?,
+    }
 
     for planned in &plan.partitions {
-        let log = source.open(planned.partition, &replay.rules(planned.partition))?;
+        let rules = replay.rules(planned.partition);
+        let is_chosen = |it: &&Source<'_>| Some(&it.origin().name) == planned.source.as_ref();
+        let log = match sources.iter().find(is_chosen) {
+            Some(source) => source.open(planned.partition, planned.cut_log_id, &rules)?,
+            None => SourceLog::empty(planned.partition, &rules),
+        };
         let mut writer = Writer {
             target,
             log: target.partition(PartitionId(planned.partition)),
@@ -41,22 +49,22 @@ pub fn write(
             bytes_since_snapshot: 0,
         };
         if let Some(base) = writer.last() {
-            writer.take_snapshot()?;
+            writer.take_snapshot(None)?;
             writer.log.purge(base, Box::new(drop));
         }
         let mut chunks = log.chunks;
         while writer.last().map(|id| id.index) < planned.cut_log_index {
             let Some(chunk) = chunks.next() else { break };
-            let mut entries = chunk?;
+            let mut entries = chunk?.entries;
             entries.retain(|entry| Some(entry.id.index) <= planned.cut_log_index);
             (replay.progress)(entries.iter().map(|it| it.payload.len() as u64).sum());
             writer.append(entries.into_iter().map(restored::without_members).collect())?;
             // Retention deletes history up to a snapshot, so it needs some along the way.
             if writer.bytes_since_snapshot >= config.snapshot.every_bytes {
-                writer.take_snapshot()?;
+                writer.take_snapshot(None)?;
             }
         }
-        writer.fork(&plan.parent_cluster_id, planned)?;
+        writer.fork(plan, planned, original)?;
     }
     Ok(())
 }
@@ -90,12 +98,15 @@ impl Writer<'_> {
             .map_err(|error| RestoreError::Write(error.into()))
     }
 
-    fn take_snapshot(&mut self) -> Result<(), RestoreError> {
+    /// Takes a snapshot. Only a placed restore has written `members` before it.
+    fn take_snapshot(&mut self, members: Option<&LogEntry>) -> Result<(), RestoreError> {
         let (view, last) = (
             self.machine.view(),
             self.last().expect("an entry was applied"),
         );
-        let description = SnapshotDescription::without_members(last).encode(view.level());
+        let mut description = SnapshotDescription::without_members(last);
+        members.map_or(Ok(()), |entry| description.advance(entry))?;
+        let description = description.encode(view.level());
         let mut file = self
             .target
             .snapshots()
@@ -110,10 +121,11 @@ impl Writer<'_> {
     /// Ends the log with the latest feature level and the fork.
     fn fork(
         mut self,
-        parent_cluster_id: &str,
+        plan: &Plan,
         planned: &PartitionPlan,
+        original_partitions: u32,
     ) -> Result<(), RestoreError> {
-        if describe(self.machine.view()).digest != planned.digest {
+        if describe(self.machine.view(), 0).digest != planned.digest {
             return Err(RestoreError::Digest {
                 partition: planned.partition,
                 log_index: planned.cut_log_index.unwrap_or(0),
@@ -131,32 +143,47 @@ impl Writer<'_> {
         }
         // A counter of restores would repeat when one backup is restored twice. The time does not,
         // and grows faster than the old cluster's tokens, which grow by one for each entry.
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        let now_us = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
+        let now_us = (plan.placement.as_ref()).map_or_else(now_us, |it| it.planned_at_us);
         let fork = Fork {
-            parent_cluster_id: parent_cluster_id.into(),
+            parent_cluster_id: plan.parent_cluster_id.as_str().into(),
             cut: Cut {
                 log_index: cut.index,
                 offset: planned.cut_offset,
             },
             token_floor: now_us.max(self.machine.view().token_at(cut.index + 1)),
         };
+        let mut commands = vec![encode_raise_level(LATEST_LEVEL), encode_fork(&fork)];
+        if planned.partition == 0 {
+            for pool in &plan.added_pools {
+                // A partition that was lost has forgotten the count, which the pools follow.
+                commands.push(encode_partitions(original_partitions));
+                commands.push(encode_pool_command(&PoolCommand::Add(pool.clone())));
+            }
+            commands.extend(plan.sets_backup_time.then(|| encode_backup_time(false)));
+        }
         let mut last = cut;
-        for command in [encode_raise_level(LATEST_LEVEL), encode_fork(&fork)] {
+        for command in commands {
             let mut entry = EntryBuilder::new(planned.cut_time_ms, self.machine.view().digest());
             entry.push(&command);
             last = restored::next_id(cut, last);
             let payload = entry.finish();
             self.append(vec![LogEntry { id: last, payload }])?;
         }
+        let members = plan.placement.as_ref().map(|it| {
+            let (voters, nodes) = it.members_of(planned.partition);
+            let founder = *voters.first().expect("every partition is placed");
+            restored::members_after(last, founder, voters, nodes)
+        });
+        if let Some(entry) = &members {
+            last = entry.id;
+            self.append(vec![entry.clone()])?;
+        }
         self.log.save_committed(Some(last));
         let (done, saved) = std::sync::mpsc::channel();
         let vote = restored::vote_after(last);
         self.log
             .save_vote(vote, Box::new(move |result| drop(done.send(result))));
-        self.take_snapshot()?;
+        self.take_snapshot(members.as_ref())?;
         // A simulated storage has no thread.
         while self.target.step() {}
         let saved = saved

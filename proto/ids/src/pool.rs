@@ -28,7 +28,7 @@ pub fn shard_id(pool: &str, hunt: &str, shard: u32) -> String {
 }
 
 /// A named range of partitions.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Pool {
     /// The name, which the ids of its hunts start with: `@name/`.
     pub name: String,

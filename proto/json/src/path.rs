@@ -34,14 +34,16 @@ pub fn inherit_owner(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates a directory and its missing parents, open to their owner only. See [`inherit_owner`].
+/// Creates a directory and its missing parents with `mode`. See [`inherit_owner`].
 ///
 /// # Errors
 /// When one cannot be created.
-pub fn create_private_dir(path: &Path) -> io::Result<()> {
-    let missing = Vec::from_iter(path.ancestors().take_while(|it| !it.exists()));
+pub fn create_dir(path: &Path, mode: u32) -> io::Result<()> {
+    // Behind a `..`, a directory that exists can look as if it did not.
+    let is_missing = |it: &&Path| it.file_name().is_some() && !it.exists();
+    let missing = Vec::from_iter(path.ancestors().take_while(is_missing));
     let mut builder = fs::DirBuilder::new();
-    builder.recursive(true).mode(0o700).create(path)?;
+    builder.recursive(true).mode(mode).create(path)?;
     let mut created = missing.into_iter().rev().filter(|it| it.exists());
     created.try_for_each(inherit_owner)
 }
@@ -52,11 +54,25 @@ mod tests {
 
     #[test]
     fn destination_refuses_only_what_looks_remote() {
-        for remote in ["s3://bucket/path", "file:///srv", "ops@vault:/srv", "ops@[::1]:b"] {
+        for remote in [
+            "s3://bucket/path",
+            "file:///srv",
+            "ops@vault:/srv",
+            "ops@[::1]:b",
+        ] {
             assert!(destination(remote.into()).is_err(), "{remote}");
         }
-        for local in ["./s3://bucket", "./ops@vault:b", "at-04:30", "a@b", "/srv/a@b:c"] {
-            assert!(destination(local.into()).is_ok_and(|it| it.is_absolute()), "{local}");
+        for local in [
+            "./s3://bucket",
+            "./ops@vault:b",
+            "at-04:30",
+            "a@b",
+            "/srv/a@b:c",
+        ] {
+            assert!(
+                destination(local.into()).is_ok_and(|it| it.is_absolute()),
+                "{local}"
+            );
         }
     }
 }

@@ -1,14 +1,19 @@
 //! Backups.
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::Args;
-use huntlog_backup::copy::{CopyError, Progress, Settings, Summary, Unapplied, back_up};
-use huntlog_backup::{Directory, FileError};
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
+use huntlog_backup::copy::{
+    CopyError, Failed, Progress, Rotation, Settings, Stored, Summary, Unapplied, back_up_into,
+};
+use huntlog_backup::{FileError, name_partitions};
 use huntlog_client::proto::ErrorReason;
 use huntlog_client::{CallError, Client};
+use huntlog_json::time::parse_duration;
 use serde_json::json;
 
 use crate::destination::Destination;
@@ -16,12 +21,13 @@ use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
 
-const FROM_DIRECTORY: &str = "stop the node, and name its directory in `huntlog-node restore --from`, provided that it has every partition";
+const FROM_DIRECTORY: &str =
+    "stop the node, and add its directory to `huntlog-node restore` with another --from";
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArguments {
     /// A new directory, or one with an earlier backup of this cluster, which is then extended.
-    #[arg(required_unless_present = "forget")]
+    #[arg(required_unless_present = "forget", value_parser = PathBufValueParser::new().try_map(huntlog_json::path::destination))]
     dir: Option<PathBuf>,
     /// The most bytes per second, such as 100MB; 0 means no limit.
     #[arg(long, default_value = "32MiB", value_parser = parse_rate, value_name = "BYTES")]
@@ -30,8 +36,15 @@ pub(crate) struct BackupArguments {
     /// events.
     #[arg(long)]
     stale: bool,
+    /// Keep this many generations in the directory, each a whole backup, and delete older ones. The
+    /// last one that was verified is always kept.
+    #[arg(long, value_name = "COUNT", overrides_with = "keep")]
+    keep: Option<NonZeroUsize>,
+    /// The age at which a new generation is started; 0s starts one now.
+    #[arg(long, default_value = "7d", value_parser = parse_duration, value_name = "DURATION", requires = "keep", overrides_with = "generation_age")]
+    generation_age: Duration,
     /// Make no backup, and clear the time of the last one, which ends the warnings about its age.
-    #[arg(long, conflicts_with_all = ["dir", "rate", "stale"])]
+    #[arg(long, conflicts_with_all = ["dir", "rate", "stale", "keep"])]
     forget: bool,
 }
 
@@ -55,7 +68,10 @@ pub(crate) async fn run(
             Format::Table => output::line("the time of the last backup is cleared"),
         };
     };
-    let directory = Directory::lock(&path).map_err(|error| explain(error.into()))?;
+    let rotation = arguments.keep.map(|keep| Rotation {
+        keep,
+        age: arguments.generation_age,
+    });
     let settings = Settings {
         is_stale: arguments.stale,
         bytes_per_second: NonZeroU64::new(arguments.rate),
@@ -71,34 +87,50 @@ pub(crate) async fn run(
             ByteSize(it.bytes)
         ));
     };
-    let copied = back_up(
-        &client,
-        &destination.options,
-        &directory,
-        &settings,
-        &report,
-    )
-    .await;
+    let note = |line| bar.suspend(|| output::warn(&[line]));
+    let (options, target) = (&destination.options, (path.as_path(), rotation));
+    let copied = back_up_into(&client, options, target, &settings, &report, &note).await;
     bar.finish_and_clear();
-    let summary = copied.map_err(if arguments.stale {
-        explain_stale
-    } else {
-        explain
-    })?;
-    match arguments.stale {
-        true => warn_of_omissions(&summary),
-        false => record(&client).await,
+    let stored = copied.map_err(|error| explain(error.to_string(), error, arguments.stale))?;
+    let location = stored.directory.location().display();
+    if arguments.stale {
+        warn_of_omissions(&stored.summary);
     }
-    if !summary.missing.is_empty() {
-        return Err(Failure::Unavailable(format!(
-            "{}; the other partitions were copied; if no replica is left, `huntlog-node restore` takes what earlier runs have copied, and needs --accept-loss if that is nothing",
-            CopyError::NoReplica(summary.missing)
+    let causes = Vec::from_iter(stored.summary.failed.iter().map(Failed::to_string));
+    if !causes.is_empty() {
+        let words = format!("{}; all else was copied into {location}", causes.join("; "));
+        // A lasting fault decides the status, so that a timer does not try again in vain.
+        let errors = stored.summary.failed.into_iter().map(|it| it.error);
+        let worst = errors.min_by_key(CopyError::is_transient);
+        return Err(explain(
+            words,
+            worst.expect("one has failed"),
+            arguments.stale,
+        ));
+    }
+    if let Some(Err(fault)) = stored.directory.verification() {
+        return Err(Failure::Refused(format!(
+            "{location} was extended, but has failed its last verification: {fault}; name a new directory, or repair this one and run `huntlog-node restore --dry-run --record`"
         )));
     }
-    print(format, &summary)
+    if !arguments.stale {
+        record(&client).await;
+    }
+    print(format, &stored)
 }
 
 fn warn_of_omissions(summary: &Summary) {
+    if !summary.with_quorum.is_empty() {
+        let verb = if summary.with_quorum.len() == 1 {
+            "has"
+        } else {
+            "have"
+        };
+        output::warn(&[format!(
+            "{} still {verb} a quorum, and this copy misses what is acknowledged there from now on; before a restore, stop all producers and workers and run this again, or stop the nodes and add their directories with --from",
+            name_partitions(&summary.with_quorum)
+        )]);
+    }
     if !summary.unreachable.is_empty() {
         output::warn(&[format!(
             "these nodes did not respond, and may have newer events: {}",
@@ -128,39 +160,35 @@ async fn record(client: &Client) {
     }
 }
 
-fn explain_stale(error: CopyError) -> Failure {
-    match explain(error) {
-        Failure::Unavailable(words) => {
-            Failure::Unavailable(format!("{words}; if it fails again, {FROM_DIRECTORY}"))
-        }
-        failure => failure,
-    }
-}
-
-fn explain(error: CopyError) -> Failure {
-    let words = error.to_string();
+/// Returns the failure for `error`, with these `words` and advice.
+fn explain(words: String, error: CopyError, is_stale: bool) -> Failure {
     let resumes = "what was copied is kept, and the same command resumes";
     match error {
+        _ if is_stale && error.is_transient() => Failure::Unavailable(format!(
+            "{words}; if it fails again, {FROM_DIRECTORY}; if no replica is left, a restore takes what earlier runs have copied, and needs --accept-loss if that is nothing"
+        )),
         CopyError::File(FileError::Io { .. }) => Failure::Other(format!("{words}; {resumes}")),
         CopyError::File(FileError::Unusable { .. }) | CopyError::Config(_) => Failure::Usage(words),
         CopyError::Call(CallError::Unavailable { last, .. }) if last.reason == ErrorReason::NoLeader => {
-            Failure::Unavailable(format!("{words}; if the quorum is lost for good, add --stale, and then run `huntlog-node restore`"))
+            Failure::Unavailable(format!("{words}; if the quorum is lost for good, stop all nodes and name their directories in `huntlog-node restore --from`, or add --stale"))
         }
-        CopyError::Call(CallError::Unavailable { .. }) | CopyError::NoReplica(_) => {
+        CopyError::Call(CallError::Unavailable { .. }) | CopyError::NoReplica => {
             Failure::Unavailable(format!("{words}; {resumes}"))
         }
         CopyError::Call(CallError::Refused(it)) if it.code == tonic::Code::Unimplemented => {
             Failure::Refused("backups need release 0.9.0 on at least one node; `huntlog-node restore` also takes a stopped node's directory, of any release".to_owned())
         }
-        CopyError::Call(error) => error.into(),
-        CopyError::File(_) | CopyError::OtherCluster { .. } | CopyError::Overtaken { .. } => {
+        CopyError::Call(ref it) if !matches!(it, CallError::Refused(_)) => Failure::Other(words),
+        _ => {
             Failure::Refused(words)
         }
     }
 }
 
-fn print(format: Format, summary: &Summary) -> Result<(), Failure> {
-    let manifest = &summary.manifest;
+fn print(format: Format, stored: &Stored) -> Result<(), Failure> {
+    let (summary, manifest) = (&stored.summary, &stored.summary.manifest);
+    let directory = stored.directory.location().to_string_lossy();
+    let deleted = Vec::from_iter(stored.deleted.iter().map(|it| it.to_string_lossy()));
     let heads = (0_u32..)
         .zip(&manifest.partitions)
         .filter_map(|(partition, it)| {
@@ -176,6 +204,8 @@ fn print(format: Format, summary: &Summary) -> Result<(), Failure> {
     if format == Format::Json {
         return output::json(&json!({
             "cluster_id": manifest.cluster_id,
+            "directory": directory,
+            "deleted_generations": deleted,
             "added_bytes": summary.added_bytes,
             "total_bytes": summary.total_bytes,
             "partitions": heads,
@@ -188,9 +218,12 @@ fn print(format: Format, summary: &Summary) -> Result<(), Failure> {
         ("DIGEST", "digest"),
     ];
     output::table_of_json(&columns, &heads)?;
+    for path in deleted {
+        output::line(&format!("deleted the old generation {path}"))?;
+    }
     let (added, total) = (ByteSize(summary.added_bytes), ByteSize(summary.total_bytes));
     output::line(&format!(
-        "backed up cluster {}: {added} added, {total} in all",
+        "backed up cluster {} into {directory}: {added} added, {total} in all",
         manifest.cluster_id
     ))
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use huntlog_json::path::inherit_owner;
+use huntlog_json::path::{create_dir, inherit_owner};
 use huntlog_load::launch::{FIRST_ACCESS, tls_configuration};
 use huntlog_tls::issue::{Authority, Issued, valid_for};
 use huntlog_tls::{Authorities, Certificate, Chain, Holder, in_utc};
@@ -94,11 +94,7 @@ fn write_cluster_files(dir: &Path, nodes: &[NodeHosts], days: u16) -> Result<Vec
     refuse_existing(files.chain([access.clone()]), remedy)?;
 
     // The directory is not private: a node has to enter it also where it stays root's.
-    let is_new = |it: &&Path| it.file_name().is_some() && !it.exists();
-    let created = Vec::from_iter(dir.ancestors().take_while(is_new));
-    fs::create_dir_all(dir)
-        .and_then(|()| created.into_iter().rev().try_for_each(inherit_owner))
-        .map_err(Failure::io(format!("making {}", dir.display())))?;
+    create_dir(dir, 0o777).map_err(Failure::io(format!("making {}", dir.display())))?;
     for (stem, issued) in &all {
         write_issued(issued, dir, stem)?;
     }

@@ -2,7 +2,7 @@
 
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
-use huntlog_backup::{entry_id, log_id};
+use huntlog_backup::{entry_id, known_digest, log_id};
 use huntlog_machine::{RELEASE_0_9, encode_backup_time};
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::{self, read_log_response::Part};
@@ -13,7 +13,7 @@ use super::AdminApi;
 use super::members::{RpcResult, refused};
 use crate::api::append::committed;
 use crate::api::reading::read_mark;
-use crate::partition::{LogPart, Partition};
+use crate::partition::{LogCopy, LogPart, Partition};
 use crate::routing::{Call, Route};
 use crate::status::{ApiError, Operation};
 use crate::wire::{InvalidRequest, ReadLevel, consistency_from_proto, timestamp_of_ms};
@@ -50,6 +50,9 @@ impl AdminApi {
             None => copy.open_base().await?,
             Some(after) => {
                 check_continuation(&partition, after, last)?;
+                if let Some(known) = request.digest {
+                    check_digest(&copy, known, after).await?;
+                }
                 copy.skip_to(after.index + 1);
                 None
             }
@@ -120,16 +123,39 @@ fn check_continuation(partition: &Partition, after: LogId, last: LogId) -> Resul
     }
 }
 
+/// Checks that the caller's entries are this node's. Log ids alone repeat after a node's data was set
+/// back to an older copy (I22).
+async fn check_digest(
+    copy: &LogCopy,
+    known: v1::KnownDigest,
+    after: LogId,
+) -> Result<(), ApiError> {
+    let index = known.log_index;
+    match copy.digest_at(index).await {
+        Some(own) if known_digest(index, own.0) == known => Ok(()),
+        Some(own) => {
+            let message = format!("this node has digest {own} at log index {index}");
+            Err(InvalidRequest::of_field("digest", &message).into())
+        }
+        // Another node may be able to tell.
+        None => Err(ApiError::LogNotRetained {
+            asked: index,
+            earliest: after.index + 1,
+        }),
+    }
+}
+
 fn part_to_proto(part: LogPart) -> Part {
     match part {
         LogPart::Snapshot(bytes) => Part::Snapshot(bytes.into()),
-        LogPart::Entries(entries) => {
+        LogPart::Entries(entries, digest) => {
             let entries = entries.into_iter().map(|entry| v1::LogEntry {
                 id: Some(entry_id(entry.id)),
                 payload: entry.payload,
             });
             Part::Entries(v1::LogEntries {
                 entries: entries.collect(),
+                digest: digest.map(|it| it.0.to_vec()).unwrap_or_default().into(),
             })
         }
     }

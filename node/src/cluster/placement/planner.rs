@@ -6,14 +6,16 @@
 //! lowers a sum that cannot be negative, so moves cease (I28).
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
-use huntlog_ids::{PARTITIONS_MAX, Pool};
-use huntlog_raft::{NodeId, PartitionId};
+use huntlog_ids::{Layout, PARTITIONS_MAX, Pool};
+use huntlog_raft::{Assignment, NodeId, PartitionId};
 
 use super::fit::Verdict;
-use super::survey::{Standing, Survey};
+use super::survey::{Node, Standing, Survey};
+use crate::cluster::roster::table::Table;
 use crate::limits;
 use crate::wire::DEFAULT_POOL;
 
@@ -118,6 +120,37 @@ pub(super) enum Rank {
     Leaving,
     /// It is dedicated to other pools.
     Foreign,
+}
+
+/// Fills the empty `rows` of a cluster that does not run yet. The planner leaves the result as it is.
+pub(crate) fn first_assignments(
+    mut rows: BTreeMap<NodeId, Assignment>,
+    replicas: u32,
+    layout: Layout,
+) -> BTreeMap<NodeId, Assignment> {
+    // Every node can restore every partition whole, as if it had them all.
+    for row in rows.values_mut() {
+        row.retention.get_or_insert_default();
+    }
+    let all = BTreeSet::from_iter(rows.keys().copied());
+    let node = Node {
+        responds: true,
+        ..Node::default()
+    };
+    let mut survey = Survey {
+        nodes: all.iter().map(|id| (*id, node.clone())).collect(),
+        voters: (0..layout.total())
+            .map(|id| (PartitionId(id), all.clone()))
+            .collect(),
+        layout,
+        table: Table {
+            replicas,
+            heal_after: Duration::ZERO,
+            rows,
+        },
+    };
+    while !survey.plan().is_empty() {}
+    survey.table.rows
 }
 
 impl Survey {

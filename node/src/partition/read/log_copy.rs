@@ -3,6 +3,8 @@
 use std::io::{self, Read as _};
 use std::sync::Arc;
 
+use huntlog_machine::Digest;
+use huntlog_machine::record::digest_after;
 use huntlog_raft::LogId;
 use huntlog_raft::blocking::spawn_blocking;
 use huntlog_storage::{LogEntry, ReadError, SnapshotReader, SnapshotStore};
@@ -14,7 +16,8 @@ use crate::partition::Replica;
 /// A piece of a partition's copy.
 pub(crate) enum LogPart {
     Snapshot(Vec<u8>),
-    Entries(Vec<LogEntry>),
+    /// With the digest after the last.
+    Entries(Vec<LogEntry>, Option<Digest>),
 }
 
 /// A backup's position in the log. Retention waits while one exists.
@@ -86,7 +89,19 @@ impl LogCopy {
         let read = move || log.read_history(range, limits::BACKUP_MESSAGE_BYTES_TARGET);
         let entries = spawn_blocking(read).await??;
         self.next_index = entries.last().ok_or_else(|| self.not_kept())?.id.index + 1;
-        Ok(Some(LogPart::Entries(entries)))
+        let digest = self.digest_at(self.next_index - 1).await;
+        Ok(Some(LogPart::Entries(entries, digest)))
+    }
+
+    /// Returns the digest after the applied entry at `index`, if this node still has it.
+    pub(crate) async fn digest_at(&self, index: u64) -> Option<Digest> {
+        let recent = self.replica.machine().view().digest_at(index);
+        if recent.is_some() {
+            return recent;
+        }
+        let log = self.replica.log().clone();
+        let record = spawn_blocking(move || log.record(index)).await;
+        digest_after(&record.ok()?.ok()??).ok()
     }
 
     fn not_kept(&self) -> ReadError {

@@ -1,0 +1,159 @@
+//! Choosing the backup that a run extends, and deleting old generations.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use huntlog_client::proto::ErrorReason;
+use huntlog_client::{CallError, Client, ClientOptions, VectorCursor};
+
+use super::{CopyError, Progress, Settings, Summary, back_up};
+use crate::generations::{self, Generation};
+use crate::{Directory, FileError};
+
+/// The rules for a directory of generations.
+#[derive(Debug, Clone, Copy)]
+pub struct Rotation {
+    /// The number of good generations that are kept.
+    pub keep: NonZeroUsize,
+    /// The age at which a generation is followed by another.
+    pub age: Duration,
+}
+
+/// The result of a run into a directory.
+#[derive(Debug)]
+pub struct Stored {
+    /// The directory that has the manifest.
+    pub directory: Directory,
+    /// The result of the copy.
+    pub summary: Summary,
+    /// The generations that were deleted.
+    pub deleted: Vec<PathBuf>,
+}
+
+/// Extends the backup in `path`, or its newest generation. With a `rotation`, a directory without a
+/// backup gets generations. `note` is told why one is started.
+///
+/// # Errors
+/// As [`back_up`], and when the directory is in use or holds something else.
+pub async fn back_up_into(
+    client: &Client,
+    options: &ClientOptions,
+    (path, rotation): (&Path, Option<Rotation>),
+    settings: &Settings,
+    report: &(dyn Fn(Progress) + Sync),
+    note: &(dyn Fn(String) + Sync),
+) -> Result<Stored, CopyError> {
+    let copy = async |directory: Directory| {
+        Ok::<_, CopyError>(Stored {
+            summary: back_up(client, options, &directory, settings, report).await?,
+            directory,
+            deleted: Vec::new(),
+        })
+    };
+    let root = Directory::lock(path)?;
+    let all = generations::list(path).map_err(FileError::io("listing", path))?;
+    if Directory::find(path).is_some() || all.is_empty() && rotation.is_none() {
+        if rotation.is_some() {
+            let path = path.display();
+            note(format!(
+                "{path} is a plain backup, so it is extended and never deleted; generations need a new directory"
+            ));
+        }
+        return copy(root).await;
+    }
+
+    let cluster_id = client.cluster_id().await?;
+    check_ancestry(client, &all).await?;
+    // During a recovery, there is no time for a full copy, and nothing may be deleted.
+    let rotation = rotation.filter(|_| !settings.is_stale);
+    let mut stored = None;
+    if let Some(newest) = all.last() {
+        let mut cause = reason_to_end(newest, &cluster_id, rotation)?;
+        if cause.is_none() {
+            let extended = copy(Directory::lock(newest.directory.location())?).await?;
+            let mut failed = extended.summary.failed.iter();
+            let overtaken = failed.find(|it| matches!(it.error, CopyError::Overtaken { .. }));
+            cause = overtaken.map(|_| "retention has overtaken the last".to_owned());
+            stored = Some(extended).filter(|_| cause.is_none());
+        }
+        cause.inspect(|it| note(format!("starting a new generation: {it}")));
+    }
+    let mut stored = match stored {
+        Some(stored) => stored,
+        None => copy(Directory::lock(&generations::next(path, all.last()))?).await?,
+    };
+    if let Some(rotation) = rotation.filter(|_| stored.summary.failed.is_empty()) {
+        stored.deleted = delete_oldest(path, rotation.keep)?;
+    }
+    Ok(stored)
+}
+
+/// Checks that the cluster is that of a generation, or was restored from one. Otherwise a wrong
+/// address, or an empty cluster on a new disk, would in time replace every good generation.
+async fn check_ancestry(client: &Client, all: &[Generation]) -> Result<(), CopyError> {
+    let manifests = || all.iter().filter_map(Generation::manifest);
+    let mut asked = BTreeSet::new();
+    for manifest in manifests().rev().filter(|it| asked.insert(&it.cluster_id)) {
+        let start = VectorCursor::from(Vec::new()).with_cluster_id(&manifest.cluster_id);
+        match client.check_cursor(&start).await {
+            Err(CallError::Refused(it)) if it.reason == ErrorReason::WrongCluster => {}
+            checked => return Ok(checked?),
+        }
+    }
+    match manifests().next_back() {
+        None => Ok(()),
+        Some(newest) => Err(CopyError::OtherCluster {
+            theirs: newest.cluster(),
+            ours: client.cluster_id().await?,
+        }),
+    }
+}
+
+/// Returns why the `newest` generation is not extended, if it is not.
+fn reason_to_end(
+    newest: &Generation,
+    cluster_id: &str,
+    rotation: Option<Rotation>,
+) -> Result<Option<String>, FileError> {
+    let manifest = match crate::Manifest::load(&newest.directory) {
+        Ok(Some(manifest)) => manifest,
+        Ok(None) => return Ok(Some("the last has no manifest".to_owned())),
+        Err(fault @ FileError::Damaged { .. }) => return Ok(Some(fault.to_string())),
+        Err(fault) => return Err(fault),
+    };
+    let is_old =
+        |it: Rotation| it.age.is_zero() || manifest.is_finished() && newest.age() >= it.age;
+    Ok(if manifest.cluster_id != cluster_id {
+        Some("the cluster was restored".to_owned())
+    } else if let Some(Err(cause)) = newest.directory.verification() {
+        Some(format!("the last has failed its verification: {cause}"))
+    } else if let Some((_, fault)) = manifest.size_faults(&newest.directory).next() {
+        Some(fault.to_string())
+    } else {
+        (rotation.is_some_and(is_old)).then(|| "the last has reached its age".to_owned())
+    })
+}
+
+/// Deletes what is older than the `keep` newest good generations, except the last that verified.
+fn delete_oldest(path: &Path, keep: NonZeroUsize) -> Result<Vec<PathBuf>, FileError> {
+    let all = generations::list(path).map_err(FileError::io("listing", path))?;
+    let verified = (all.iter()).rposition(|it| it.directory.verification() == Some(Ok(())));
+    let is_good = |(_, it): &(usize, &Generation)| {
+        let is_whole = |manifest: &crate::Manifest| {
+            manifest.is_finished() && manifest.size_faults(&it.directory).next().is_none()
+        };
+        it.manifest().is_some_and(is_whole) && !matches!(it.directory.verification(), Some(Err(_)))
+    };
+    let mut good = all.iter().enumerate().rev().filter(is_good);
+    let first_kept = good.nth(keep.get() - 1).map_or(0, |(position, _)| position);
+    let doomed = (0..first_kept).filter(|position| Some(*position) != verified);
+    let delete = |position: usize| {
+        let path = all[position].directory.location();
+        fs::remove_dir_all(path).map_err(FileError::io("deleting", path))?;
+        Ok(path.to_owned())
+    };
+    doomed.map(delete).collect()
+}

@@ -1,0 +1,467 @@
+//! `huntlog-node restore`: verifies the sources, and writes a data directory of a new cluster.
+
+mod inputs;
+mod report;
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
+use huntlog_backup::FileError;
+use huntlog_json::path::{create_dir, destination, inherit_owner};
+use huntlog_json::text::printable;
+use huntlog_json::time::{ns_of, parse_time};
+use huntlog_machine::LATEST_LEVEL;
+use huntlog_storage::{OpenError, Options, ReadOnlyError, Storage};
+use indicatif::{ProgressBar, ProgressStyle};
+
+use super::inspect::Output;
+use super::{ExitStatus, SettingArgs};
+use crate::config::{Config, Sources};
+use crate::platform::{OsPlatform, Platform as _, RestoreMarker};
+use crate::restore::{self, BackupSource, Goal, Placement, Plan, Replay, RestoreError, Source};
+use inputs::{Inputs, is_finished};
+use report::{Listed, write_generations, write_plan, write_shares};
+
+/// The arguments of `restore`.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// A directory that `huntctl backup` wrote, or the data directory of a stopped node. With several,
+    /// each partition comes from the one that has most of it.
+    #[arg(long, value_name = "DIR", required = true)]
+    pub from: Vec<PathBuf>,
+    /// The configuration of the new cluster's node with the lowest id, or with --plan of any of its
+    /// nodes. Its data directory must be empty.
+    #[arg(
+        short,
+        long,
+        value_name = "FILE",
+        env = "HUNTLOG_CONFIG",
+        required_unless_present_any = ["dry_run", "write_plan"]
+    )]
+    pub config: Option<PathBuf>,
+    /// Leave out everything committed after this time, such as 2026-03-01T14:05:00Z.
+    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
+    pub to_time: Option<u64>,
+    /// Restore all that is intact, although the sources are damaged, or lack some partitions. The
+    /// other events are lost.
+    #[arg(long)]
+    pub accept_loss: bool,
+    /// Only verify the source, by replaying it to its digests, and print the plan.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Write the result of a dry run into the backup, or its newest generation. `huntctl backup` acts
+    /// on a failure, and never deletes the last generation that passed.
+    #[arg(long, requires = "dry_run", conflicts_with_all = ["to_time", "accept_loss", "plan"])]
+    pub record: bool,
+    /// Restore nothing yet, and write a plan that places the partitions on the nodes of --members.
+    #[arg(long, value_name = "FILE", requires = "members", conflicts_with_all = ["dry_run", "plan"], value_parser = PathBufValueParser::new().try_map(destination))]
+    pub write_plan: Option<PathBuf>,
+    /// The configurations of all nodes of the new cluster.
+    #[arg(long, value_name = "FILE", num_args = 1.., requires = "write_plan")]
+    pub members: Vec<PathBuf>,
+    /// The number of replicas of each partition in the plan.
+    #[arg(
+        long,
+        value_name = "COUNT",
+        default_value_t = 3,
+        requires = "write_plan"
+    )]
+    pub replicas: u32,
+    /// Restore only partition 0 and this node's share, by a file of --write-plan.
+    #[arg(long, value_name = "FILE", requires = "config", conflicts_with_all = ["to_time", "accept_loss"])]
+    pub plan: Option<PathBuf>,
+    /// Format of the plan.
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    pub output: Output,
+    /// Keys set by flags.
+    #[command(flatten)]
+    pub settings: SettingArgs,
+}
+
+fn parse_time_ms(text: &str) -> Result<u64, String> {
+    let time = parse_time(text).map_err(|error| error.to_string())?;
+    Ok(u64::try_from(ns_of(time) / 1_000_000).unwrap_or(0))
+}
+
+/// The reason why `restore` failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreFailure {
+    /// The configuration does not fit the source.
+    #[error("{0}")]
+    Configuration(String),
+    /// The target holds something.
+    #[error(
+        "{0} is not empty: it has {1:?}; nothing was changed; a restore never overwrites data: stop the node, and move the directory away"
+    )]
+    NotEmpty(String, std::ffi::OsString),
+    /// The source is not one.
+    #[error(
+        "{0} is neither a backup nor a data directory: it has no backup.json and no data-version"
+    )]
+    NoSource(String),
+    /// The source cannot be listed.
+    #[error("{0} cannot be read as a directory: {1}")]
+    Unreadable(String, #[source] io::Error),
+    /// A node's directory cannot be opened.
+    #[error("{0}{advice}", advice = advice_on(.0))]
+    Directory(#[from] ReadOnlyError),
+    /// The source does not verify, or the target cannot be written.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    /// The plan cannot be printed.
+    #[error("writing the plan failed: {0}")]
+    Report(#[from] io::Error),
+}
+
+fn advice_on(error: &ReadOnlyError) -> String {
+    match error {
+        ReadOnlyError::Open(OpenError::Damaged { .. }) => {
+            ". For a restore, leave this directory out, or --accept-loss takes what precedes the damage".to_owned()
+        }
+        ReadOnlyError::Open(error) if error.is_disk_full() => format!(
+            ". The index is rebuilt in {}: free space there, or set TMPDIR",
+            std::env::temp_dir().display()
+        ),
+        _ => String::new(),
+    }
+}
+
+impl RestoreFailure {
+    /// Returns the exit status for this failure.
+    pub fn exit_status(&self) -> ExitStatus {
+        use RestoreError::{Backup, Time, Write};
+        match self {
+            Self::Configuration(_) | Self::NoSource(_) | Self::Restore(Time { .. }) => {
+                ExitStatus::Configuration
+            }
+            Self::NotEmpty(..) => ExitStatus::Data,
+            Self::Directory(ReadOnlyError::Open(error)) if error.is_lasting() => ExitStatus::Faults,
+            Self::Report(_)
+            | Self::Unreadable(..)
+            | Self::Directory(_)
+            | Self::Restore(Write(_) | Backup(FileError::Io { .. })) => ExitStatus::Environment,
+            Self::Restore(_) => ExitStatus::Faults,
+        }
+    }
+}
+
+impl RestoreArgs {
+    /// Writes the plan to `report`, and then restores, unless it is a dry run.
+    ///
+    /// # Errors
+    /// See [`RestoreFailure`]. The sources are unchanged.
+    pub fn restore(&self, report: &mut impl Write) -> Result<(), RestoreFailure> {
+        let own = |file| load(file, std::env::vars_os().collect(), self.settings.0.clone());
+        let config = self.config.as_deref().map(own).transpose()?;
+        let members = self
+            .members
+            .iter()
+            .map(|file| load(file, Vec::new(), Vec::new()));
+        let members = members.collect::<Result<Vec<_>, _>>()?;
+        let placement = (!members.is_empty()).then(|| Placement::new(&members, self.replicas));
+        let placement = placement
+            .transpose()
+            .map_err(RestoreFailure::Configuration)?;
+        let share = self.plan.as_deref().zip(config.as_ref());
+        let share = share
+            .map(|(file, config)| read_share(file, config))
+            .transpose()?;
+        let target = config
+            .as_ref()
+            .filter(|_| !self.dry_run && placement.is_none());
+        if let Some(config) = target {
+            self.check_target(config)?;
+        }
+
+        let mut inputs = Inputs::default();
+        for path in &self.from {
+            let warning = inputs.add(path, self.accept_loss || share.is_some())?;
+            warning.map_or(Ok(()), |line| self.say(report, &printable(&line)))?;
+        }
+        let generations = Vec::from_iter(inputs.generations.iter().flatten().map(Listed::of));
+        if self.output == Output::Table && !generations.is_empty() {
+            write_generations(report, &generations)?;
+        }
+        let style = ProgressStyle::with_template("{msg} {bytes} {binary_bytes_per_sec}");
+        let style = style.expect("a template of known keys");
+        let bar = ProgressBar::no_length().with_style(style);
+        let bar = bar
+            .with_message("verifying")
+            .with_finish(indicatif::ProgressFinish::AndClear);
+        let replay = Replay {
+            limits: &OsPlatform.machine_limits(),
+            config: config.as_ref().or(members.first()),
+            progress: &|bytes| bar.inc(bytes),
+        };
+        let configs = Vec::from_iter(config.iter().chain(&members));
+        let (sources, mut plan) = self.verify(&inputs, &configs, share, replay)?;
+        bar.finish_and_clear();
+        if let Some(placement) = placement {
+            plan.place(placement, sources[0].origin().partitions);
+        }
+        match self.output {
+            Output::Table => write_plan(report, &plan)?,
+            Output::Json => {
+                let mut fields = serde_json::json!(plan);
+                fields["generations"] = serde_json::json!(generations);
+                writeln!(report, "{fields:#}")?;
+            }
+        }
+        report.flush()?;
+        let done = match (target, &self.write_plan) {
+            (Some(config), _) => {
+                bar.reset();
+                bar.set_message("writing");
+                let done = self.write(&sources, &plan, replay, config);
+                bar.finish_and_clear();
+                done?
+            }
+            (None, Some(file)) => self.save(&plan, file, report)?,
+            (None, None) if self.record => "Verified, and recorded in the backup.".to_owned(),
+            (None, None) => "Verified. Nothing was written.".to_owned(),
+        };
+        Ok(self.say(report, &done)?)
+    }
+
+    /// Replays the sources, and returns them with the plan.
+    fn verify<'a>(
+        &self,
+        inputs: &'a Inputs,
+        configs: &[&Config],
+        share: Option<Plan>,
+        replay: Replay<'_>,
+    ) -> Result<(Vec<Source<'a>>, Plan), RestoreFailure> {
+        if self.record {
+            return self.verify_and_record(inputs, replay);
+        }
+        if let Ok(sources) = inputs.sources(0, true) {
+            configs
+                .iter()
+                .try_for_each(|it| check_partitions(it, &sources[0]))?;
+        }
+        let Some(mut plan) = share else {
+            let goal = Goal {
+                to_time_ms: self.to_time,
+                accepts_loss: self.accept_loss,
+            };
+            return Ok(inputs.plan(goal, replay)?);
+        };
+        let sources = inputs.sources_of(&plan.parent_cluster_id)?;
+        plan.choose_sources(&sources, replay)?;
+        Ok((sources, plan))
+    }
+
+    fn verify_and_record<'a>(
+        &self,
+        inputs: &'a Inputs,
+        replay: Replay<'_>,
+    ) -> Result<(Vec<Source<'a>>, Plan), RestoreFailure> {
+        let generation = inputs
+            .generations
+            .iter()
+            .flatten()
+            .rfind(|it| is_finished(it));
+        let backup = inputs
+            .backups
+            .first()
+            .or(generation.map(|it| &it.directory));
+        let backup = backup.filter(|_| self.from.len() == 1).ok_or_else(|| {
+            RestoreFailure::Configuration(
+                "--record needs one --from, with a backup that has finished".to_owned(),
+            )
+        })?;
+        // A backup whose first run is still going has no fault.
+        let is_running = huntlog_backup::Manifest::load(backup)
+            .is_ok_and(|it| it.is_some_and(|it| !it.is_finished()));
+        let verified = BackupSource::open(backup, false).and_then(|source| {
+            let sources = vec![Source::Backup(source)];
+            restore::plan(&sources, Goal::default(), replay).map(|plan| (sources, plan))
+        });
+        let verified = verified.map_err(RestoreFailure::from);
+        let fault = verified.as_ref().err();
+        if fault.is_none_or(|it| it.exit_status() == ExitStatus::Faults && !is_running) {
+            let recorded = backup.record_verification(fault.map(ToString::to_string).as_deref());
+            // The fault matters more than its record.
+            return verified
+                .and_then(|it| Ok(recorded.map(|()| it).map_err(RestoreError::from)?));
+        }
+        verified
+    }
+
+    /// Writes a placed plan to `file`, and returns the last line for the operator.
+    fn save(
+        &self,
+        plan: &Plan,
+        file: &Path,
+        report: &mut impl Write,
+    ) -> Result<String, RestoreFailure> {
+        let text = format!("{:#}\n", serde_json::json!(plan));
+        // Nodes may have been restored by the plan that is there.
+        let written = fs::File::create_new(file).and_then(|mut it| it.write_all(text.as_bytes()));
+        written
+            .and_then(|()| inherit_owner(file))
+            .map_err(|error| {
+                RestoreFailure::Configuration(format!(
+                    "{} cannot be written: {error}",
+                    file.display()
+                ))
+            })?;
+        if let (Output::Table, Some(placement)) = (self.output, &plan.placement) {
+            write_shares(report, plan, placement)?;
+        }
+        Ok(format!(
+            "Wrote {}. Copy it to every node, and restore there with --plan.",
+            file.display()
+        ))
+    }
+
+    /// Writes the data directory, and returns the last line for the operator.
+    fn write(
+        &self,
+        sources: &[Source<'_>],
+        plan: &Plan,
+        replay: Replay<'_>,
+        config: &Config,
+    ) -> Result<String, RestoreFailure> {
+        // A node may have started there meanwhile.
+        let dir = &self.check_target(config)?;
+        if config.node.data_dir.is_relative() {
+            let relative = config.node.data_dir.display();
+            writeln!(
+                io::stderr(),
+                "huntlog-node: warning: node.data_dir {relative} is relative; a node that starts in another working directory than this command forms an empty cluster instead"
+            )?;
+        }
+        let options = Options {
+            data_version_max: LATEST_LEVEL,
+            ..Options::default()
+        };
+        create_dir(dir, 0o700).map_err(unwritten)?;
+        let marker = RestoreMarker::create(dir).map_err(unwritten)?;
+        let (storage, _) = Storage::open(dir, options).map_err(unwritten)?;
+        restore::write(sources, plan, replay, config, &storage)?;
+        storage.close().map_err(unwritten)?;
+        inherit_owners(dir).map_err(unwritten)?;
+        marker.remove().map_err(unwritten)?;
+        let Some(file) = &self.plan else {
+            return Ok(format!(
+                "Restored into {}. Start this node, and the others with empty data directories.",
+                dir.display()
+            ));
+        };
+        // A plan on read-only media has no such guard.
+        fs::write(done_file(file, config), "").ok();
+        Ok(format!(
+            "Restored into {}. Restore the other nodes by the same plan, and start them all.",
+            dir.display()
+        ))
+    }
+
+    /// Checks that the node of `config` can be restored, and returns its absolute data directory.
+    fn check_target(&self, config: &Config) -> Result<PathBuf, RestoreFailure> {
+        let (own_id, dir) = (config.node.id, &config.node.data_dir);
+        let dir = std::path::absolute(dir).unwrap_or(dir.clone());
+        let lowest = config.cluster.initial_members.iter().map(|it| it.id).min();
+        let mut fault = match &self.plan {
+            None => lowest.filter(|id| *id != own_id).map(|lowest| format!(
+                "this is node {own_id}, and node {lowest} forms the cluster: restore only there, and start the others with empty data directories"
+            )),
+            Some(file) => Some(done_file(file, config)).filter(|it| it.exists()).map(|done| format!(
+                "node {own_id} was restored by this plan before, and a second time would repeat its votes and epochs; write a new plan for all nodes, or if it never ran, remove {}",
+                done.display()
+            )),
+        };
+        let existing = dir.ancestors().find_map(|it| it.canonicalize().ok());
+        let mut sources = self.from.iter().filter_map(|it| it.canonicalize().ok());
+        // Other errors are reported when the directory is created.
+        let names = fs::read_dir(&dir).into_iter().flatten().flatten();
+        let name = names
+            .map(|it| it.file_name())
+            .filter(|it| it != "lost+found")
+            .min();
+        if let Some(name) = name.filter(|_| fault.is_none()) {
+            return Err(RestoreFailure::NotEmpty(dir.display().to_string(), name));
+        }
+        if sources.any(|source| existing.as_ref().is_some_and(|it| it.starts_with(&source))) {
+            fault.get_or_insert(format!(
+                "node.data_dir {} is inside a source; choose a directory outside it",
+                dir.display()
+            ));
+        }
+        fault.map_or(Ok(dir), |text| Err(RestoreFailure::Configuration(text)))
+    }
+
+    /// Prints a line for people, which the JSON output leaves out.
+    fn say(&self, report: &mut impl Write, line: &str) -> io::Result<()> {
+        match self.output {
+            Output::Table => writeln!(report, "{line}"),
+            Output::Json => writeln!(io::stderr(), "huntlog-node: {line}"),
+        }
+    }
+}
+
+fn unwritten(error: impl std::error::Error + Send + Sync + 'static) -> RestoreError {
+    RestoreError::Write(error.into())
+}
+
+fn load(
+    file: &Path,
+    environment: Vec<(std::ffi::OsString, std::ffi::OsString)>,
+    flags: Vec<(&'static str, String)>,
+) -> Result<Config, RestoreFailure> {
+    let file = file.to_owned();
+    let loaded = Config::load(&Sources {
+        file,
+        environment,
+        flags,
+    });
+    loaded.map(|it| it.config).map_err(|faults| {
+        let lines = Vec::from_iter(faults.0.iter().map(ToString::to_string));
+        RestoreFailure::Configuration(lines.join("\n"))
+    })
+}
+
+/// Reads the plan in `file`, and returns the part for the node of `config`.
+fn read_share(file: &Path, config: &Config) -> Result<Plan, RestoreFailure> {
+    let read = || {
+        let opened = fs::File::open(file).map_err(|it| format!("cannot be read: {it}"))?;
+        let parsed = serde_json::from_reader(io::BufReader::new(opened));
+        let mut plan: Plan = parsed.map_err(|it| format!("is not a plan of --write-plan: {it}"))?;
+        plan.keep_share(config).map(|()| plan)
+    };
+    read().map_err(|fault| RestoreFailure::Configuration(format!("{} {fault}", file.display())))
+}
+
+/// Returns the file that says that the node of `config` was restored by the plan in `file`.
+fn done_file(file: &Path, config: &Config) -> PathBuf {
+    file.with_added_extension(format!("node{}.done", config.node.id))
+}
+
+fn check_partitions(config: &Config, source: &Source<'_>) -> Result<(), RestoreFailure> {
+    let (partitions, configured) = (source.origin().partitions, config.cluster.partitions);
+    let has_pools = source.origin().total_partitions > partitions;
+    let pools = if has_pools { " outside pools" } else { "" };
+    match configured == u64::from(partitions) {
+        true => Ok(()),
+        false => Err(RestoreFailure::Configuration(format!(
+            "the source has {partitions} partitions{pools}, and the configuration has cluster.partitions = {configured}; a restore cannot change the number: set it to {partitions} on all nodes"
+        ))),
+    }
+}
+
+/// Gives all that root has written in `dir` to the owner of `dir`.
+fn inherit_owners(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_name() != "lost+found" {
+            inherit_owner(&entry.path())?;
+            if entry.file_type()?.is_dir() {
+                inherit_owners(&entry.path())?;
+            }
+        }
+    }
+    Ok(())
+}

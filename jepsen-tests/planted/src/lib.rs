@@ -118,6 +118,8 @@ pub enum Bug {
     BackupTakesUncommitted,
     /// An incremental backup is served without a read index.
     BackupSkipsReadIndex,
+    /// A backup is extended if the log ids match, whatever its digest.
+    BackupIgnoresDigest,
     /// A restore to a time keeps the first entry after that time.
     CutOneEntryLate,
     /// A restored log keeps the old cluster's memberships.
@@ -162,7 +164,7 @@ pub enum Bug {
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 70] = [
+    pub const ALL: [Self; 71] = [
         Self::AcknowledgeBeforeSync,
         Self::NoDedup,
         Self::SnapshotWithoutSessions,
@@ -213,6 +215,7 @@ impl Bug {
         Self::RunningKeysGivenUp,
         Self::BackupTakesUncommitted,
         Self::BackupSkipsReadIndex,
+        Self::BackupIgnoresDigest,
         Self::CutOneEntryLate,
         Self::OldMembershipsKept,
         Self::ForkDoesNotFence,
@@ -289,6 +292,7 @@ impl Bug {
             Self::RunningKeysGivenUp => "running-keys-given-up",
             Self::BackupTakesUncommitted => "backup-takes-uncommitted",
             Self::BackupSkipsReadIndex => "backup-skips-read-index",
+            Self::BackupIgnoresDigest => "backup-ignores-digest",
             Self::CutOneEntryLate => "cut-one-entry-late",
             Self::OldMembershipsKept => "old-memberships-kept",
             Self::ForkDoesNotFence => "fork-does-not-fence",

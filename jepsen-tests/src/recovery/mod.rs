@@ -176,7 +176,7 @@ impl Recovery {
         limits: &Limits,
     ) -> Result<(), StepError> {
         let log = Memory::default();
-        let manifest = copy(client, options, &log, false).await?;
+        let mut manifest = copy(client, options, &log, false).await?;
         for partition in 0..self.partitions {
             let mut ids = Vec::new();
             for entries in manifest.read_segments(&log, partition) {
@@ -185,6 +185,15 @@ impl Recovery {
             }
             let judged = check::complete(&self.journal.lock().runs, partition, &ids);
             self.judged(judged);
+        }
+        // After a node was set back to an older copy, a backup has its log ids, and another digest.
+        let head = manifest.partitions[0].head.as_mut().ok_or("no head")?;
+        head.digest = "0".repeat(head.digest.len());
+        manifest.save(&log)?;
+        if copy(client, options, &log, false).await.is_ok() {
+            self.judged(Err(
+                "I22: a backup of another history was extended".to_owned()
+            ));
         }
         let replay = Replay {
             limits,

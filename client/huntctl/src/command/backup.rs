@@ -13,7 +13,7 @@ use huntlog_backup::copy::{
 use huntlog_backup::{FileError, name_partitions};
 use huntlog_client::proto::ErrorReason;
 use huntlog_client::{CallError, Client};
-use huntlog_json::time::parse_duration;
+use huntlog_json::time::{TimeError, parse_duration};
 use serde_json::json;
 
 use crate::destination::Destination;
@@ -41,11 +41,18 @@ pub(crate) struct BackupArguments {
     #[arg(long, value_name = "COUNT", overrides_with = "keep")]
     keep: Option<NonZeroUsize>,
     /// The age at which a new generation is started; 0s starts one now.
-    #[arg(long, default_value = "7d", value_parser = parse_duration, value_name = "DURATION", requires = "keep", overrides_with = "generation_age")]
+    #[arg(long, default_value = "7d", value_parser = parse_age, value_name = "DURATION", requires = "keep", overrides_with = "generation_age")]
     generation_age: Duration,
     /// Make no backup, and clear the time of the last one, which ends the warnings about its age.
     #[arg(long, conflicts_with_all = ["dir", "rate", "stale", "keep"])]
     forget: bool,
+}
+
+fn parse_age(text: &str) -> Result<Duration, TimeError> {
+    match parse_duration(text) {
+        Err(TimeError::Zero) => Ok(Duration::ZERO),
+        parsed => parsed,
+    }
 }
 
 fn parse_rate(text: &str) -> Result<u64, String> {

@@ -112,18 +112,19 @@ async fn a_missing_file_costs_no_other_partition() {
 #[ignore = "scripts/test --all recovery"]
 async fn a_directory_with_a_damaged_segment_is_kept_up_to_the_damage() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
-    let (mut logs, mut used_bytes) = (Vec::new(), Vec::new());
+    let mut logs = Vec::new();
     for hunt in ["first", "second"] {
         start(&mut cluster).await;
         play(&cluster, hunt).await;
         logs.push(events(&cluster).await.remove(0));
         cluster.node(1).stop().await.expect("stopped");
-        let found = cluster.node(1).inspect().await.expect("inspected");
-        used_bytes.push(found["segments"][0]["used_bytes"].as_u64().expect("a size"));
     }
+    // Each start begins a segment.
+    let found = cluster.node(1).inspect().await.expect("inspected");
+    let used_bytes = found["segments"][1]["used_bytes"].as_u64().expect("a size");
     let data_dir = cluster.node(1).spec().data_dir();
-    let segment = data_dir.join("segments/00000000000000000001.segment");
-    flip(&segment, used_bytes[0].midpoint(used_bytes[1]));
+    let segment = data_dir.join("segments/00000000000000000002.segment");
+    flip(&segment, used_bytes / 2);
     let before = files(&data_dir);
 
     verify(&data_dir).await.failed(5, "--accept-loss");

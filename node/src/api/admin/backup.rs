@@ -50,7 +50,7 @@ impl AdminApi {
             None => copy.open_base().await?,
             Some(after) => {
                 check_continuation(&partition, after, last)?;
-                if let Some(known) = request.digest {
+                if let Some(known) = request.digest.filter(|_| !planted!(BackupIgnoresDigest)) {
                     check_digest(&copy, known, after).await?;
                 }
                 copy.skip_to(after.index + 1);

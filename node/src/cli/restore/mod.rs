@@ -2,6 +2,7 @@
 
 mod inputs;
 mod report;
+mod target;
 
 use std::fs;
 use std::io::{self, Write};
@@ -10,17 +11,16 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use huntlog_backup::FileError;
-use huntlog_json::path::{create_dir, destination, inherit_owner};
+use huntlog_json::path::{destination, inherit_owner};
 use huntlog_json::text::printable;
 use huntlog_json::time::{ns_of, parse_time};
-use huntlog_machine::LATEST_LEVEL;
-use huntlog_storage::{OpenError, Options, ReadOnlyError, Storage};
+use huntlog_storage::{OpenError, ReadOnlyError};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::inspect::Output;
 use super::{ExitStatus, SettingArgs};
 use crate::config::{Config, Sources};
-use crate::platform::{OsPlatform, Platform as _, RestoreMarker};
+use crate::platform::{OsPlatform, Platform as _};
 use crate::restore::{self, BackupSource, Goal, Placement, Plan, Replay, RestoreError, Source};
 use inputs::{Inputs, is_finished};
 use report::{Listed, write_generations, write_plan, write_shares};
@@ -318,82 +318,6 @@ impl RestoreArgs {
         ))
     }
 
-    /// Writes the data directory, and returns the last line for the operator.
-    fn write(
-        &self,
-        sources: &[Source<'_>],
-        plan: &Plan,
-        replay: Replay<'_>,
-        config: &Config,
-    ) -> Result<String, RestoreFailure> {
-        // A node may have started there meanwhile.
-        let dir = &self.check_target(config)?;
-        if config.node.data_dir.is_relative() {
-            let relative = config.node.data_dir.display();
-            writeln!(
-                io::stderr(),
-                "huntlog-node: warning: node.data_dir {relative} is relative; a node that starts in another working directory than this command forms an empty cluster instead"
-            )?;
-        }
-        let options = Options {
-            data_version_max: LATEST_LEVEL,
-            ..Options::default()
-        };
-        create_dir(dir, 0o700).map_err(unwritten)?;
-        let marker = RestoreMarker::create(dir).map_err(unwritten)?;
-        let (storage, _) = Storage::open(dir, options).map_err(unwritten)?;
-        restore::write(sources, plan, replay, config, &storage)?;
-        storage.close().map_err(unwritten)?;
-        inherit_owners(dir).map_err(unwritten)?;
-        marker.remove().map_err(unwritten)?;
-        let Some(file) = &self.plan else {
-            return Ok(format!(
-                "Restored into {}. Start this node, and the others with empty data directories.",
-                dir.display()
-            ));
-        };
-        // A plan on read-only media has no such guard.
-        fs::write(done_file(file, config), "").ok();
-        Ok(format!(
-            "Restored into {}. Restore the other nodes by the same plan, and start them all.",
-            dir.display()
-        ))
-    }
-
-    /// Checks that the node of `config` can be restored, and returns its absolute data directory.
-    fn check_target(&self, config: &Config) -> Result<PathBuf, RestoreFailure> {
-        let (own_id, dir) = (config.node.id, &config.node.data_dir);
-        let dir = std::path::absolute(dir).unwrap_or(dir.clone());
-        let lowest = config.cluster.initial_members.iter().map(|it| it.id).min();
-        let mut fault = match &self.plan {
-            None => lowest.filter(|id| *id != own_id).map(|lowest| format!(
-                "this is node {own_id}, and node {lowest} forms the cluster: restore only there, and start the others with empty data directories"
-            )),
-            Some(file) => Some(done_file(file, config)).filter(|it| it.exists()).map(|done| format!(
-                "node {own_id} was restored by this plan before, and a second time would repeat its votes and epochs; write a new plan for all nodes, or if it never ran, remove {}",
-                done.display()
-            )),
-        };
-        let existing = dir.ancestors().find_map(|it| it.canonicalize().ok());
-        let mut sources = self.from.iter().filter_map(|it| it.canonicalize().ok());
-        // Other errors are reported when the directory is created.
-        let names = fs::read_dir(&dir).into_iter().flatten().flatten();
-        let name = names
-            .map(|it| it.file_name())
-            .filter(|it| it != "lost+found")
-            .min();
-        if let Some(name) = name.filter(|_| fault.is_none()) {
-            return Err(RestoreFailure::NotEmpty(dir.display().to_string(), name));
-        }
-        if sources.any(|source| existing.as_ref().is_some_and(|it| it.starts_with(&source))) {
-            fault.get_or_insert(format!(
-                "node.data_dir {} is inside a source; choose a directory outside it",
-                dir.display()
-            ));
-        }
-        fault.map_or(Ok(dir), |text| Err(RestoreFailure::Configuration(text)))
-    }
-
     /// Prints a line for people, which the JSON output leaves out.
     fn say(&self, report: &mut impl Write, line: &str) -> io::Result<()> {
         match self.output {
@@ -401,10 +325,6 @@ impl RestoreArgs {
             Output::Json => writeln!(io::stderr(), "huntlog-node: {line}"),
         }
     }
-}
-
-fn unwritten(error: impl std::error::Error + Send + Sync + 'static) -> RestoreError {
-    RestoreError::Write(error.into())
 }
 
 fn load(
@@ -435,11 +355,6 @@ fn read_share(file: &Path, config: &Config) -> Result<Plan, RestoreFailure> {
     read().map_err(|fault| RestoreFailure::Configuration(format!("{} {fault}", file.display())))
 }
 
-/// Returns the file that says that the node of `config` was restored by the plan in `file`.
-fn done_file(file: &Path, config: &Config) -> PathBuf {
-    file.with_added_extension(format!("node{}.done", config.node.id))
-}
-
 fn check_partitions(config: &Config, source: &Source<'_>) -> Result<(), RestoreFailure> {
     let (partitions, configured) = (source.origin().partitions, config.cluster.partitions);
     let has_pools = source.origin().total_partitions > partitions;
@@ -450,18 +365,4 @@ fn check_partitions(config: &Config, source: &Source<'_>) -> Result<(), RestoreF
             "the source has {partitions} partitions{pools}, and the configuration has cluster.partitions = {configured}; a restore cannot change the number: set it to {partitions} on all nodes"
         ))),
     }
-}
-
-/// Gives all that root has written in `dir` to the owner of `dir`.
-fn inherit_owners(dir: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_name() != "lost+found" {
-            inherit_owner(&entry.path())?;
-            if entry.file_type()?.is_dir() {
-                inherit_owners(&entry.path())?;
-            }
-        }
-    }
-    Ok(())
 }

@@ -229,7 +229,7 @@ groups:
           severity: critical
         annotations:
           summary: "No majority of the voters is up and connected"
-          description: "Nothing can be appended. Nothing that was acknowledged is lost. Start the missing nodes on their own data directories, or repair the network. Never empty a directory, and never start a node on an older copy. If most disks are lost for good, form a new cluster from the survivors: `huntctl backup --stale DIR`, then `huntlog-node restore --from DIR`."
+          description: "Nothing can be appended to the partitions concerned; with placement, others can still take writes. Nothing that was acknowledged is lost. Start the missing nodes on their own data directories, or repair the network. Never empty a directory, and never start a node on an older copy. If most disks are lost for good, stop all surviving nodes, and form a new cluster: run `huntlog-node restore` with a `--from` for each survivor's directory and for the last backup."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#no_quorum
       - alert: HuntlogFailureToleranceZero
@@ -729,7 +729,7 @@ groups:
           severity: warning
         annotations:
           summary: "The last successful backup is more than 26 hours old"
-          description: "A restore would lose everything since then, and retention may overtake the backup. Run the backup by hand, and act on its error. If you no longer make backups, run `huntctl backup --forget`."
+          description: "A restore would lose everything since then, and retention may overtake the backup. Run `systemctl start huntlog-backup` on the machine that makes the backups, and act on its error. If you no longer make backups, run `huntctl backup --forget`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#backup_old
       - alert: HuntlogMemoryNearLimit

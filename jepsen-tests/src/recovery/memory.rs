@@ -30,4 +30,9 @@ impl Medium for Memory {
         self.0.lock().insert(name.to_owned(), bytes);
         Ok(())
     }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.lock().remove(name);
+        Ok(())
+    }
 }

@@ -205,7 +205,7 @@ impl Recovery {
         let is_finished =
             |it: &Memory| Manifest::load(it).is_ok_and(|it| it.is_some_and(|it| it.is_finished()));
         for (_, backup) in backups.iter().filter(|(_, it)| is_finished(it)) {
-            let source = Source::Backup(BackupSource::open(&**backup, false)?);
+            let source = Source::Backup(BackupSource::open(&**backup)?);
             let verified = plan(&[source], Goal::default(), replay).map(drop);
             self.judged(verified.map_err(|it| format!("I22: a backup does not verify: {it}")));
         }

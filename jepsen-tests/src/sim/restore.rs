@@ -85,7 +85,7 @@ fn replace_cluster(
         config: Some(&config),
         progress: &|_| (),
     };
-    let source = [Source::Backup(BackupSource::open(backup, false)?)];
+    let source = [Source::Backup(BackupSource::open(backup)?)];
     let goal = Goal {
         to_time_ms,
         accepts_loss: false,

@@ -155,4 +155,8 @@ impl Medium for Directory {
     fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         self.replace(TEMPORARY, name, bytes)
     }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        fs::remove_file(self.path.join(name))
+    }
 }

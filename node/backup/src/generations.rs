@@ -61,9 +61,8 @@ pub fn list(path: &Path) -> io::Result<Vec<Generation>> {
         let entry = entry?;
         if let Some((number, started)) = parse_name(&entry.file_name()) {
             let directory = Directory::at(&entry.path());
-            let manifest = Manifest::load(&directory).ok().flatten();
             all.push(Generation {
-                manifest: manifest.or_else(|| Manifest::load_spare(&directory)),
+                manifest: Manifest::load_either(&directory),
                 directory,
                 number,
                 started,

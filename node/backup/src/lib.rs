@@ -38,6 +38,8 @@ pub trait Medium: Send + Sync {
     fn read(&self, name: &str) -> io::Result<Bytes>;
     /// Creates or replaces a file, atomically and durably.
     fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
+    /// Removes a file.
+    fn remove(&self, name: &str) -> io::Result<()>;
 }
 
 /// A fault of a backup's files.

@@ -267,9 +267,10 @@ impl Manifest {
         Self::load_from(medium, MANIFEST)
     }
 
-    /// Reads the spare manifest, if it is intact. It can be older than the other.
-    pub fn load_spare(medium: &dyn Medium) -> Option<Self> {
-        Self::load_from(medium, SPARE).ok()?
+    /// Reads the manifest, or else its spare, which can be older; `None` if neither is intact.
+    pub fn load_either(medium: &dyn Medium) -> Option<Self> {
+        let load = |name| Self::load_from(medium, name).ok()?;
+        load(MANIFEST).or_else(|| load(SPARE))
     }
 
     fn load_from(medium: &dyn Medium, name: &str) -> Result<Option<Self>, FileError> {
@@ -337,6 +338,29 @@ impl Manifest {
         };
         let files = files.iter().enumerate();
         files.map(move |(position, file)| (kind.name(partition, position), file))
+    }
+
+    /// Replaces this manifest by an `earlier` one, and removes the files that only this one names.
+    ///
+    /// # Errors
+    /// When the manifest cannot be written.
+    pub fn roll_back(&self, mut earlier: Self, medium: &dyn Medium) -> Result<(), FileError> {
+        earlier.save(medium)?;
+        for partition in 0..self.total_partitions() {
+            for kind in [FileKind::Snapshot, FileKind::Segment] {
+                let is_new = partition >= earlier.total_partitions();
+                let kept = if is_new {
+                    0
+                } else {
+                    earlier.files(partition, kind).count()
+                };
+                // A file that stays behind is overwritten by the next run.
+                self.files(partition, kind)
+                    .skip(kept)
+                    .for_each(|(name, _)| drop(medium.remove(&name)));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the size of all files.

@@ -1,9 +1,8 @@
 //! The replay of one source's copy of one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 
-use huntlog_backup::{FileError, Head};
+use huntlog_backup::Head;
 use huntlog_machine::{Digest, LogId, View};
 
 use super::source::{Claim, SourceLog, apply, decode};
@@ -44,14 +43,7 @@ pub(super) struct Candidate {
 
 impl Candidate {
     /// Replays a copy as far as it is intact. Blocks.
-    ///
-    /// # Errors
-    /// When this user may not read it, which is no damage.
-    pub(super) fn replay(
-        source: &Source<'_>,
-        search: &Search<'_>,
-        replay: Replay<'_>,
-    ) -> Result<Self, RestoreError> {
+    pub(super) fn replay(source: &Source<'_>, search: &Search<'_>, replay: Replay<'_>) -> Self {
         let rules = replay.rules(search.partition);
         let (mut log, fault) = match source.open(search.partition, search.proven, &rules) {
             Ok(log) => (log, None),
@@ -76,21 +68,6 @@ impl Candidate {
         found.fault = fault.or(found
             .apply_all(&mut log, search, &mut early_cut, replay)
             .err());
-        match found.fault.take() {
-            Some(RestoreError::Backup(FileError::Io {
-                operation,
-                file,
-                source,
-            })) if source.kind() == ErrorKind::PermissionDenied => {
-                return Err(FileError::Io {
-                    operation,
-                    file,
-                    source,
-                }
-                .into());
-            }
-            fault => found.fault = fault,
-        }
         let end = describe(log.machine.view(), found.cut.log_bytes);
         found.last = end.cut_log_index;
         found.complete_until_ms = found.complete_until_ms.max(found.last_entry_ms);
@@ -106,7 +83,7 @@ impl Candidate {
             source: Some(source.origin().name.clone()),
             ..early_cut.unwrap_or(end)
         };
-        Ok(found)
+        found
     }
 
     fn apply_all(

@@ -252,7 +252,10 @@ impl Plan {
             let copies = sources
                 .iter()
                 .map(|it| Candidate::replay(it, &search, replay));
-            let mut copies = copies.collect::<Result<Vec<_>, _>>()?;
+            let mut copies = Vec::from_iter(copies);
+            let fault = copies
+                .iter()
+                .find_map(|it| Some(format!("; {}", it.fault.as_ref()?)));
             // A shorter history than the plan's would lose events without a word.
             copies.retain(|it| {
                 let digest = it.digests.get(&cut).map(ToString::to_string);
@@ -262,10 +265,11 @@ impl Plan {
             });
             let best = copies.into_iter().min_by_key(|it| it.base).ok_or_else(|| {
                 RestoreError::Incomplete(format!(
-                    "no source has partition {} intact from offset {} through the plan's cut at log index {cut}; add {}, or a copy of it, with --from",
+                    "no source has partition {} intact from offset {} through the plan's cut at log index {cut}; add {}, or a copy of it, with --from{}",
                     planned.partition,
                     planned.first_offset,
-                    planned.source.as_deref().unwrap_or("its source")
+                    planned.source.as_deref().unwrap_or("its source"),
+                    fault.unwrap_or_default()
                 ))
             })?;
             (planned.source, planned.first_offset) = (best.cut.source, best.cut.first_offset);

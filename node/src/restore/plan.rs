@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 
-use huntlog_backup::name_partitions;
+use huntlog_backup::{FileError, name_partitions};
 use huntlog_machine::{LogId, Pool};
 use serde::{Deserialize, Serialize};
 
@@ -112,6 +113,23 @@ pub fn plan(sources: &[Source<'_>], goal: Goal, replay: Replay<'_>) -> Result<Pl
     all.extend((known..total).map(find).collect::<Result<Vec<_>, _>>()?);
 
     let losses = Vec::from_iter(all.iter().map(|it| it.loss(goal.to_time_ms)));
+    let lossy = all
+        .iter_mut()
+        .zip(&losses)
+        .filter(|(_, loss)| loss.is_some());
+    // A read that fails can succeed later, and always can under another user.
+    let is_unread = |fault: &mut RestoreError| match fault {
+        RestoreError::Backup(FileError::Io { source, .. }) => {
+            !goal.accepts_loss || source.kind() == ErrorKind::PermissionDenied
+        }
+        _ => false,
+    };
+    if let Some(fault) = lossy
+        .flat_map(|(it, _)| &mut it.0)
+        .find_map(|it| it.fault.take_if(is_unread))
+    {
+        return Err(fault);
+    }
     check_coverage(&all, &losses, goal)?;
     let partitions = all.into_iter().zip(losses);
     let partitions =
@@ -223,7 +241,7 @@ impl Copies {
             let copies = sources
                 .iter()
                 .map(|it| Candidate::replay(it, &search, replay));
-            let copies = copies.collect::<Result<Vec<_>, _>>()?;
+            let copies = Vec::from_iter(copies);
             // A damaged copy ends before its claim, so the others have to be compared there too.
             let ends = BTreeSet::from_iter(copies.iter().filter_map(|it| it.last));
             if copies.len() == 1 || ends.is_subset(&probes) {
@@ -251,19 +269,20 @@ impl Copies {
         &self.0[0]
     }
 
-    /// Returns the latest time that a copy proves. The best has all entries of the others, unless it
-    /// is only the best for an earlier time.
+    /// Returns the latest time that is proved by a copy which has no more through the cut than the best.
     fn complete_until_ms(&self) -> u64 {
-        let usable = self.0.iter().filter(|it| it.last <= self.best().last);
+        let cut = self.best().cut.cut_log_index;
+        let usable = self
+            .0
+            .iter()
+            .filter(|it| it.cut.cut_log_index <= cut && !it.is_wrong());
         usable.map(|it| it.complete_until_ms).max().unwrap_or(0)
     }
 
     /// Returns why the best copy is known to lack acknowledged entries, if it is.
     fn loss(&self, to_time_ms: Option<u64>) -> Option<String> {
         let best = self.best();
-        if to_time_ms.is_some_and(|ms| {
-            ms < best.last_entry_ms || ms <= self.complete_until_ms() && !best.is_wrong()
-        }) {
+        if to_time_ms.is_some_and(|ms| ms < best.last_entry_ms || ms <= self.complete_until_ms()) {
             return None;
         }
         let hiding = self
@@ -272,7 +291,10 @@ impl Copies {
             .filter(|it| it.claim.last > best.last || best.is_wrong());
         let mut causes =
             Vec::from_iter(hiding.filter_map(|it| Some(it.fault.as_ref()?.to_string())));
-        if self.0.iter().all(|it| it.claim.outdated.is_some()) {
+        // A backup is older than a damaged directory, so only another directory makes up for that.
+        let is_damaged = self.0.iter().any(|it| it.claim.is_damaged)
+            && !self.0.iter().any(|it| it.is_open_ended);
+        if is_damaged || self.0.iter().all(|it| it.claim.outdated.is_some()) {
             let outdated = |it: &Candidate| {
                 Some(format!(
                     "{} {}",
@@ -288,12 +310,30 @@ impl Copies {
     fn into_plan(mut self, loss: Option<String>, to_time_ms: Option<u64>) -> PartitionPlan {
         let until_ms = self.complete_until_ms().min(to_time_ms.unwrap_or(u64::MAX));
         let faults = self.0.iter().filter_map(|it| it.fault.as_ref());
-        let notes = match loss {
+        let mut notes = match loss {
             Some(cause) => vec![format!("all events after its cut are LOST: {cause}")],
             None => faults
                 .map(|it| format!("a part that is not needed: {it}"))
                 .collect(),
         };
+        let longest = self
+            .0
+            .iter()
+            .filter(|it| it.last.is_some())
+            .map(|it| &it.cut)
+            .min_by_key(|it| it.first_offset);
+        notes.extend(
+            longest
+                .filter(|it| it.first_offset < self.best().cut.first_offset)
+                .map(|it| {
+                    let (name, first, end) = (
+                        it.source.as_deref().unwrap_or(""),
+                        it.first_offset,
+                        it.cut_offset,
+                    );
+                    format!("the longer history of {name}, {first}..{end}, which ends earlier")
+                }),
+        );
         let mut planned = self.0.swap_remove(0).cut;
         planned.left_out.extend(notes);
         planned.complete_until_ms = Some(until_ms).filter(|ms| *ms > 0);

@@ -117,6 +117,11 @@ async fn a_directory_with_a_damaged_segment_is_kept_up_to_the_damage() {
         start(&mut cluster).await;
         play(&cluster, hunt).await;
         logs.push(events(&cluster).await.remove(0));
+        // The second snapshot is from after the damage, and must not take the events' place.
+        let taken = crate::support::patient_client(&cluster)
+            .take_snapshot()
+            .await;
+        taken.expect("a snapshot");
         cluster.node(1).stop().await.expect("stopped");
     }
     // Each start begins a segment.

@@ -147,3 +147,41 @@ async fn an_overtaken_generation_is_followed_by_a_new_one_and_still_serves_its_t
     assert_eq!(source_of(&plan, 0), first);
     assert_eq!(cut_offset(&plan), end);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_newest_generation_without_an_intact_manifest_is_never_passed_over_in_silence() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let dir = cluster.dir().join("backups");
+    let (first, _) = run(&cluster, &dir, KEEP).await;
+    let (second, _) = run(&cluster, &dir, ROTATE).await;
+    let manifests = ["backup.json", "backup.spare.json"].map(|it| second.join(it));
+    manifests.iter().for_each(|it| flip(it, 50));
+    verify(&dir).await.failed(5, "--accept-loss");
+    for path in manifests {
+        fs::remove_file(path).expect("removed");
+    }
+    let plan = verify(&dir).await.done_saying("passed over");
+    assert_eq!(source_of(&plan, 0), first);
+    dry_run(&[&dir], &["--record"])
+        .await
+        .failed(5, "no manifest");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all recovery"]
+async fn a_time_that_a_restore_discarded_comes_from_the_older_generation_or_fails() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let dir = cluster.dir().join("backups");
+    play(&cluster, "kept").await;
+    let cut = now();
+    play(&cluster, "discarded").await;
+    let (time, end) = (now(), end_offset(&cluster).await);
+    let (first, _) = run(&cluster, &dir, KEEP).await;
+    let (new, _) = restored(1, &[&dir], &["--to-time", &cut]).await;
+    run(&new, &dir, KEEP).await;
+
+    let to_time = ["--to-time", &time];
+    assert_eq!(cut_offset(&dry_run(&[&dir], &to_time).await.done()), end);
+    fs::remove_file(first.join("p0-000001.segment")).expect("removed");
+    dry_run(&[&dir], &to_time).await.failed(5, "it is missing");
+}

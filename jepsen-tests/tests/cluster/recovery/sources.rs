@@ -70,6 +70,56 @@ async fn histories_around_a_reverted_directory_are_never_joined() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all recovery"]
+async fn a_revert_in_one_partition_changes_no_generation_also_when_one_is_due() {
+    let mut cluster = Cluster::start_partitioned(1, 2).await.expect("a cluster");
+    let data_dir = cluster.node(1).spec().data_dir();
+    let [dir, copy] = ["backups", "copy"].map(|it| cluster.dir().join(it));
+    let hunt_in = |partition| {
+        let mut names = (0..).map(|n| format!("hunt-{n}"));
+        names
+            .find(|it| huntlog_client::partition_of(it, 2) == partition)
+            .expect("a name")
+    };
+    // Partition 0 is idle, so its log is the same in both histories.
+    cluster.node(1).stop().await.expect("stopped");
+    copy_dir(&data_dir, &copy);
+    start(&mut cluster).await;
+    play(&cluster, &hunt_in(1)).await;
+    let first = back_up(&cluster, &dir, &["--keep=1"]).await.done();
+    let generation = Path::new(first["directory"].as_str().expect("a path"));
+    let contents = || {
+        Vec::from_iter(
+            files(&dir)
+                .into_iter()
+                .map(|(path, (_, bytes))| (path, bytes)),
+        )
+    };
+    let before = contents();
+
+    cluster.node(1).stop().await.expect("stopped");
+    fs::remove_dir_all(&data_dir).expect("removed");
+    fs::rename(&copy, &data_dir).expect("moved");
+    start(&mut cluster).await;
+    play(&cluster, &hunt_in(0)).await;
+    let due = back_up(&cluster, &dir, &["--keep=1", "--generation-age=1ms"]).await;
+    due.refused("of partition 1");
+    assert!(contents() == before && generation.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_source_does_not_narrow_the_times_of_a_newer() {
+    let cluster = Cluster::start_partitioned(1, 2).await.expect("a cluster");
+    let [old, new] = ["old", "new"].map(|it| cluster.dir().join(it));
+    super::play_in_each(&cluster, "first").await;
+    back_up(&cluster, &old, &[]).await.done();
+    let time = super::now();
+    super::play_in_each(&cluster, "second").await;
+    back_up(&cluster, &new, &[]).await.done();
+    dry_run(&[&old, &new], &["--to-time", &time]).await.done();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all recovery"]
 async fn the_longest_history_wins_among_equally_recent_sources() {
     let mut cluster = Cluster::prepare(1, RETENTION).expect("files");
     start(&mut cluster).await;

@@ -187,7 +187,7 @@ pub async fn back_up(
         // The manifest marks the directory as a backup's, for the run that resumes this one.
         None => manifest.save(medium)?,
     }
-    let bytes_before = manifest.total_bytes();
+    let (before, bytes_before) = (manifest.clone(), manifest.total_bytes());
     let mut run = Run::new(medium, settings, report, manifest);
     // The last result of each partition. One that fails waits until all others have had their turn.
     let mut results: BTreeMap<u32, Result<(), Failed>> = BTreeMap::new();
@@ -212,7 +212,13 @@ pub async fn back_up(
                 Err(Failed {
                     error: error @ CopyError::Diverged { .. },
                     ..
-                }) => return Err(error),
+                }) => {
+                    // A partition that was idle in between has continued with the other history.
+                    if run.manifest != before {
+                        run.manifest.roll_back(before, medium)?;
+                    }
+                    return Err(error);
+                }
                 result => results.insert(partition, result),
             };
             if run.last_index(partition) > last_before {

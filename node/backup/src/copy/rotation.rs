@@ -16,7 +16,7 @@ use crate::{Directory, FileError};
 /// The rules for a directory of generations.
 #[derive(Debug, Clone, Copy)]
 pub struct Rotation {
-    /// The number of good generations that are kept.
+    /// The number of whole generations that are kept.
     pub keep: NonZeroUsize,
     /// The age at which a generation is followed by another.
     pub age: Duration,
@@ -71,12 +71,19 @@ pub async fn back_up_into(
     let rotation = rotation.filter(|_| !settings.is_stale);
     let mut stored = None;
     if let Some(newest) = all.last() {
-        let mut cause = reason_to_end(newest, &cluster_id, rotation)?;
+        let mut cause = reason_to_end(newest, &cluster_id)?;
+        if rotation.is_some_and(|it| it.age.is_zero()) {
+            cause.get_or_insert("the age limit is zero".to_owned());
+        }
         if cause.is_none() {
             let extended = copy(Directory::lock(newest.directory.location())?).await?;
-            let mut failed = extended.summary.failed.iter();
-            let overtaken = failed.find(|it| matches!(it.error, CopyError::Overtaken { .. }));
-            cause = overtaken.map(|_| "retention has overtaken the last".to_owned());
+            // Only that run shows that the cluster still has the history which is about to age out.
+            let failed = &extended.summary.failed;
+            if (failed.iter()).any(|it| matches!(it.error, CopyError::Overtaken { .. })) {
+                cause = Some("retention has overtaken the last".to_owned());
+            } else if failed.is_empty() && rotation.is_some_and(|it| newest.age() >= it.age) {
+                cause = Some("the last has reached its age".to_owned());
+            }
             stored = Some(extended).filter(|_| cause.is_none());
         }
         cause.inspect(|it| note(format!("starting a new generation: {it}")));
@@ -113,42 +120,34 @@ async fn check_ancestry(client: &Client, all: &[Generation]) -> Result<(), CopyE
 }
 
 /// Returns why the `newest` generation is not extended, if it is not.
-fn reason_to_end(
-    newest: &Generation,
-    cluster_id: &str,
-    rotation: Option<Rotation>,
-) -> Result<Option<String>, FileError> {
+fn reason_to_end(newest: &Generation, cluster_id: &str) -> Result<Option<String>, FileError> {
     let manifest = match crate::Manifest::load(&newest.directory) {
         Ok(Some(manifest)) => manifest,
         Ok(None) => return Ok(Some("the last has no manifest".to_owned())),
         Err(fault @ FileError::Damaged { .. }) => return Ok(Some(fault.to_string())),
         Err(fault) => return Err(fault),
     };
-    let is_old =
-        |it: Rotation| it.age.is_zero() || manifest.is_finished() && newest.age() >= it.age;
     Ok(if manifest.cluster_id != cluster_id {
         Some("the cluster was restored".to_owned())
     } else if let Some(Err(cause)) = newest.directory.verification() {
         Some(format!("the last has failed its verification: {cause}"))
-    } else if let Some((_, fault)) = manifest.size_faults(&newest.directory).next() {
-        Some(fault.to_string())
     } else {
-        (rotation.is_some_and(is_old)).then(|| "the last has reached its age".to_owned())
+        let fault = manifest.size_faults(&newest.directory).next();
+        fault.map(|(_, fault)| fault.to_string())
     })
 }
 
-/// Deletes what is older than the `keep` newest good generations, except the last that verified.
+/// Deletes what is older than the `keep` newest whole generations, except the last that verified.
 fn delete_oldest(path: &Path, keep: NonZeroUsize) -> Result<Vec<PathBuf>, FileError> {
     let all = generations::list(path).map_err(FileError::io("listing", path))?;
-    let verified = (all.iter()).rposition(|it| it.directory.verification() == Some(Ok(())));
-    let is_good = |(_, it): &(usize, &Generation)| {
-        let is_whole = |manifest: &crate::Manifest| {
-            manifest.is_finished() && manifest.size_faults(&it.directory).next().is_none()
-        };
-        it.manifest().is_some_and(is_whole) && !matches!(it.directory.verification(), Some(Err(_)))
+    let is_whole = |position: &usize| {
+        let (manifest, files) = (all[*position].manifest(), &all[*position].directory);
+        manifest.is_some_and(|it| it.is_finished() && it.size_faults(files).next().is_none())
     };
-    let mut good = all.iter().enumerate().rev().filter(is_good);
-    let first_kept = good.nth(keep.get() - 1).map_or(0, |(position, _)| position);
+    let whole = Vec::from_iter((0..all.len()).rev().filter(is_whole));
+    let has_passed = |position: &usize| all[*position].directory.verification() == Some(Ok(()));
+    let verified = whole.iter().copied().find(has_passed);
+    let first_kept = whole.get(keep.get() - 1).copied().unwrap_or(0);
     let doomed = (0..first_kept).filter(|position| Some(*position) != verified);
     let delete = |position: usize| {
         let path = all[position].directory.location();

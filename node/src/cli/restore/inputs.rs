@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use huntlog_backup::generations::{self, Generation};
-use huntlog_backup::{Directory, Manifest};
+use huntlog_backup::{Directory, FileError, MANIFEST, Manifest, Medium as _};
 use huntlog_machine::LATEST_LEVEL;
 use huntlog_storage::{InspectError, ReadOnlyError, ReadOnlyStorage};
 
@@ -29,6 +29,35 @@ fn cluster_of(generation: &Generation) -> Option<&str> {
     Some(&generation.manifest()?.cluster_id)
 }
 
+/// Returns the positions of the generations that a restore can start from, newest first: the finished
+/// ones, and each cluster's first.
+fn usable(all: &[Generation]) -> impl Iterator<Item = usize> {
+    (0..all.len()).rev().filter(|position| {
+        let (cluster, older) = (cluster_of(&all[*position]), &all[..*position]);
+        let is_first = cluster.is_some() && older.iter().all(|it| cluster_of(it) != cluster);
+        is_finished(&all[*position]) || is_first
+    })
+}
+
+/// Checks that the manifest of `backup` is intact. Returns a warning if that loss is accepted.
+fn check_manifest(backup: &Directory, accepts_loss: bool) -> Result<Option<String>, RestoreError> {
+    let fault = match Manifest::load(backup) {
+        Ok(Some(_)) => return Ok(None),
+        Ok(None) => format!("{} is missing", backup.path(MANIFEST)),
+        Err(fault @ FileError::Damaged { .. }) => fault.to_string(),
+        Err(fault) => return Err(fault.into()),
+    };
+    let rest = match Manifest::load_either(backup) {
+        Some(_) => "uses its spare, which can be older",
+        None => "leaves this backup out, and all that only it has is LOST",
+    };
+    let text = format!("{fault}; --accept-loss {rest}");
+    match accepts_loss {
+        true => Ok(Some(text)),
+        false => Err(RestoreError::Incomplete(text)),
+    }
+}
+
 impl Inputs {
     /// Opens one more directory. Returns what the operator should know about it.
     pub(super) fn add(
@@ -39,20 +68,28 @@ impl Inputs {
         let path = &std::path::absolute(path).unwrap_or(path.to_owned());
         let name = path.display().to_string();
         if let Some(backup) = Directory::find(path) {
-            let is_intact = Manifest::load(&backup).is_ok_and(|it| it.is_some());
-            self.backups.push(backup);
-            return Ok((!is_intact && accepts_loss).then(|| {
-                format!("{name} has no intact backup.json, and its spare can be older.")
-            }));
+            let warning = check_manifest(&backup, accepts_loss)?;
+            if Manifest::load_either(&backup).is_some() {
+                self.backups.push(backup);
+            }
+            return Ok(warning);
         }
         let all = generations::list(path)
             .map_err(|error| RestoreFailure::Unreadable(name.clone(), error))?;
-        if !all.is_empty() {
-            let is_passed_over = all.last().is_some_and(|it| !is_finished(it));
+        if let Some(newest) = all.last() {
+            let (directory, name) = (&newest.directory, newest.directory.location().display());
+            let warning = match Directory::find(directory.location()) {
+                // A copy to another site was interrupted, or the generation has just been started.
+                None => Some(format!("{name} has no manifest, and is passed over.")),
+                Some(_) => check_manifest(directory, accepts_loss)?
+                    .or((!is_finished(newest)).then(|| {
+                    format!(
+                        "{name} is unfinished. To leave it out, name an older generation in --from."
+                    )
+                })),
+            };
             self.generations.push(all);
-            return Ok(
-                is_passed_over.then(|| format!("The newest generation in {name} is unfinished."))
-            );
+            return Ok(warning);
         }
         let opened = match accepts_loss {
             true => ReadOnlyStorage::salvage(path, LATEST_LEVEL),
@@ -81,7 +118,7 @@ impl Inputs {
         Ok(warning)
     }
 
-    /// Returns the sources, with the newest finished generation but `skipped`. Newer ones of the same
+    /// Returns the sources, with the newest usable generation but `skipped`. Newer ones of the same
     /// cluster are added if they are unfinished, and older ones with `accepts_loss`.
     pub(super) fn sources(
         &self,
@@ -90,12 +127,7 @@ impl Inputs {
     ) -> Result<Vec<Source<'_>>, RestoreError> {
         let mut generations = Vec::new();
         for all in &self.generations {
-            let finished = (0..all.len())
-                .rev()
-                .filter(|it| is_finished(&all[*it]))
-                .nth(skipped);
-            let Some(chosen) = finished.or(all.iter().rposition(|it| it.manifest().is_some()))
-            else {
+            let Some(chosen) = usable(all).take(skipped + 1).last() else {
                 continue;
             };
             let newer = all[chosen + 1..].iter().filter(|it| !is_finished(it));
@@ -105,29 +137,25 @@ impl Inputs {
                 .filter(|it| cluster_of(it) == cluster_of(&all[chosen]));
             generations.extend([&all[chosen]].into_iter().chain(others));
         }
-        self.with(generations, accepts_loss)
+        self.with(generations)
     }
 
     /// Returns the sources, with all generations of a cluster. A plan's digests show which will do.
     pub(super) fn sources_of(&self, cluster_id: &str) -> Result<Vec<Source<'_>>, RestoreError> {
         let all = self.generations.iter().flatten().rev();
-        self.with(
-            all.filter(|it| cluster_of(it) == Some(cluster_id))
-                .collect(),
-            true,
-        )
+        let all = all.filter(|it| cluster_of(it) == Some(cluster_id));
+        self.with(all.collect())
     }
 
     fn with<'a>(
         &'a self,
         generations: Vec<&'a Generation>,
-        accepts_loss: bool,
     ) -> Result<Vec<Source<'a>>, RestoreError> {
         let backups = self
             .backups
             .iter()
             .chain(generations.into_iter().map(|it| &it.directory));
-        let backups = backups.map(|it| BackupSource::open(it, accepts_loss).map(Source::Backup));
+        let backups = backups.map(|it| BackupSource::open(it).map(Source::Backup));
         let nodes = self
             .nodes
             .iter()
@@ -151,24 +179,22 @@ impl Inputs {
             let sources = self.sources(skipped, goal.accepts_loss)?;
             restore::plan(&sources, goal, replay).map(|plan| (sources, plan))
         };
-        let newest = attempt(0);
+        let mut result = attempt(0);
         let Some(time_ms) = goal.to_time_ms else {
-            return newest;
+            return result;
         };
         // A restored cluster has nothing of the time between its cut and its restore.
         let covers = |(_, plan): &(_, Plan)| plan.partitions[0].restored_at_ms <= time_ms;
-        let is_too_late =
-            matches!(newest, Err(RestoreError::Time { to_ms, .. }) if time_ms > to_ms);
-        if is_too_late || newest.as_ref().is_ok_and(covers) {
-            return newest;
+        let counts = self.generations.iter().map(|all| usable(all).count());
+        for skipped in 1..counts.max().unwrap_or(0) {
+            result = match result {
+                Ok(planned) if covers(&planned) => return Ok(planned),
+                Err(RestoreError::Time { to_ms, .. }) if time_ms > to_ms => break,
+                Ok(_) | Err(RestoreError::Time { .. }) => attempt(skipped),
+                // The damage is the news, unless an older generation makes up for it.
+                Err(fault) => attempt(skipped).ok().filter(covers).ok_or(fault),
+            };
         }
-        let counts = self
-            .generations
-            .iter()
-            .map(|all| all.iter().filter(|it| is_finished(it)).count());
-        let older = (1..counts.max().unwrap_or(0))
-            .filter_map(|skipped| attempt(skipped).ok())
-            .find(covers);
-        older.map_or(newest, Ok)
+        result
     }
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
-use huntlog_backup::FileError;
+use huntlog_backup::{FileError, Manifest};
 use huntlog_json::path::{destination, inherit_owner};
 use huntlog_json::text::printable;
 use huntlog_json::time::{ns_of, parse_time};
@@ -259,30 +259,34 @@ impl RestoreArgs {
         inputs: &'a Inputs,
         replay: Replay<'_>,
     ) -> Result<(Vec<Source<'a>>, Plan), RestoreFailure> {
-        let generation = inputs
-            .generations
-            .iter()
-            .flatten()
-            .rfind(|it| is_finished(it));
-        let backup = inputs
+        let generations = || inputs.generations.iter().flatten();
+        if let Some(newest) = generations()
+            .next_back()
+            .filter(|it| it.manifest().is_none())
+        {
+            let text = format!("{} has no manifest", newest.directory.location().display());
+            return Err(RestoreError::Incomplete(text).into());
+        }
+        // A backup whose first run is still going has no fault.
+        let plain = inputs
             .backups
-            .first()
-            .or(generation.map(|it| &it.directory));
+            .iter()
+            .find(|it| Manifest::load_either(*it).is_some_and(|it| it.is_finished()));
+        let backup = plain.or(generations()
+            .rfind(|it| is_finished(it))
+            .map(|it| &it.directory));
         let backup = backup.filter(|_| self.from.len() == 1).ok_or_else(|| {
             RestoreFailure::Configuration(
                 "--record needs one --from, with a backup that has finished".to_owned(),
             )
         })?;
-        // A backup whose first run is still going has no fault.
-        let is_running = huntlog_backup::Manifest::load(backup)
-            .is_ok_and(|it| it.is_some_and(|it| !it.is_finished()));
-        let verified = BackupSource::open(backup, false).and_then(|source| {
+        let verified = BackupSource::open(backup).and_then(|source| {
             let sources = vec![Source::Backup(source)];
             restore::plan(&sources, Goal::default(), replay).map(|plan| (sources, plan))
         });
         let verified = verified.map_err(RestoreFailure::from);
         let fault = verified.as_ref().err();
-        if fault.is_none_or(|it| it.exit_status() == ExitStatus::Faults && !is_running) {
+        if fault.is_none_or(|it| it.exit_status() == ExitStatus::Faults) {
             let recorded = backup.record_verification(fault.map(ToString::to_string).as_deref());
             // The fault matters more than its record.
             return verified

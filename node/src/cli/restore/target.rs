@@ -48,8 +48,14 @@ impl RestoreArgs {
                 dir.display()
             ));
         };
-        // A plan on read-only media has no such guard.
-        fs::write(done_file(file, config), "").ok();
+        let done = done_file(file, config);
+        if let Err(error) = fs::write(&done, "") {
+            let done = done.display();
+            writeln!(
+                io::stderr(),
+                "huntlog-node: warning: {done} cannot be written ({error}), so nothing refuses this plan a second time; delete the plan once the cluster runs"
+            )?;
+        }
         Ok(format!(
             "Restored into {}. Restore the other nodes by the same plan, and start them all.",
             dir.display()

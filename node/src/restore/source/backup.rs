@@ -19,27 +19,14 @@ pub struct BackupSource<'a> {
 }
 
 impl<'a> BackupSource<'a> {
-    /// Reads the manifest; with `accepts_loss`, its spare if need be.
+    /// Reads the manifest, or else its spare.
     ///
     /// # Errors
-    /// When it is missing or damaged.
-    pub fn open(medium: &'a dyn Medium, accepts_loss: bool) -> Result<Self, RestoreError> {
-        let missing = || FileError::Damaged {
-            file: medium.path(MANIFEST),
-            what: "it is missing".to_owned(),
-        };
-        let manifest = match Manifest::load(medium).and_then(|it| it.ok_or_else(missing)) {
-            Err(fault @ FileError::Damaged { .. }) => match Manifest::load_spare(medium) {
-                Some(spare) if accepts_loss => spare,
-                Some(_) => {
-                    return Err(RestoreError::Incomplete(format!(
-                        "{fault}; --accept-loss uses its spare, which can be older"
-                    )));
-                }
-                None => return Err(fault.into()),
-            },
-            loaded => loaded?,
-        };
+    /// When neither is intact.
+    pub fn open(medium: &'a dyn Medium) -> Result<Self, RestoreError> {
+        let manifest = Manifest::load_either(medium).ok_or_else(|| {
+            RestoreError::Incomplete(format!("{} is not intact", medium.path(MANIFEST)))
+        })?;
         let origin = Origin {
             name: medium.path("").trim_end_matches('/').to_owned(),
             cluster_id: manifest.cluster_id.clone(),
@@ -57,6 +44,7 @@ impl<'a> BackupSource<'a> {
         let backup = self.manifest.partitions.get(partition as usize);
         let is_finished = backup.is_some_and(|it| it.head.is_some());
         Claim {
+            is_damaged: false,
             last: backup.and_then(|it| it.last).map(|id| id.index),
             outdated: (!is_finished)
                 .then_some("has no finished backup of it; `huntctl backup` resumes one"),

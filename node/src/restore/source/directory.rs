@@ -98,7 +98,7 @@ impl<'a> DirectorySource<'a> {
 
     pub(super) fn claim(&self, partition: u32, proven: Option<LogId>) -> Claim {
         let log = self.storage.partition(PartitionId(partition));
-        let snapshot = self.storage.snapshots().newest(log.id());
+        let snapshot = self.snapshots(&log).pop();
         // Every member follows partition 0. Elsewhere, an assigned replica is complete once it votes.
         let votes = || {
             last_members(self.storage, log.id()).is_ok_and(|it| it.voters.contains(&self.node_id))
@@ -109,6 +109,7 @@ impl<'a> DirectorySource<'a> {
         let in_log = self.committed_end(&log, proven).checked_sub(1);
         Claim {
             last: in_log.max(snapshot.map(|it| it.log_id.index)),
+            is_damaged: self.is_damaged,
             outdated: match is_current {
                 _ if self.is_damaged => Some("is damaged"),
                 true => None,
@@ -117,11 +118,18 @@ impl<'a> DirectorySource<'a> {
         }
     }
 
+    /// Returns the snapshots, oldest first. One from after the damage would leave no events.
+    fn snapshots(&self, log: &PartitionLog) -> Vec<SnapshotInfo> {
+        let mut all = self.storage.snapshots().list(log.id());
+        all.retain(|it| !self.is_damaged || is_in_log(log, it));
+        all
+    }
+
     /// Returns the index after the last entry of `log` that is known to be committed.
     fn committed_end(&self, log: &PartitionLog, proven: Option<LogId>) -> u64 {
         // The commit index is saved lazily. Snapshots prove more, and so does every entry: it has
         // the digest of one that its leader had applied.
-        let newest = self.storage.snapshots().newest(log.id());
+        let newest = self.snapshots(log).pop();
         let newest = newest.filter(|it| is_in_log(log, it)).map(|it| it.log_id);
         let proven = proven.filter(|id| log.id_at(id.index) == Some(*id));
         let known = [log.committed(), log.last_purged(), newest, proven];
@@ -176,7 +184,7 @@ impl<'a> DirectorySource<'a> {
         left_out: &mut Vec<String>,
     ) -> Result<Machine, RestoreError> {
         let snapshots = self.storage.snapshots();
-        let mut bases = snapshots.list(log.id());
+        let mut bases = self.snapshots(log);
         // The node may have stopped between receiving a snapshot and dropping the log before it.
         let received = bases.pop_if(|newest| !is_in_log(log, newest));
         bases.retain(|it| it.log_id.index + 1 >= log.history_start());

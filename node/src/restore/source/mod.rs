@@ -40,6 +40,8 @@ pub(super) struct Claim {
     pub last: Option<u64>,
     /// The reason why the copy is known to lack later entries, if it is.
     pub outdated: Option<&'static str>,
+    /// Whether damage hides an unknown number of later entries.
+    pub is_damaged: bool,
 }
 
 /// A partition's committed log.

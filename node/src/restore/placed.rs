@@ -101,6 +101,15 @@ impl Placement {
         if configs.iter().any(|it| it.cluster.name != *name) {
             return Err("the members differ in cluster.name; use one name".to_owned());
         }
+        let listed = configs.iter().flat_map(|it| &it.cluster.initial_members);
+        if let Some(id) = listed
+            .map(|it| it.id)
+            .find(|id| members.iter().all(|it| it.id != *id))
+        {
+            return Err(format!(
+                "node {id} is in cluster.initial_members; add its file to --members, or take it off the lists"
+            ));
+        }
         let mut seen = BTreeSet::new();
         let unique = |it: &PlannedMember| {
             [

@@ -105,7 +105,10 @@ pub(crate) async fn run(
     }
     let causes = Vec::from_iter(stored.summary.failed.iter().map(Failed::to_string));
     if !causes.is_empty() {
-        let words = format!("{}; all else was copied into {location}", causes.join("; "));
+        let words = format!(
+            "{}; any other partition was copied into {location}",
+            causes.join("; ")
+        );
         // A lasting fault decides the status, so that a timer does not try again in vain.
         let errors = stored.summary.failed.into_iter().map(|it| it.error);
         let worst = errors.min_by_key(CopyError::is_transient);
@@ -174,7 +177,8 @@ fn explain(words: String, error: CopyError, is_stale: bool) -> Failure {
         _ if is_stale && error.is_transient() => Failure::Unavailable(format!(
             "{words}; if it fails again, {FROM_DIRECTORY}; if no replica is left, a restore takes what earlier runs have copied, and needs --accept-loss if that is nothing"
         )),
-        CopyError::File(FileError::Io { .. }) => Failure::Other(format!("{words}; {resumes}")),
+        CopyError::File(FileError::Io { operation: "writing", .. }) => Failure::Other(format!("{words}; {resumes}")),
+        CopyError::File(FileError::Io { .. }) => Failure::Other(words),
         CopyError::File(FileError::Unusable { .. }) | CopyError::Config(_) => Failure::Usage(words),
         CopyError::Call(CallError::Unavailable { last, .. }) if last.reason == ErrorReason::NoLeader => {
             Failure::Unavailable(format!("{words}; if the quorum is lost for good, stop all nodes and name their directories in `huntlog-node restore --from`, or add --stale"))

@@ -82,7 +82,7 @@ pub async fn back_up_into(
             if (failed.iter()).any(|it| matches!(it.error, CopyError::Overtaken { .. })) {
                 cause = Some("retention has overtaken the last".to_owned());
             } else if failed.is_empty() && rotation.is_some_and(|it| newest.age() >= it.age) {
-                cause = Some("the last has reached its age".to_owned());
+                cause = Some("the last has reached its age, or the clock was changed".to_owned());
             }
             stored = Some(extended).filter(|_| cause.is_none());
         }
@@ -129,8 +129,12 @@ fn reason_to_end(newest: &Generation, cluster_id: &str) -> Result<Option<String>
     };
     Ok(if manifest.cluster_id != cluster_id {
         Some("the cluster was restored".to_owned())
-    } else if let Some(Err(cause)) = newest.directory.verification() {
-        Some(format!("the last has failed its verification: {cause}"))
+    } else if let Some(Err(_)) = newest.directory.verification() {
+        let record = newest.directory.location().join("verification");
+        Some(format!(
+            "the last has failed its verification; see {}",
+            record.display()
+        ))
     } else {
         let fault = manifest.size_faults(&newest.directory).next();
         fault.map(|(_, fault)| fault.to_string())

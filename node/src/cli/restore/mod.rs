@@ -30,7 +30,7 @@ use report::{Listed, write_generations, write_plan, write_shares};
 pub struct RestoreArgs {
     /// A directory that `huntctl backup` wrote, or the data directory of a stopped node. With several,
     /// each partition comes from the one that has most of it.
-    #[arg(long, value_name = "DIR", required = true)]
+    #[arg(long, value_name = "DIR", required = true, num_args = 1..)]
     pub from: Vec<PathBuf>,
     /// The configuration of the new cluster's node with the lowest id, or with --plan of any of its
     /// nodes. Its data directory must be empty.
@@ -121,8 +121,8 @@ fn advice_on(error: &ReadOnlyError) -> String {
         ReadOnlyError::Open(OpenError::Damaged { .. }) => {
             ". For a restore, leave this directory out, or --accept-loss takes what precedes the damage".to_owned()
         }
-        ReadOnlyError::Open(error) if error.is_disk_full() => format!(
-            ". The index is rebuilt in {}: free space there, or set TMPDIR",
+        ReadOnlyError::Open(OpenError::Io { .. }) => format!(
+            ". A restore never writes to its source, but to {}: if a write has failed, free space there, or set TMPDIR",
             std::env::temp_dir().display()
         ),
         _ => String::new(),
@@ -172,6 +172,11 @@ impl RestoreArgs {
         let target = config
             .as_ref()
             .filter(|_| !self.dry_run && placement.is_none());
+        // Nodes may have been restored by the plan that is there.
+        if let Some(file) = self.write_plan.as_ref().filter(|it| it.exists()) {
+            let text = format!("{} exists; name a new file", file.display());
+            return Err(RestoreFailure::Configuration(text));
+        }
         if let Some(config) = target {
             self.check_target(config)?;
         }
@@ -303,7 +308,6 @@ impl RestoreArgs {
         report: &mut impl Write,
     ) -> Result<String, RestoreFailure> {
         let text = format!("{:#}\n", serde_json::json!(plan));
-        // Nodes may have been restored by the plan that is there.
         let written = fs::File::create_new(file).and_then(|mut it| it.write_all(text.as_bytes()));
         written
             .and_then(|()| inherit_owner(file))

@@ -72,7 +72,12 @@ pub(super) fn write_generations(out: &mut impl Write, all: &[Listed<'_>]) -> io:
             time(Some(it.started_ms)),
             time(it.complete_until_ms),
             it.cluster_id.unwrap_or("no manifest").to_owned(),
-            it.verification.clone().unwrap_or("-".to_owned()),
+            match it.verification.as_deref() {
+                None => "-",
+                Some("passed") => "passed",
+                Some(_) => "FAILED",
+            }
+            .to_owned(),
         ]
     });
     write_table(out, header, rows)

@@ -5,7 +5,7 @@ use huntlog_raft::NodeId;
 use crate::cluster::identity::IdentityFault;
 
 /// The end of the advice to a node that can only join under a new id.
-pub(super) const WITHOUT_QUORUM: &str = "Joining needs a quorum; without one, keep every directory as it is, and recover from the survivors with `huntctl backup --stale` and `huntlog-node restore`";
+pub(super) const WITHOUT_QUORUM: &str = "Joining needs a quorum; without one, stop all nodes, keep every directory as it is, and name them in `huntlog-node restore --from`";
 
 /// Error that keeps a node out of the configured cluster.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,7 @@ pub enum FormationError {
     },
     /// An existing cluster has a different data directory on record for this node's id.
     #[error(
-        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied or belongs to another node, or it is from the other side of a restore. Reusing the id could lose acknowledged events: start the node on its own directory, never on an older copy, or join under an id never used before. After a restore, keep all nodes of the old cluster stopped. {WITHOUT_QUORUM}"
+        "cluster {cluster_id} exists and knows node {node_id} with data directory {known_uuid}; this one is {own_uuid}: it was emptied or belongs to another node, or it is from the other side of a restore. Reusing the id could lose acknowledged events: start the node on its own directory, never on an older copy, or join under an id never used before. After a restore, keep all nodes of the old cluster stopped; with --plan, restore every node by the same plan before it starts. {WITHOUT_QUORUM}"
     )]
     Replaced {
         /// The cluster.

@@ -31,13 +31,16 @@ impl OverlayFiles {
     }
 
     fn copy_up(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        if self.hide(name) {
+        let mut hidden = self.hidden.lock();
+        if !hidden.contains(name) {
             // Unlike `fs::copy`, this does not make the copy of a read-only file read-only.
             let mut source = std::fs::File::open(self.lower.path(name))?;
             io::copy(
                 &mut source,
                 &mut std::fs::File::create(self.upper.path(name))?,
             )?;
+            // Not before, or a copy that a full disk has cut short would look like damage.
+            hidden.insert(name.to_owned());
         }
         self.upper.open(name)
     }
@@ -61,6 +64,7 @@ impl Files for OverlayFiles {
         names.retain(|name| !self.hidden.lock().contains(&format!("{dir}/{name}")));
         names.extend(self.upper.list(dir)?);
         names.sort();
+        names.dedup();
         Ok(names)
     }
 
@@ -139,5 +143,20 @@ impl File for CopyOnWrite {
 
     fn reserve(&self, size: u64) -> io::Result<()> {
         self.writable()?.reserve(size)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_copy_leaves_the_source_visible() {
+        let [source, scratch] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        std::fs::write(source.path().join("log"), "entries").expect("written");
+        std::os::unix::fs::symlink("/dev/full", scratch.path().join("log")).expect("linked");
+        let files = OverlayFiles::new(source.path(), scratch.path());
+        assert!(files.open("log").expect("there").set_size(1).is_err());
+        assert_eq!(files.open("log").expect("there").size().expect("a size"), 7);
     }
 }

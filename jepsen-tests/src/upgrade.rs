@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
-use huntlog_machine::{LATEST_LEVEL, RELEASE_0_3};
+use huntlog_machine::{LATEST_LEVEL, LEVEL_RESULT_LIMITS};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::Deserialize;
@@ -455,7 +455,7 @@ impl Upgrade {
     async fn finalize(&mut self) -> Result<(), UpgradeError> {
         let in_force = |level: u32| format!("feature level {level} is active");
         let before = self.ask_patiently(&["cluster", "status"]).await?;
-        if !(RELEASE_0_3..=LATEST_LEVEL).any(|level| before.contains(&in_force(level))) {
+        if !(LEVEL_RESULT_LIMITS..=LATEST_LEVEL).any(|level| before.contains(&in_force(level))) {
             let early = newest_event("early");
             let words = ["feature level", "nothing was applied"];
             check_refused(self.ask(&["event", "append", &early]).await, &words)?;

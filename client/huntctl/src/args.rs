@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::load::args::{PlayArguments, ReplayArguments, destination_parser};
+use crate::load::bench::args::{BenchCommand, ClusterCommand::Connect};
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use huntlog_client::ClientOptions;
 use huntlog_json::time::parse_duration;
-use huntlog_load::args::{PlayArguments, ReplayArguments, destination_parser};
-use huntlog_load::bench::args::{BenchCommand, ClusterCommand::Connect};
 
 use crate::command::args::{
     ClusterCommand, EventCommand, HuntCommand, LeaderCommand, MemberCommand, NodeCommand,

@@ -5,12 +5,12 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
+use crate::exposition::Scraper;
+use crate::load::bench::Cluster;
 use huntlog_access::TOKEN_PREFIX;
 use huntlog_client::{Client, ClientOptions, Tls, Token};
 use huntlog_conditions::thresholds::CERTIFICATE_WARNING;
 use huntlog_json::input;
-use huntlog_load::bench::Cluster;
-use huntlog_load::exposition::Scraper;
 use huntlog_tls::{Chain, in_utc};
 
 use crate::context::{Context, find_context};

@@ -3,11 +3,11 @@
 use std::io;
 use std::process::ExitCode;
 
+use crate::load::LoadError;
 use huntlog_client::{
     AppendError, CallError, Cause, ConfigError, Disposition, TimelineError, proto::ErrorReason,
 };
 use huntlog_json::ParseError;
-use huntlog_load::LoadError;
 use huntlog_tls::{FileError, issue::IssueError};
 
 /// The exit codes, as `--help` documents them.

@@ -8,16 +8,20 @@ mod context;
 mod definition_file;
 mod destination;
 mod diagnose;
+mod exposition;
 mod failure;
 mod flags;
 mod group;
 mod interrupt;
+mod launch;
 mod load;
 mod local;
+mod nodes;
 mod output;
 mod past;
 mod plan;
 mod progress;
+mod scoreboard;
 mod security;
 mod stderr;
 
@@ -146,8 +150,10 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
             console::run(&destination()?, commands, format, console).await
         }
         Command::Debug(command) => interruptible(debug::run(sampler()?, format, command)).await,
-        Command::Replay(replay) => interruptible(load::replay(&client()?, format, replay)).await,
-        Command::Play(play) => interruptible(load::play(&client()?, format, play)).await,
+        Command::Replay(replay) => {
+            interruptible(load::command::replay(&client()?, format, replay)).await
+        }
+        Command::Play(play) => interruptible(load::command::play(&client()?, format, play)).await,
         Command::Plan(plan) => {
             interruptible(plan::run(
                 destination,
@@ -169,10 +175,11 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
             .await
         }
         Command::Bench(AnyBenchCommand::Figures(bench)) => {
-            let work = load::bench::run(destination, endpoints_given, &options, format, bench);
+            let work =
+                load::command::bench::run(destination, endpoints_given, &options, format, bench);
             interruptible(work).await
         }
-        Command::Verify { ledger } => load::verify(&destination()?, format, &ledger).await,
+        Command::Verify { ledger } => load::command::verify(&destination()?, format, &ledger).await,
         Command::Completions { shell } => output::write(args::completions(shell).trim_end()),
         Command::Manual { dir } => clap_mangen::generate_to(Arguments::command(), dir)
             .map_err(Failure::io("writing the manual pages")),

@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use huntlog_load::Feedback;
+use crate::load::Feedback;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::output;

@@ -8,7 +8,7 @@ use unicode_normalization::UnicodeNormalization as _;
 use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 use crate::id::is_ignorable;
-use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_8};
+use crate::level::{FIRST_LEVEL, LEVEL_RANKS, LEVEL_RESULT_LIMITS};
 use crate::limits::FOLDED_ANSWER_BYTES_MAX;
 use crate::unicode_17;
 
@@ -60,8 +60,8 @@ impl AnswerRule {
     pub(crate) fn level(self) -> u32 {
         match self {
             Self::UpperCase => FIRST_LEVEL,
-            Self::CaseFolding => RELEASE_0_3,
-            Self::Exact => RELEASE_0_8,
+            Self::CaseFolding => LEVEL_RESULT_LIMITS,
+            Self::Exact => LEVEL_RANKS,
         }
     }
 

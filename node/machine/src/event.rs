@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::level::{FIRST_LEVEL, LEVELS, RELEASE_0_6, RELEASE_0_8};
+use crate::level::{FIRST_LEVEL, LEVEL_RANKS, LEVEL_RULINGS, LEVELS};
 use crate::{HuntDefinition, Ruling, Timestamp};
 
 /// The events of one append, logged as a whole. (session, sequence) identifies the batch
@@ -57,7 +57,7 @@ impl ExpectedRevision {
     pub(crate) fn level(self) -> u32 {
         match self {
             Self::None | Self::Exactly(_) => FIRST_LEVEL,
-            Self::StateExactly(_) => RELEASE_0_6,
+            Self::StateExactly(_) => LEVEL_RULINGS,
         }
     }
 }
@@ -157,7 +157,7 @@ impl EventKind {
             Self::PlayerRegistered { hidden: true, .. }
             | Self::PlayerRegistered {
                 early_by_ms: 1.., ..
-            } => RELEASE_0_6,
+            } => LEVEL_RULINGS,
             kind => kind.event_type().level(),
         }
     }
@@ -293,8 +293,8 @@ impl EventType {
     pub fn level(self) -> u32 {
         match self {
             Self::Announced => LEVELS,
-            _ if self > Self::ClueReleased => RELEASE_0_8,
-            _ if self > Self::Announced => RELEASE_0_6,
+            _ if self > Self::ClueReleased => LEVEL_RANKS,
+            _ if self > Self::Announced => LEVEL_RULINGS,
             _ => FIRST_LEVEL,
         }
     }

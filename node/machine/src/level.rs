@@ -42,31 +42,31 @@ const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 pub(crate) const LEVELS: u32 = 2;
 
 /// The level that came with release 0.3.0.
-pub const RELEASE_0_3: u32 = 3;
+pub const LEVEL_RESULT_LIMITS: u32 = 3;
 
 /// The level that came with release 0.4.0.
-pub const RELEASE_0_4: u32 = 4;
+pub const LEVEL_PARTITIONS: u32 = 4;
 
 /// The level that came with release 0.5.0.
-pub const RELEASE_0_5: u32 = 5;
+pub const LEVEL_GROUPS: u32 = 5;
 
 /// The level that came with release 0.6.0.
-pub const RELEASE_0_6: u32 = 6;
+pub const LEVEL_RULINGS: u32 = 6;
 
 /// The level that came with release 0.7.0.
-pub const RELEASE_0_7: u32 = 7;
+pub const LEVEL_GROUP_CONTROLS: u32 = 7;
 
 /// The level that came with release 0.8.0.
-pub const RELEASE_0_8: u32 = 8;
+pub const LEVEL_RANKS: u32 = 8;
 
 /// The level that came with release 0.9.0.
-pub const RELEASE_0_9: u32 = 9;
+pub const LEVEL_FORKS: u32 = 9;
 
 /// The level that came with release 0.10.0.
-pub const RELEASE_0_10: u32 = 10;
+pub const LEVEL_POOLS: u32 = 10;
 
 /// The level that came with release 0.11.0.
-pub const RELEASE_0_11: u32 = 11;
+pub const LEVEL_MOVE_HISTORY: u32 = 11;
 
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.

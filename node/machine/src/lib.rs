@@ -105,8 +105,9 @@ pub use hunt::{
 pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
 pub use level::{
-    FIRST_LEVEL, LATEST_LEVEL, LevelRange, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6,
-    RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, RELEASE_0_11, release_of,
+    FIRST_LEVEL, LATEST_LEVEL, LEVEL_FORKS, LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_MOVE_HISTORY,
+    LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS, LEVEL_RESULT_LIMITS, LEVEL_RULINGS, LevelRange,
+    release_of,
 };
 pub use limits::Limits;
 pub use log::Timestamp;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use huntlog_ids::NodeId;
-use huntlog_machine::{LevelRange, RELEASE_0_4};
+use huntlog_machine::{LEVEL_PARTITIONS, LevelRange};
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use huntlog_proto::{keepalive, peer};
 use parking_lot::{Mutex, RwLock};
@@ -184,7 +184,7 @@ impl Peers {
 
     /// Notes a feature level that is in force, and that every peer therefore reads.
     pub fn note_level(&self, level: u32) {
-        if level >= RELEASE_0_4 {
+        if level >= LEVEL_PARTITIONS {
             self.all_take_beats.store(true, Ordering::Relaxed);
         }
     }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::{BatchResult, CommandResult, RELEASE_0_3, Refusal};
+use huntlog_machine::{BatchResult, CommandResult, LEVEL_RESULT_LIMITS, Refusal};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
@@ -120,7 +120,7 @@ pub(super) fn batch_to_propose(
         batch.events.len().min(limits::BATCH_EVENTS_MAX),
         bytes,
     )?;
-    let command = match partition.level() < RELEASE_0_3 || is_settled(&batch) {
+    let command = match partition.level() < LEVEL_RESULT_LIMITS || is_settled(&batch) {
         true => batch_command(batch),
         false => {
             // Clone the view and unlock the machine: apply must not wait while a large

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use huntlog_ids::Layout;
 use huntlog_machine::committed::Filter;
 use huntlog_machine::groups::{ConsumerGroup, Control, GroupChange, GroupCommand, Key, KeyOrder};
-use huntlog_machine::{CommandResult, RELEASE_0_5, RELEASE_0_10, View, encode_group_command};
+use huntlog_machine::{CommandResult, LEVEL_GROUPS, LEVEL_POOLS, View, encode_group_command};
 use huntlog_proto::encoded::group_service_server::GroupService;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
 use huntlog_raft::PartitionId;
@@ -104,7 +104,7 @@ impl GroupApi {
             .partitions()
             .get(PartitionId(0))
             .map_err(|_| ApiError::Dropped)?;
-        while first.level() >= RELEASE_0_10
+        while first.level() >= LEVEL_POOLS
             && first.linearizable(call.deadline.into_std()).await.is_err()
         {
             if call.time_left().is_zero() {
@@ -288,9 +288,9 @@ impl GroupApi {
     ) -> Result<(View, v1::AsOf), ApiError> {
         let (view, as_of) = read_view(&self.context, id, consistency, call).await?;
         match view.level() {
-            have @ ..RELEASE_0_5 => Err(crate::partition::WriteError::FeatureLevel {
+            have @ ..LEVEL_GROUPS => Err(crate::partition::WriteError::FeatureLevel {
                 have,
-                need: RELEASE_0_5,
+                need: LEVEL_GROUPS,
             }
             .into()),
             _ => Ok((view, as_of)),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use huntlog_machine::past::{self, Bounds, Fold, Moment, Past, PastError, Point};
-use huntlog_machine::{Hunt, RELEASE_0_6, RELEASE_0_7};
+use huntlog_machine::{Hunt, LEVEL_GROUP_CONTROLS, LEVEL_RULINGS};
 use huntlog_proto::v1;
 use huntlog_raft::{PartitionId, Peers, blocking};
 use tokio::time::{Instant, timeout_at};
@@ -135,7 +135,7 @@ pub(super) async fn what_if(
     .await?;
 
     let present = question.as_of;
-    let level = (question.partition.level()).min(request.feature_level.max(RELEASE_0_7));
+    let level = (question.partition.level()).min(request.feature_level.max(LEVEL_GROUP_CONTROLS));
     let judge = move |past: &mut Past<LogArchive>| {
         let moment = at.map(|at| at.moment);
         let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
@@ -195,7 +195,7 @@ impl Question {
         }
         let (view, as_of) = read_view(context, id, consistency, call).await?;
         // The question may be passed on, and an earlier release would answer with the present.
-        partition.check_level(RELEASE_0_6)?;
+        partition.check_level(LEVEL_RULINGS)?;
         check_not_pooled(&view, hunt)?;
         let hunt = find_hunt(&view, hunt).ok_or_else(|| ApiError::HuntUnknown(hunt.to_owned()))?;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_machine::committed::Filter;
-use huntlog_machine::{RELEASE_0_5, View};
+use huntlog_machine::{LEVEL_GROUPS, View};
 use huntlog_proto::encoded::PageHead;
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
@@ -236,7 +236,7 @@ fn check_hunts_here(
 fn look_up_ids(filter: Filter, partition: &Partition) -> Result<Filter, ApiError> {
     // The read may be passed on, and a node of an earlier release would drop the effects.
     if !filter.effects.is_empty() {
-        partition.check_level(RELEASE_0_5)?;
+        partition.check_level(LEVEL_GROUPS)?;
     }
     // Clone the view and unlock the machine: apply must not wait for a large filter.
     let view = partition.replica().machine().view().clone();

@@ -2,7 +2,8 @@
 //! message limit can still fetch and read that data.
 
 use huntlog_machine::{
-    Batch, Clue, Event, EventKind, HuntDefinition, RELEASE_0_3, encode_batch, encode_raise_level,
+    Batch, Clue, Event, EventKind, HuntDefinition, LEVEL_RESULT_LIMITS, encode_batch,
+    encode_raise_level,
 };
 use prost::Message as _;
 
@@ -119,7 +120,9 @@ async fn what_is_taken_without_limits_below_level_3_is_answered_at_it() {
     let again = cluster.append(sent.clone()).await.expect("applied before");
     assert!(again.duplicate);
 
-    let raised = cluster.partition.submit(encode_raise_level(RELEASE_0_3));
+    let raised = cluster
+        .partition
+        .submit(encode_raise_level(LEVEL_RESULT_LIMITS));
     raised
         .expect("it leads")
         .await

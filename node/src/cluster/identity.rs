@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use huntlog_machine::{FIRST_LEVEL, LevelRange, RELEASE_0_4, release_of};
+use huntlog_machine::{FIRST_LEVEL, LEVEL_PARTITIONS, LevelRange, release_of};
 use huntlog_proto::peer;
 use huntlog_raft::{
     LocalIdentity, MemberNode, NodeId, member_from_proto, member_to_proto, restored,
@@ -261,9 +261,9 @@ impl NodeIdentity {
         let has_several = self.partitions > 1;
         if has_several {
             // Lock out earlier releases, which would mistake partition 0 for the whole cluster.
-            let release = release_of(RELEASE_0_4).expect("this release reads it");
+            let release = release_of(LEVEL_PARTITIONS).expect("this release reads it");
             self.storage
-                .raise_data_version(RELEASE_0_4, release)
+                .raise_data_version(LEVEL_PARTITIONS, release)
                 .map_err(IdentityError::Fatal)?;
         }
         let message = peer::AdoptRequest {

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use huntlog_ids::{PARTITIONS_MAX, Pool};
 use huntlog_machine::groups::{Control, GroupChange, GroupCommand};
 use huntlog_machine::{
-    CommandResult, EncodedCommand, PoolCommand, PoolRefusal, RELEASE_0_10, encode_group_command,
+    CommandResult, EncodedCommand, LEVEL_POOLS, PoolCommand, PoolRefusal, encode_group_command,
     encode_pool_command,
 };
 use huntlog_proto::peer;
@@ -68,7 +68,7 @@ impl MemberChanger {
         force: bool,
     ) -> Result<AddedPool, MemberError> {
         let (permit, members) = self.begin(&first).await?;
-        self.require_level(&first, RELEASE_0_10).await?;
+        self.require_level(&first, LEVEL_POOLS).await?;
         // An earlier attempt's entry may still be in flight. This one changes nothing in partition 0,
         // and is applied after it, so the founders of a listed pool are never chosen again.
         if let Err(cause) = change_pools(&first, &PoolCommand::Release(name.clone())).await {
@@ -447,6 +447,6 @@ pub(super) async fn found_pool_partition(cluster: &ClusterState, partition: &Par
         Some(commands)
     };
     partition
-        .found_partition(RELEASE_0_10, async || commands().await.unwrap_or_default())
+        .found_partition(LEVEL_POOLS, async || commands().await.unwrap_or_default())
         .await;
 }

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use huntlog_machine::{CommandResult, FIRST_LEVEL, LevelRange, RELEASE_0_4, encode_raise_level};
+use huntlog_machine::{
+    CommandResult, FIRST_LEVEL, LEVEL_PARTITIONS, LevelRange, encode_raise_level,
+};
 use huntlog_raft::{Members, NodeId, PartitionId, RaftStatus, Stopped};
 
 use super::membership::changer::{Change, MemberChanger};
@@ -219,9 +221,9 @@ pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc
             .state()
             .identity()
             .founding_level()
-            .unwrap_or(RELEASE_0_4);
+            .unwrap_or(LEVEL_PARTITIONS);
         partition
-            .found_partition(founding.max(RELEASE_0_4), async || Vec::new())
+            .found_partition(founding.max(LEVEL_PARTITIONS), async || Vec::new())
             .await;
         return follow_first_partition(&changer, &partition).await;
     }

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use huntlog_machine::RELEASE_0_3;
+use huntlog_machine::LEVEL_RESULT_LIMITS;
 use huntlog_proto::peer::AdoptRequest;
 use huntlog_storage::{Identity, OpenError};
 use prost::Message as _;
@@ -54,5 +54,5 @@ fn is_exempt(data_dir: &Path) -> Result<bool, OpenError> {
 
 /// Whether the node that has stored `adoption` is exempt, provided that its cluster is formed.
 pub(crate) fn may_be_exempt(adoption: &AdoptRequest) -> bool {
-    adoption.feature_level < RELEASE_0_3 && !adoption.exists && !adoption.closed_by_default
+    adoption.feature_level < LEVEL_RESULT_LIMITS && !adoption.exists && !adoption.closed_by_default
 }

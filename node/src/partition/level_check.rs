@@ -1,6 +1,6 @@
 //! Checks that the feature level allows a command, before the command is proposed.
 
-use huntlog_machine::{FIRST_LEVEL, RELEASE_0_10};
+use huntlog_machine::{FIRST_LEVEL, LEVEL_POOLS};
 use huntlog_raft::NodeId;
 
 use super::{Partition, WriteError};
@@ -53,7 +53,7 @@ impl Partition {
         }
         if elsewhere.is_some() {
             // With placement that level is at least 10, but a new partition may still report less.
-            return match need <= RELEASE_0_10 {
+            return match need <= LEVEL_POOLS {
                 true => Ok(()),
                 false => Err(WriteError::FeatureLevel { have, need }),
             };

@@ -5,7 +5,7 @@ use std::fmt;
 
 use huntlog_machine::{
     Batch, EncodedCommand, Event, EventKind, EventType, ExpectedRevision, FIRST_LEVEL,
-    HuntDefinition, RELEASE_0_5, RELEASE_0_6, encode_batch,
+    HuntDefinition, LEVEL_GROUPS, LEVEL_RULINGS, encode_batch,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -75,16 +75,16 @@ pub fn level_needed(batch: &v1::Batch) -> u32 {
         .filter_map(|event| match event.kind.as_ref()? {
             Kind::Announced(_) => Some(EventType::Announced.level()),
             Kind::HuntCreated(created) => created.definition.as_ref().map(definition_level),
-            Kind::PlayerRegistered(it) if it.hidden || it.early_by.is_some() => Some(RELEASE_0_6),
+            Kind::PlayerRegistered(it) if it.hidden || it.early_by.is_some() => Some(LEVEL_RULINGS),
             kind => ruling_level(kind),
         });
-    let of_acks = (!batch.acks.is_empty()).then_some(RELEASE_0_5);
+    let of_acks = (!batch.acks.is_empty()).then_some(LEVEL_GROUPS);
     let of_state = |one: &v1::ExpectedRevision| {
         matches!(
             one.expected,
             Some(v1::expected_revision::Expected::StateExactly(_))
         )
-        .then_some(RELEASE_0_6)
+        .then_some(LEVEL_RULINGS)
     };
     levels
         .chain(of_acks)

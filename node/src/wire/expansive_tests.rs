@@ -5,8 +5,8 @@ use bytes::Bytes;
 use huntlog_machine::committed::events;
 use huntlog_machine::limits::{CLUES_MAX, RECORD_BYTES_MAX};
 use huntlog_machine::{
-    BatchOutcome, BatchResult, CommandResult, EntryBuilder, FIRST_LEVEL, LATEST_LEVEL, Limits,
-    LogId, Machine, RELEASE_0_3, encode_open_session, encode_raise_level,
+    BatchOutcome, BatchResult, CommandResult, EntryBuilder, FIRST_LEVEL, LATEST_LEVEL,
+    LEVEL_RESULT_LIMITS, Limits, LogId, Machine, encode_open_session, encode_raise_level,
 };
 use huntlog_proto::encoded::Page;
 use huntlog_proto::v1::{self, event::Kind};
@@ -101,7 +101,7 @@ impl Replica {
             expected_revisions: Vec::new(),
             acks: Vec::new(),
         };
-        let command = match self.machine.view().level() < RELEASE_0_3 {
+        let command = match self.machine.view().level() < LEVEL_RESULT_LIMITS {
             true => batch_command(batch),
             false => settled_batch_command(batch, self.machine.view()),
         };

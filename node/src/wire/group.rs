@@ -6,7 +6,7 @@ use huntlog_machine::groups::{
     Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, OnRejected, Parked,
     Policy, Selection,
 };
-use huntlog_machine::{RELEASE_0_5, RELEASE_0_7, Timestamp, composed};
+use huntlog_machine::{LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, Timestamp, composed};
 use huntlog_proto::v1;
 
 use super::faults::{Faults, InvalidRequest};
@@ -51,9 +51,9 @@ impl GroupRequest {
     pub(crate) fn level(&self) -> u32 {
         match self {
             Self::Create(policy, _) | Self::Update(policy) => policy.level(),
-            Self::Delete | Self::Reset { .. } => RELEASE_0_5,
+            Self::Delete | Self::Reset { .. } => LEVEL_GROUPS,
             Self::Control { control, .. } => control.level(),
-            Self::AcknowledgeLoss { .. } => RELEASE_0_7,
+            Self::AcknowledgeLoss { .. } => LEVEL_GROUP_CONTROLS,
         }
     }
 

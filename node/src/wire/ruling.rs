@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, HINTS_PER_CLUE_MAX};
 use huntlog_machine::{
-    AnswerRule, Claim, Hunt, Progress, RELEASE_0_6, RELEASE_0_8, Ruling, RulingKind,
+    AnswerRule, Claim, Hunt, LEVEL_RANKS, LEVEL_RULINGS, Progress, Ruling, RulingKind,
 };
 use huntlog_proto::v1::{self, event::Kind};
 
@@ -31,21 +31,21 @@ pub(super) fn ruling_level(kind: &Kind) -> Option<u32> {
 /// feature level.
 fn field_of(kind: &Kind) -> Option<(&'static str, bool, u32)> {
     Some(match kind {
-        Kind::AnswersChanged(_) => ("answers_changed", false, RELEASE_0_6),
-        Kind::ClueChanged(_) => ("clue_changed", false, RELEASE_0_6),
-        Kind::ClueCredited(_) => ("clue_credited", true, RELEASE_0_6),
-        Kind::ClueRevoked(_) => ("clue_revoked", true, RELEASE_0_6),
-        Kind::PointsAdjusted(_) => ("points_adjusted", true, RELEASE_0_6),
-        Kind::AttemptsGranted(_) => ("attempts_granted", true, RELEASE_0_6),
-        Kind::PlayerVisibilityChanged(_) => ("player_visibility_changed", true, RELEASE_0_6),
-        Kind::ScoreboardFrozen(_) => ("scoreboard_frozen", false, RELEASE_0_6),
-        Kind::ScoreboardThawed(_) => ("scoreboard_thawed", false, RELEASE_0_6),
-        Kind::ClueReleased(_) => ("clue_released", false, RELEASE_0_6),
-        Kind::PlayerReinstated(_) => ("player_reinstated", true, RELEASE_0_8),
-        Kind::ProgressCorrected(_) => ("progress_corrected", true, RELEASE_0_8),
-        Kind::TreasureCorrected(_) => ("treasure_corrected", true, RELEASE_0_8),
-        Kind::HuntRescheduled(_) => ("hunt_rescheduled", false, RELEASE_0_8),
-        Kind::DefinitionReplaced(_) => ("definition_replaced", false, RELEASE_0_8),
+        Kind::AnswersChanged(_) => ("answers_changed", false, LEVEL_RULINGS),
+        Kind::ClueChanged(_) => ("clue_changed", false, LEVEL_RULINGS),
+        Kind::ClueCredited(_) => ("clue_credited", true, LEVEL_RULINGS),
+        Kind::ClueRevoked(_) => ("clue_revoked", true, LEVEL_RULINGS),
+        Kind::PointsAdjusted(_) => ("points_adjusted", true, LEVEL_RULINGS),
+        Kind::AttemptsGranted(_) => ("attempts_granted", true, LEVEL_RULINGS),
+        Kind::PlayerVisibilityChanged(_) => ("player_visibility_changed", true, LEVEL_RULINGS),
+        Kind::ScoreboardFrozen(_) => ("scoreboard_frozen", false, LEVEL_RULINGS),
+        Kind::ScoreboardThawed(_) => ("scoreboard_thawed", false, LEVEL_RULINGS),
+        Kind::ClueReleased(_) => ("clue_released", false, LEVEL_RULINGS),
+        Kind::PlayerReinstated(_) => ("player_reinstated", true, LEVEL_RANKS),
+        Kind::ProgressCorrected(_) => ("progress_corrected", true, LEVEL_RANKS),
+        Kind::TreasureCorrected(_) => ("treasure_corrected", true, LEVEL_RANKS),
+        Kind::HuntRescheduled(_) => ("hunt_rescheduled", false, LEVEL_RANKS),
+        Kind::DefinitionReplaced(_) => ("definition_replaced", false, LEVEL_RANKS),
         _ => return None,
     })
 }

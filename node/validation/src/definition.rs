@@ -4,8 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use huntlog_machine::{
-    AnswerRule, Clue, FIRST_LEVEL, Hint, HuntDefinition, Lockout, RELEASE_0_3, RELEASE_0_6,
-    RELEASE_0_8, RequiredCount, Treasure, derived_salt,
+    AnswerRule, Clue, FIRST_LEVEL, Hint, HuntDefinition, LEVEL_RANKS, LEVEL_RESULT_LIMITS,
+    LEVEL_RULINGS, Lockout, RequiredCount, Treasure, derived_salt,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -208,16 +208,16 @@ pub fn hashes_from_proto(
 pub fn definition_level(definition: &v1::HuntDefinition) -> u32 {
     let any_clue = |has: fn(&v1::Clue) -> bool| definition.clues.iter().any(has);
     if definition.allow_negative_points || any_clue(|it| it.r#match != 0) {
-        RELEASE_0_8
+        LEVEL_RANKS
     } else if definition.freeze_at.is_some()
         || definition.time_per_solve.is_some()
         || any_clue(|it| {
             it.lockout.is_some() || it.unlock_after.is_some() || it.requires_count.is_some()
         })
     {
-        RELEASE_0_6
+        LEVEL_RULINGS
     } else if definition.answer_rule > 1 {
-        RELEASE_0_3
+        LEVEL_RESULT_LIMITS
     } else {
         FIRST_LEVEL
     }

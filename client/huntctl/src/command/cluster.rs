@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::nodes::{NodeReport, check_admitted, survey};
 use huntlog_client::{Client, proto};
 use huntlog_json::short_name;
 use huntlog_json::time::format_time_if;
-use huntlog_load::nodes::{NodeReport, check_admitted, survey};
 use serde_json::{Value, json};
 
 use super::args::{ClusterCommand, NewNode};

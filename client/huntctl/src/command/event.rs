@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use crate::nodes::choose_partitions;
 use huntlog_client::{CallError, Client, Start, StartAll, VectorCursor, proto};
 use huntlog_ids::pool_named_by;
 use huntlog_json::time::format_time;
 use huntlog_json::{input, parse_events};
-use huntlog_load::nodes::choose_partitions;
 use serde_json::json;
 
 use super::args::{EventCommand, Position};

@@ -3,10 +3,10 @@
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 
+use crate::scoreboard;
 use huntlog_client::{Client, proto};
 use huntlog_json::csv::Text;
 use huntlog_json::text::printable;
-use huntlog_load::scoreboard;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::Value;
 

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
+use crate::load::EXPORT_HEADER;
+use crate::scoreboard;
 use huntlog_client::Client;
 use huntlog_client::proto::{self, effect::Effect, event::Kind};
 use huntlog_json::csv::Text;
 use huntlog_json::time::{format_time, ns_of};
-use huntlog_load::{EXPORT_HEADER, scoreboard};
 use prost_types::Timestamp;
 
 use super::event::{Selection, read_partition};

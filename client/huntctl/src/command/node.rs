@@ -1,8 +1,8 @@
 //! Commands that drain a node, put it back into service, or make it reload its files.
 
+use crate::nodes::only;
 use huntlog_client::Client;
 use huntlog_json::time::format_time_if;
-use huntlog_load::nodes::only;
 use serde_json::json;
 
 use super::args::NodeCommand;

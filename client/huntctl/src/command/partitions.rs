@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::nodes::{NodeReport, choose_partitions};
 use huntlog_client::CallError;
 use huntlog_client::{Client, proto};
 use huntlog_ids::Layout;
-use huntlog_load::nodes::{NodeReport, choose_partitions};
 use serde_json::{Value, json};
 
 use super::pool::pool_of;

@@ -1,11 +1,11 @@
 //! The scoreboard, and players' names in tables.
 
+use crate::scoreboard::fetch;
 use huntlog_client::{Client, proto};
 use huntlog_json::csv::Text;
 use huntlog_json::points;
 use huntlog_json::text::fitted;
 use huntlog_json::time::{format_time, format_time_if};
-use huntlog_load::scoreboard::fetch;
 
 use super::export::ExportFile;
 use crate::failure::Failure;

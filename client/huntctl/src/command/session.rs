@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::nodes::choose_partitions;
 use huntlog_client::{Client, proto};
-use huntlog_load::nodes::choose_partitions;
 use serde_json::{Value, json};
 
 use super::args::SessionCommand;

@@ -1,6 +1,6 @@
 //! Snapshots.
 
-use huntlog_load::nodes::only;
+use crate::nodes::only;
 use serde_json::json;
 
 use super::partitions::{call_each, placed_elsewhere};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use crate::scoreboard;
 use huntlog_client::proto::get_scoreboard_history_request::Frames;
 use huntlog_client::{Client, Timeline, proto};
-use huntlog_load::scoreboard;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, sleep};
 

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::load::args::destination_parser;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use huntlog_conditions::{Condition, Severity};
 use huntlog_json::time::parse_duration;
-use huntlog_load::args::destination_parser;
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArguments {

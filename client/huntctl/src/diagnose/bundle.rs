@@ -7,12 +7,12 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::nodes::NodeReport;
 use flate2::{Compression, write::GzEncoder};
 use futures::future::{OptionFuture, join_all};
 use huntlog_client::{CallError, Client, proto};
 use huntlog_json::path::inherit_owner;
 use huntlog_json::time::wall_ns;
-use huntlog_load::nodes::NodeReport;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 

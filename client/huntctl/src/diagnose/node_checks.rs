@@ -4,9 +4,9 @@
 //! in which a single pause would dominate that percentile, so the checks use
 //! [`typical_seconds`] instead.
 
+use crate::exposition::Exposition;
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::*;
-use huntlog_load::exposition::Exposition;
 
 use super::partitions::about_partitions;
 use super::sample::{NodeSample, Sample, in_seconds};

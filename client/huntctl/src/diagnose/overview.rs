@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::exposition::Exposition;
+use crate::nodes::only;
 use futures::future::join_all;
 use huntlog_client::{Client, ClientOptions, proto};
-use huntlog_load::exposition::Exposition;
-use huntlog_load::nodes::only;
 use serde_json::Value;
 use tokio::time::Instant;
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::exposition::Exposition;
+use crate::nodes::{NodeReport, only, survey_from};
 use futures::future::join_all;
 use huntlog_client::{CallError, Client, ClientOptions, Reason, proto};
 use huntlog_conditions::Condition;
 use huntlog_json::time::wall_ns;
-use huntlog_load::exposition::Exposition;
-use huntlog_load::nodes::{NodeReport, only, survey_from};
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 

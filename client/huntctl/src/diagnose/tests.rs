@@ -1,9 +1,9 @@
 //! Tests with fabricated answers, for cases that cannot be provoked on real nodes. All other
 //! checks are tested in `jepsen-tests/tests/cluster/monitoring`.
 
+use crate::exposition::Exposition;
 use huntlog_client::proto;
 use huntlog_conditions::Condition;
-use huntlog_load::exposition::Exposition;
 use serde_json::json;
 
 use super::checks::examine_sample;

@@ -1,7 +1,7 @@
 //! The arguments of the commands for a local cluster.
 
+use crate::load::bench::args::parse_nodes;
 use clap::{Args, Subcommand};
-use huntlog_load::bench::args::parse_nodes;
 
 use crate::failure::Failure;
 

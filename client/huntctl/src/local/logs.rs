@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::time::Duration;
 
-use huntlog_load::launch::LocalNode;
+use crate::launch::LocalNode;
 use serde_json::json;
 
 use crate::failure::Failure;

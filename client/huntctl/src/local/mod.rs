@@ -8,9 +8,9 @@ mod store;
 
 use std::time::Duration;
 
+use crate::launch::{LocalNode, node_binary};
+use crate::nodes::only;
 use huntlog_client::{CallError, ClientOptions};
-use huntlog_load::launch::{LocalNode, node_binary};
-use huntlog_load::nodes::only;
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -5,7 +5,7 @@ use std::process::Child;
 use std::time::Duration;
 use std::{fs, io};
 
-use huntlog_load::launch::LocalNode;
+use crate::launch::LocalNode;
 use procfs::ProcError;
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Child;
 use std::time::Duration;
 
-use huntlog_load::launch::{LocalNode, node_binary};
+use crate::launch::{LocalNode, node_binary};
 use tokio::time::Instant;
 
 use super::process::Process;

@@ -5,7 +5,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use huntlog_load::launch::{LocalNode, write_files};
+use crate::launch::{LocalNode, write_files};
 use serde::{Deserialize, Serialize};
 
 use super::POLL;

@@ -1,12 +1,12 @@
 //! `hunt history`: the scoreboard over time.
 
+use crate::scoreboard;
 use huntlog_client::proto::get_scoreboard_history_request::Frames;
 use huntlog_client::proto::moment::Moment;
 use huntlog_client::{Client, proto};
 use huntlog_json::text::fitted;
 use huntlog_json::time::format_time_if;
 use huntlog_json::{as_of, event_type, player_name, points, scoreboard_row};
-use huntlog_load::scoreboard;
 use serde_json::json;
 use unicode_width::UnicodeWidthStr as _;
 

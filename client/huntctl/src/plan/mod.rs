@@ -8,16 +8,16 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::load::LoadError;
+use crate::load::args::destination_parser;
+use crate::load::bench::args::TargetArguments;
+use crate::load::bench::{self, Cluster, TrialOptions};
+use crate::load::plan::{HuntLoad, Plan, Profile};
 use clap::Args;
 use huntlog_client::ClientOptions;
 use huntlog_json::input;
 use huntlog_json::path::inherit_owner;
 use huntlog_json::time::parse_duration;
-use huntlog_load::LoadError;
-use huntlog_load::args::destination_parser;
-use huntlog_load::bench::args::TargetArguments;
-use huntlog_load::bench::{self, Cluster, TrialOptions};
-use huntlog_load::plan::{HuntLoad, Plan, Profile};
 use serde_json::json;
 use tempfile::NamedTempFile;
 

@@ -1,6 +1,6 @@
 //! The plot of each resource's use against the load.
 
-use huntlog_load::plan::Plan;
+use crate::load::plan::Plan;
 use plotters::prelude::*;
 
 const STEPS: u32 = 100;

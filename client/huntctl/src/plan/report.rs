@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use huntlog_load::bench::{Compared, Trial, TrialOptions};
-use huntlog_load::plan::{Deployment, Limit, Plan, Profile, Resource, Terms, Use};
+use crate::load::bench::{Compared, Trial, TrialOptions};
+use crate::load::plan::{Deployment, Limit, Plan, Profile, Resource, Terms, Use};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use crate::load::args::destination_parser;
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand};
 use huntlog_access::{METHODS, Rule, TOKEN_PREFIX, check_identity_name, check_name};
-use huntlog_load::args::destination_parser;
 use huntlog_tls::Holder;
 
 use crate::flags::stale;

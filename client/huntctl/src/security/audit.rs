@@ -1,6 +1,6 @@
 //! The end of a node's audit log.
 
-use huntlog_load::nodes::only;
+use crate::nodes::only;
 use serde_json::{Value, json};
 
 use super::args::AuditCommand;

@@ -2,9 +2,9 @@
 
 use std::io;
 
+use crate::nodes::only;
 use huntlog_client::CallError;
 use huntlog_client::proto::ErrorReason;
-use huntlog_load::nodes::only;
 use huntlog_tls::{Chain, TlsRefused};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;

@@ -1,7 +1,7 @@
 //! `huntctl context`.
 
+use crate::nodes::only;
 use huntlog_client::ClientOptions;
-use huntlog_load::nodes::only;
 use serde_json::json;
 
 use super::args::ContextCommand;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::ApplyContext;
-use crate::level::{RELEASE_0_5, RELEASE_0_6, RELEASE_0_8};
+use crate::level::{LEVEL_GROUPS, LEVEL_RANKS, LEVEL_RULINGS};
 use crate::pools::Pools;
 use crate::sessions::{Opened, Opening};
 use crate::{CommandResult, Fork, Forked, PoolCommand, SessionRefusal};
@@ -33,16 +33,16 @@ impl<'e> ApplyContext<'_, 'e> {
     /// Raises the feature level. The rest of this entry is applied at the new level.
     pub(super) fn raise_level(&mut self, level: u32) -> CommandResult {
         self.view.level = self.view.level.max(level);
-        if self.view.level >= RELEASE_0_5 {
+        if self.view.level >= LEVEL_GROUPS {
             self.view
                 .topics
                 .first_index
                 .get_or_insert(self.log_id.index + 1);
         }
-        if self.view.level >= RELEASE_0_6 {
+        if self.view.level >= LEVEL_RULINGS {
             self.view.counted_from.get_or_insert(self.log_id.index + 1);
         }
-        if self.view.level >= RELEASE_0_8 {
+        if self.view.level >= LEVEL_RANKS {
             self.view.level_8_from.get_or_insert(self.log_id.index + 1);
         }
         self.scratch.record.level(self.view.level);

@@ -8,7 +8,7 @@ use crate::codec::batch::Body;
 use crate::codec::event::KindRef;
 use crate::groups::{Ack, Decision, GroupChange, GroupCommand, Groups, Stale};
 use crate::hunt::{Hunt, UnlockedNames};
-use crate::level::RELEASE_0_7;
+use crate::level::LEVEL_GROUP_CONTROLS;
 use crate::workflow::{self, Step};
 use crate::{CommandResult, EventType, RejectReason};
 
@@ -69,7 +69,7 @@ impl<'e> ApplyContext<'_, 'e> {
     pub(super) fn count_rejected_effects(&mut self, acks: &[Ack], count: usize) {
         if let Some(ack) = acks.first()
             && count > 0
-            && self.view.level >= RELEASE_0_7
+            && self.view.level >= LEVEL_GROUP_CONTROLS
         {
             self.view.groups.count_rejected(ack, count);
         }

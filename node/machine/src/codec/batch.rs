@@ -30,7 +30,8 @@ use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
 use crate::level::{
-    FIRST_LEVEL, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_9, RELEASE_0_10, release_of,
+    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RESULT_LIMITS,
+    release_of,
 };
 use crate::{Batch, ExpectedRevision, Fork, PoolCommand};
 
@@ -98,7 +99,7 @@ impl EncodedCommand {
         Self {
             bytes: out.into(),
             events: self.events,
-            level: self.level.max(RELEASE_0_5),
+            level: self.level.max(LEVEL_GROUPS),
         }
     }
 
@@ -109,9 +110,9 @@ impl EncodedCommand {
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let (events, level) = match CommandRef::decode(&bytes)? {
             CommandRef::OpenSession { .. } | CommandRef::RaiseLevel { .. } => (0, FIRST_LEVEL),
-            CommandRef::Partitions { .. } => (0, RELEASE_0_4),
-            CommandRef::Fork(_) | CommandRef::BackupTime { .. } => (0, RELEASE_0_9),
-            CommandRef::Pool(_) => (0, RELEASE_0_10),
+            CommandRef::Partitions { .. } => (0, LEVEL_PARTITIONS),
+            CommandRef::Fork(_) | CommandRef::BackupTime { .. } => (0, LEVEL_FORKS),
+            CommandRef::Pool(_) => (0, LEVEL_POOLS),
             CommandRef::Group(bytes) => GroupCommand::decode(bytes).map(|it| (0, it.level()))?,
             CommandRef::Batch(batch) => {
                 batch.acks()?;
@@ -174,7 +175,7 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
     out.put_varint(batch.epoch);
     out.put_varint(batch.sequence);
     if let Some(hash) = known_as {
-        level = level.max(RELEASE_0_3);
+        level = level.max(LEVEL_RESULT_LIMITS);
         out.put_raw(&hash.to_le_bytes());
     }
     out.put_len(hunts.names.len());
@@ -287,7 +288,7 @@ pub fn encode_fork(fork: &Fork) -> EncodedCommand {
     EncodedCommand {
         bytes: out.into(),
         events: 0,
-        level: RELEASE_0_9,
+        level: LEVEL_FORKS,
     }
 }
 
@@ -297,7 +298,7 @@ pub fn encode_backup_time(is_forgotten: bool) -> EncodedCommand {
     EncodedCommand {
         bytes: vec![BACKUP_TIME, is_forgotten.into()].into(),
         events: 0,
-        level: RELEASE_0_9,
+        level: LEVEL_FORKS,
     }
 }
 
@@ -309,7 +310,7 @@ pub fn encode_pool_command(command: &PoolCommand) -> EncodedCommand {
     EncodedCommand {
         bytes: out.into(),
         events: 0,
-        level: RELEASE_0_10,
+        level: LEVEL_POOLS,
     }
 }
 
@@ -493,8 +494,8 @@ impl<'a> BatchRef<'a> {
     /// Returns the feature level that the batch's head needs.
     pub(crate) fn level(&self) -> u32 {
         match self.acks.is_empty() {
-            true => self.known_as.map_or(FIRST_LEVEL, |_| RELEASE_0_3),
-            false => RELEASE_0_5,
+            true => self.known_as.map_or(FIRST_LEVEL, |_| LEVEL_RESULT_LIMITS),
+            false => LEVEL_GROUPS,
         }
     }
 

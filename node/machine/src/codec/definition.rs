@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{DecodeError, Put, Reader};
 use crate::{
-    AnswerRule, Clue, Hint, HuntDefinition, Lockout, RELEASE_0_6, RELEASE_0_8, RequiredCount,
+    AnswerRule, Clue, Hint, HuntDefinition, LEVEL_RANKS, LEVEL_RULINGS, Lockout, RequiredCount,
     Treasure,
 };
 
@@ -62,7 +62,7 @@ pub(crate) fn put_definition(out: &mut Vec<u8>, definition: &HuntDefinition) {
         }
     }
     out.put_varint(definition.max_players.into());
-    if definition.level() >= RELEASE_0_6 {
+    if definition.level() >= LEVEL_RULINGS {
         put_extension(out, definition);
     }
     // The default rule is omitted, so that the encoding matches that of releases with only one
@@ -89,7 +89,7 @@ fn put_extension(out: &mut Vec<u8>, definition: &HuntDefinition) {
             put_strings(out, &required.of);
         });
     }
-    if definition.level() >= RELEASE_0_8 {
+    if definition.level() >= LEVEL_RANKS {
         out.put_u8(EXTENDED);
         out.put_flag(definition.allow_negative_points);
         for clue in &definition.clues {
@@ -123,10 +123,10 @@ fn read_extension(
             })
         })?;
     }
-    let mut level = RELEASE_0_6;
+    let mut level = LEVEL_RULINGS;
     if reader.rest().first() == Some(&EXTENDED) {
         reader.u8(what)?;
-        level = RELEASE_0_8;
+        level = LEVEL_RANKS;
         definition.allow_negative_points = reader.flag(what)?;
         for clue in &mut definition.clues {
             clue.is_exact = reader.flag(what)?;

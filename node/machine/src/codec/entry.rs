@@ -17,7 +17,7 @@ use super::batch::{Body, CommandRef, EncodedCommand};
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
-use crate::level::{FIRST_LEVEL, RELEASE_0_4, RELEASE_0_9, RELEASE_0_10};
+use crate::level::{FIRST_LEVEL, LEVEL_FORKS, LEVEL_PARTITIONS, LEVEL_POOLS};
 use crate::{Digest, DigestCheck};
 
 const VERSION: u8 = 1;
@@ -254,13 +254,13 @@ impl<'a> EntryRef<'a> {
                 needs.raises = Some((level, release));
             }
             if let CommandRef::Partitions { .. } = command {
-                needs.level = needs.level.max(RELEASE_0_4);
+                needs.level = needs.level.max(LEVEL_PARTITIONS);
             }
             if let CommandRef::Fork(_) | CommandRef::BackupTime { .. } = command {
-                needs.level = needs.level.max(RELEASE_0_9);
+                needs.level = needs.level.max(LEVEL_FORKS);
             }
             if let CommandRef::Pool(_) = command {
-                needs.level = needs.level.max(RELEASE_0_10);
+                needs.level = needs.level.max(LEVEL_POOLS);
             }
             if let CommandRef::Group(bytes) = command {
                 needs.level = needs.level.max(GroupCommand::decode(bytes)?.level());

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::definition::{EncodedDefinition, put_definition};
 use super::hunts::HuntTable;
 use super::{DecodeError, Put, Reader};
-use crate::{EncodedRuling, Event, EventKind, EventType, RELEASE_0_6, Timestamp, normalise};
+use crate::{EncodedRuling, Event, EventKind, EventType, LEVEL_RULINGS, Timestamp, normalise};
 
 const KIND_MASK: u8 = 0x0f;
 /// The escape value for kinds whose number does not fit into [`KIND_MASK`]. The real number
@@ -37,7 +37,8 @@ pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event) {
     if normalised.is_some() {
         head |= HAS_NORMALISED;
     }
-    if matches!(event.kind, EventKind::PlayerRegistered { .. }) && event.kind.level() == RELEASE_0_6
+    if matches!(event.kind, EventKind::PlayerRegistered { .. })
+        && event.kind.level() == LEVEL_RULINGS
     {
         head |= HAS_STANDING;
     }
@@ -204,7 +205,7 @@ impl KindRef<'_> {
             Self::PlayerRegistered { hidden: true, .. }
             | Self::PlayerRegistered {
                 early_by_ms: 1.., ..
-            } => RELEASE_0_6,
+            } => LEVEL_RULINGS,
             kind => kind.event_type().level(),
         })
     }

@@ -7,7 +7,7 @@ pub use faults::DefinitionFault;
 
 use bytes::Bytes;
 
-use crate::{AnswerRule, RELEASE_0_6, RELEASE_0_8, Timestamp};
+use crate::{AnswerRule, LEVEL_RANKS, LEVEL_RULINGS, Timestamp};
 
 /// The definition of a hunt.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -41,7 +41,7 @@ impl HuntDefinition {
     #[must_use]
     pub fn level(&self) -> u32 {
         if self.allow_negative_points || self.clues.iter().any(|clue| clue.is_exact) {
-            return RELEASE_0_8;
+            return LEVEL_RANKS;
         }
         let is_extended = |clue: &Clue| {
             clue.lockout.is_some()
@@ -52,7 +52,7 @@ impl HuntDefinition {
             || self.time_per_solve_ms > 0
             || self.clues.iter().any(is_extended)
         {
-            true => RELEASE_0_6,
+            true => LEVEL_RULINGS,
             false => self.answer_rule.level(),
         }
     }

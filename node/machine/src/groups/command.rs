@@ -8,7 +8,7 @@
 
 use super::{Key, OnRejected, Policy};
 use crate::codec::{DecodeError, Put, Reader};
-use crate::level::{RELEASE_0_5, RELEASE_0_7};
+use crate::level::{LEVEL_GROUP_CONTROLS, LEVEL_GROUPS};
 
 /// A command that changes one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl GroupCommand {
             GroupChange::Create { policy, .. } | GroupChange::Update(policy) => policy.level(),
             GroupChange::Control { control, .. } => control.level(),
             GroupChange::Settle(settle) => settle.level(),
-            GroupChange::Delete => RELEASE_0_5,
+            GroupChange::Delete => LEVEL_GROUPS,
         }
     }
 }
@@ -37,8 +37,8 @@ impl Policy {
     #[must_use]
     pub fn level(&self) -> u32 {
         let least = match self.on_rejected {
-            OnRejected::Done => RELEASE_0_5,
-            OnRejected::Retry | OnRejected::Park => RELEASE_0_7,
+            OnRejected::Done => LEVEL_GROUPS,
+            OnRejected::Retry | OnRejected::Park => LEVEL_GROUP_CONTROLS,
         };
         let kinds = self.filter.types.iter();
         kinds.map(|kind| kind.level()).fold(least, u32::max)
@@ -283,8 +283,8 @@ impl Control {
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {
-            Self::ReleaseHeld(_) | Self::AcknowledgeLoss(_) => RELEASE_0_7,
-            _ => RELEASE_0_5,
+            Self::ReleaseHeld(_) | Self::AcknowledgeLoss(_) => LEVEL_GROUP_CONTROLS,
+            _ => LEVEL_GROUPS,
         }
     }
 
@@ -380,8 +380,8 @@ impl Settle {
     fn level(&self) -> u32 {
         let mut failures = self.keys.iter().filter_map(|it| it.failure.as_ref());
         match self.stopping.is_some() || failures.any(|it| it.attempt == Failure::UNCOUNTED) {
-            true => RELEASE_0_7,
-            false => RELEASE_0_5,
+            true => LEVEL_GROUP_CONTROLS,
+            false => LEVEL_GROUPS,
         }
     }
 

@@ -9,7 +9,7 @@ use super::{
     ConsumerGroup, Control, Failure, Gap, GroupChange, GroupCommand, Groups, Key, KeyProgress,
     KeyState, OnExhausted, Parked, Policy, Replayed, Selection, Settle, Worker,
 };
-use crate::level::RELEASE_0_7;
+use crate::level::LEVEL_GROUP_CONTROLS;
 use crate::{Limits, LogId};
 
 /// The reason why a command did not change its group.
@@ -445,7 +445,7 @@ impl ConsumerGroup {
         self.floor = self.floor.max(earliest);
         // A gap that adjoins the last one extends it.
         let adjoined = self.gap.filter(|gap| gap.to_offset >= from_offset);
-        if adjoined.is_none() && decision.level >= RELEASE_0_7 {
+        if adjoined.is_none() && decision.level >= LEVEL_GROUP_CONTROLS {
             self.earlier_gap_offsets = self.lost_offsets();
         }
         self.gap = Some(Gap {

@@ -18,7 +18,7 @@ use super::rules::{ClueIndex, Rules};
 use crate::codec::runs::copy_outcomes;
 use crate::codec::{DecodeError, Put};
 use crate::effect::{Effect, Effects, EventNames, put_effect};
-use crate::level::RELEASE_0_3;
+use crate::level::LEVEL_RESULT_LIMITS;
 use crate::limits::{
     CLUES_MAX, RECORD_RESULTS_BYTES_MAX, UNLOCKED_BYTES_PER_EVENT_MAX,
     UNLOCKED_BYTES_PER_EVENT_MIN, UNLOCKED_FRAMING_BYTES,
@@ -134,7 +134,7 @@ impl UnlockedNames {
         let names = self.unlocked.iter().map(|&clue| &clues[clue].id);
         let bytes: usize = names.map(|name| message_bytes(name)).sum();
         let is_small = bytes <= UNLOCKED_BYTES_PER_EVENT_MIN;
-        if self.level >= RELEASE_0_3 && !is_small && !self.has_room(bytes) {
+        if self.level >= LEVEL_RESULT_LIMITS && !is_small && !self.has_room(bytes) {
             let hash = xxh3_64(&Places::of(&self.unlocked).0);
             let count = self.count();
             put_effect(effects, &Effect::FurtherUnlocked { count, hash });
@@ -144,7 +144,7 @@ impl UnlockedNames {
         for &clue in &self.unlocked {
             put_name(effects, &clues[clue].id);
         }
-        if self.level < RELEASE_0_3 && !is_small {
+        if self.level < LEVEL_RESULT_LIMITS && !is_small {
             self.leave_out(rules, effects, start);
         }
     }

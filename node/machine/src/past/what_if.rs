@@ -21,7 +21,7 @@ use super::{Archive, Change, Past, PastError, Point, Visitor};
 use crate::hunt::{Player, Position};
 use crate::limits::WHAT_IF_ANSWER_BYTES_MAX;
 use crate::{
-    DecodeError, EventType, Hunt, HuntDefinition, KindRef, Limits, RELEASE_0_8, RejectReason,
+    DecodeError, EventType, Hunt, HuntDefinition, KindRef, LEVEL_RANKS, Limits, RejectReason,
     Ruling,
 };
 
@@ -157,7 +157,7 @@ impl<A: Archive> Past<A> {
             time_ms: point.time_ms,
             rejected_position: 0,
             is_counted: true,
-            is_level_8: question.level >= RELEASE_0_8,
+            is_level_8: question.level >= LEVEL_RANKS,
         };
         for world in [&mut own, &mut other] {
             world.run_clock(end, None, &self.limits);

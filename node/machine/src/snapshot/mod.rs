@@ -30,7 +30,7 @@ use thiserror::Error;
 
 use crate::codec::{DecodeError, Put, Reader};
 use crate::groups::Stale;
-use crate::level::{FIRST_LEVEL, RELEASE_0_3, RELEASE_0_5};
+use crate::level::{FIRST_LEVEL, LEVEL_GROUPS, LEVEL_RESULT_LIMITS};
 use crate::outcome::StoredOutcome;
 use crate::sessions::StoredResult;
 use crate::{Digest, LevelRange, Limits, limits};
@@ -175,7 +175,7 @@ fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
         group_keys_max,
         group_parked_max,
     } = limits;
-    let of_groups = |position: usize, value: u32| match level < RELEASE_0_5 {
+    let of_groups = |position: usize, value: u32| match level < LEVEL_GROUPS {
         true => DEFAULTS[position],
         false => value.into(),
     };
@@ -191,7 +191,7 @@ fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
         (*digests_kept).into(),
         (*hunts_max).into(),
         (*players_per_hunt_max).into(),
-        match level < RELEASE_0_3 {
+        match level < LEVEL_RESULT_LIMITS {
             true => DEFAULTS[11],
             false => *unlocked_bytes_per_entry,
         },

@@ -20,8 +20,8 @@ use crate::codec::{DecodeError, Reader};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
 use crate::level::{
-    FIRST_LEVEL, LEVELS, LevelRange, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_8,
-    RELEASE_0_9, RELEASE_0_10, release_of,
+    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS,
+    LEVEL_RULINGS, LEVELS, LevelRange, release_of,
 };
 use crate::sessions::{Queued, ResultQueue, Session, Sessions};
 use crate::view::{Digests, Hunts};
@@ -167,25 +167,25 @@ impl Parts {
             results: ResultQueue::starting_at(first_result(&mut reader)?),
             stage: Frame::Head,
         };
-        if level >= RELEASE_0_4 && !reader.is_empty() {
+        if level >= LEVEL_PARTITIONS && !reader.is_empty() {
             Arc::make_mut(&mut parts.view.pools).layout.original =
                 read_partition_count(&mut reader)?;
         }
-        if level >= RELEASE_0_5 {
+        if level >= LEVEL_GROUPS {
             parts.view.topics.first_index = Some(reader.varint("first indexed entry")?);
         }
-        if level >= RELEASE_0_6 {
+        if level >= LEVEL_RULINGS {
             parts.view.counted_from = Some(reader.varint("first counted entry")?);
         }
-        if level >= RELEASE_0_8 {
+        if level >= LEVEL_RANKS {
             parts.view.level_8_from = Some(reader.varint("first entry of level 8")?);
         }
-        if level >= RELEASE_0_9 {
+        if level >= LEVEL_FORKS {
             let what = "backup time";
             parts.view.backup_time_ms = reader.option(what, |reader| reader.varint(what))?;
             parts.view.forks.0 = reader.list("forks", Fork::read)?;
         }
-        if level >= RELEASE_0_10 {
+        if level >= LEVEL_POOLS {
             Arc::make_mut(&mut parts.view.pools).read_rest(&mut reader)?;
         }
         reader.finish("head")?;
@@ -220,7 +220,7 @@ impl Parts {
                 if is_extended {
                     self.copy_of = extension::read_hunt(&mut reader, hunt, self.frozen.take())?;
                 }
-                if self.view.level >= RELEASE_0_8 {
+                if self.view.level >= LEVEL_RANKS {
                     extension::read_ranks(&mut reader, hunt)?;
                 }
             }
@@ -438,10 +438,10 @@ fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>, level: u32) -> Result<()
             points,
         });
     }
-    if level >= RELEASE_0_6 {
+    if level >= LEVEL_RULINGS {
         extension::read_player(reader, &mut player, clues)?;
     }
-    if level >= RELEASE_0_8 {
+    if level >= LEVEL_RANKS {
         extension::read_score(reader, &mut player, hunt)?;
     }
     if !hunt.add_player(player) {

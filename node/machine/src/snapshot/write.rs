@@ -12,7 +12,7 @@ use crate::codec::Put;
 use crate::codec::definition::put_definition;
 use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
-use crate::level::{LEVELS, RELEASE_0_3, RELEASE_0_9, RELEASE_0_10, release_of};
+use crate::level::{LEVEL_FORKS, LEVEL_POOLS, LEVEL_RESULT_LIMITS, LEVELS, release_of};
 use crate::limits::WINNERS_PER_FRAME_MAX;
 use crate::sessions::Session;
 use crate::{Digest, View};
@@ -30,7 +30,7 @@ impl View {
         };
         let mut frames = FrameWriter::start(out, version)?;
         frames.frame(Frame::Head, |frame| self.put_head(frame))?;
-        let winners_max = match self.level < RELEASE_0_3 {
+        let winners_max = match self.level < LEVEL_RESULT_LIMITS {
             true => usize::MAX,
             false => WINNERS_PER_FRAME_MAX,
         };
@@ -131,7 +131,7 @@ impl View {
         for first_index in [self.counted_from, self.level_8_from].into_iter().flatten() {
             out.put_varint(first_index);
         }
-        if self.level >= RELEASE_0_9 {
+        if self.level >= LEVEL_FORKS {
             out.put_option(self.backup_time_ms, Put::put_varint);
             let forks = self
                 .forks
@@ -140,7 +140,7 @@ impl View {
                 .filter(|_| !planted!(SnapshotWithoutForks));
             out.put_list(&Vec::from_iter(forks), |out, fork| fork.put(out));
         }
-        if self.level >= RELEASE_0_10 {
+        if self.level >= LEVEL_POOLS {
             self.pools.put(out);
         }
     }

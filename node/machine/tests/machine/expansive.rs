@@ -7,7 +7,8 @@ use huntlog_machine::limits::{
 };
 use huntlog_machine::{
     BatchOutcome, BatchResult, Clue, CommandResult, Effect, Event, EventKind, EventOutcome,
-    HuntDefinition, Limits, Machine, RELEASE_0_3, committed, encode_batch, encode_raise_level,
+    HuntDefinition, LEVEL_RESULT_LIMITS, Limits, Machine, committed, encode_batch,
+    encode_raise_level,
 };
 
 fn longest_id(number: usize) -> String {
@@ -109,7 +110,7 @@ fn applied(result: BatchResult) -> BatchOutcome {
 #[test]
 fn thousands_of_players_who_unlock_thousands_of_clues_leave_a_small_record() {
     const PLAYERS: usize = 2_000;
-    let (mut replica, epoch) = set_up(Limits::default(), RELEASE_0_3, fan(), PLAYERS);
+    let (mut replica, epoch) = set_up(Limits::default(), LEVEL_RESULT_LIMITS, fan(), PLAYERS);
     let outcome = applied(replica.append(2, &batch("s", epoch, 3, solve(0..PLAYERS))));
     let others = CLUES_MAX - 1;
     assert_eq!(unlocked(&outcome), vec![(0, others as u32); PLAYERS]);
@@ -192,7 +193,7 @@ fn players_who_unlock_different_clues_leave_a_small_record() {
     let one_key = behind_keys(|number, key| number % KEYS == key);
     let all_but_one = behind_keys(|number, key| number % KEYS != key);
     for (definition, decided) in [one_key, all_but_one].into_iter().zip(DECIDED) {
-        for level in [2, RELEASE_0_3] {
+        for level in [2, LEVEL_RESULT_LIMITS] {
             let limits = Limits {
                 result_budget_bytes: 4 << 20,
                 ..Limits::default()
@@ -212,7 +213,7 @@ fn players_who_unlock_different_clues_leave_a_small_record() {
                 let lacking = 1;
                 assert_eq!(named + further as usize + lacking, open);
             }
-            if level < RELEASE_0_3 {
+            if level < LEVEL_RESULT_LIMITS {
                 assert_eq!(decided_by(&replica), decided);
             }
         }
@@ -246,7 +247,7 @@ fn a_snapshot_has_winners_in_frames_of_limited_size() {
         ],
         ..HuntDefinition::default()
     };
-    for level in [2, RELEASE_0_3] {
+    for level in [2, LEVEL_RESULT_LIMITS] {
         let (mut replica, epoch) = set_up(Limits::default(), level, definition.clone(), 0);
         let players: Vec<_> = (0..PLAYERS).map(longest_id).collect();
         let events = players.iter().flat_map(|player| {
@@ -267,6 +268,10 @@ fn a_snapshot_has_winners_in_frames_of_limited_size() {
         assert!(won[1] == players && won[0] == players[..5]);
         let largest = frames(&snapshot).into_iter().max().expect("some");
         let bytes_max = WINNERS_PER_FRAME_MAX * (ID_BYTES_MAX + 2) + 1024;
-        assert_eq!(largest <= bytes_max, level == RELEASE_0_3, "{largest}");
+        assert_eq!(
+            largest <= bytes_max,
+            level == LEVEL_RESULT_LIMITS,
+            "{largest}"
+        );
     }
 }

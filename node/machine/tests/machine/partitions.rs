@@ -2,8 +2,9 @@
 //! records and snapshots.
 
 use huntlog_machine::{
-    ApplyError, BatchResult, EncodedCommand, ExpectedRevision, Limits, Machine, PartitionId,
-    RELEASE_0_3, RELEASE_0_4, Refusal, encode_partitions, encode_raise_level,
+    ApplyError, BatchResult, EncodedCommand, ExpectedRevision, LEVEL_PARTITIONS,
+    LEVEL_RESULT_LIMITS, Limits, Machine, PartitionId, Refusal, encode_partitions,
+    encode_raise_level,
 };
 
 use crate::support::{Replica, batch, create, custom, small_definition};
@@ -16,7 +17,7 @@ fn second_of(count: u32) -> Replica {
     };
     let mut replica = Replica::new();
     replica.machine = Machine::new(PartitionId(1), limits);
-    replica.apply(1, &[encode_raise_level(RELEASE_0_4)]);
+    replica.apply(1, &[encode_raise_level(LEVEL_PARTITIONS)]);
     replica.apply(1, &[encode_partitions(count)]);
     replica
 }
@@ -24,9 +25,9 @@ fn second_of(count: u32) -> Replica {
 #[test]
 fn the_count_needs_its_level_and_is_covered_by_the_digest() {
     let mut replica = Replica::new();
-    replica.apply(1, &[encode_raise_level(RELEASE_0_3)]);
+    replica.apply(1, &[encode_raise_level(LEVEL_RESULT_LIMITS)]);
     let command = encode_partitions(2);
-    assert_eq!(command.level(), RELEASE_0_4);
+    assert_eq!(command.level(), LEVEL_PARTITIONS);
     let early = replica.apply_entry(replica.entry(1, &[command]));
     assert!(matches!(early, Err(ApplyError::AboveLevel { need: 4, .. })));
 

@@ -1,6 +1,6 @@
 //! The calls about placement and pools.
 
-use huntlog_machine::RELEASE_0_10;
+use huntlog_machine::LEVEL_POOLS;
 use huntlog_proto::v1;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_raft::{NodeId, PartitionId};
@@ -24,7 +24,7 @@ impl AdminApi {
         let first = self.partition_of_members(0).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
             first
-                .check_leaders_level(leader.id, RELEASE_0_10)
+                .check_leaders_level(leader.id, LEVEL_POOLS)
                 .map_err(refused)?;
             let send = async |channel, request| {
                 AdminServiceClient::new(channel)
@@ -90,7 +90,7 @@ impl AdminApi {
         let first = self.partition_of_members(0).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
             first
-                .check_leaders_level(leader.id, RELEASE_0_10)
+                .check_leaders_level(leader.id, LEVEL_POOLS)
                 .map_err(refused)?;
             let send =
                 async |channel, request| AdminServiceClient::new(channel).add_pool(request).await;

@@ -1,6 +1,6 @@
 //! The calls that raise the feature level, and that accept a jump of the log's time.
 
-use huntlog_machine::{FIRST_LEVEL, LevelRange, RELEASE_0_3};
+use huntlog_machine::{FIRST_LEVEL, LEVEL_RESULT_LIMITS, LevelRange};
 use huntlog_proto::v1;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_raft::PartitionId;
@@ -64,7 +64,7 @@ impl AdminApi {
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
             // Only releases that support feature level 3 implement this call, so check the
             // leader's release first.
-            let leader_level = partition.check_leaders_level(leader.id, RELEASE_0_3);
+            let leader_level = partition.check_leaders_level(leader.id, LEVEL_RESULT_LIMITS);
             leader_level.map_err(refused)?;
             let send = async |channel, request| {
                 AdminServiceClient::new(channel).accept_time(request).await

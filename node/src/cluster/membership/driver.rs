@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_machine::RELEASE_0_10;
+use huntlog_machine::LEVEL_POOLS;
 use huntlog_proto::peer;
 use huntlog_raft::{Members, MembersChange, NodeId, PartitionId, ProposeError, RaftStatus};
 
@@ -93,7 +93,7 @@ impl MemberChanger {
         heal_after: Option<Duration>,
     ) -> Result<Placed, MemberError> {
         let (permit, members) = self.begin(first).await?;
-        self.require_level(first, RELEASE_0_10).await?;
+        self.require_level(first, LEVEL_POOLS).await?;
         let responding = self.state().refresh_reports(&members).await;
         let mut survey = self.state().survey(&members);
         let mut after = members.clone();

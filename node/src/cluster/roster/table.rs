@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use huntlog_machine::RELEASE_0_11;
+use huntlog_machine::LEVEL_MOVE_HISTORY;
 use huntlog_raft::{Assignment, Members, MembersChange, NodeId, PartitionId};
 
 /// The table, with a row for every member.
@@ -67,8 +67,8 @@ impl Table {
             node.assignment = Some(Box::new(Assignment {
                 replicas: self.replicas,
                 heal_after: self.heal_after,
-                retention: row.retention.filter(|_| level >= RELEASE_0_11),
-                successor: row.successor.filter(|_| level >= RELEASE_0_11),
+                retention: row.retention.filter(|_| level >= LEVEL_MOVE_HISTORY),
+                successor: row.successor.filter(|_| level >= LEVEL_MOVE_HISTORY),
                 ..row.clone()
             }));
         }

@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use huntlog_machine::groups::{ConsumerGroup, Key, Replayed};
-use huntlog_machine::{Limits, RELEASE_0_5};
+use huntlog_machine::{LEVEL_GROUPS, Limits};
 use huntlog_proto::encoded::Events;
 use huntlog_proto::v1;
 
@@ -101,7 +101,7 @@ impl Dispatcher {
             now_ms: 0,
             log_ms: 0,
             end_offset: state.floor,
-            level: RELEASE_0_5,
+            level: LEVEL_GROUPS,
             loss: v1::GroupLoss::default(),
             keys_max: limits.group_keys_max as usize,
             keys_hard_max: limits.group_keys_hard_max(),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::RELEASE_0_7;
+use huntlog_machine::LEVEL_GROUP_CONTROLS;
 use huntlog_machine::groups::{Failure, Key, KeyProgress, Settle, Stopping};
 use huntlog_machine::limits::SHARDS;
 
@@ -183,7 +183,7 @@ impl Dispatcher {
         };
         let (name, _) = self.workers.iter().find(|(name, worker)| {
             worker.is_stopping
-                && self.level >= RELEASE_0_7
+                && self.level >= LEVEL_GROUP_CONTROLS
                 && worker.is_proven()
                 && shards.can_retain(name, worker.in_flight)
                 && has_more(name)

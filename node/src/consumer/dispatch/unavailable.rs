@@ -2,7 +2,7 @@
 //! follow without a success between them, the fault is the worker's, and it gets nothing for a
 //! while.
 
-use huntlog_machine::RELEASE_0_7;
+use huntlog_machine::LEVEL_GROUP_CONTROLS;
 use huntlog_machine::groups::{Failure, Key};
 
 use super::workers::StreamHandle;
@@ -39,7 +39,7 @@ impl Dispatcher {
             return;
         }
         let (now_ms, read_to) = (self.now_ms, self.read_to);
-        let keys_wait = self.level >= RELEASE_0_7;
+        let keys_wait = self.level >= LEVEL_GROUP_CONTROLS;
         let queue = self.mark_dirty(&receipt.key);
         queue.times_unavailable = queue.times_unavailable.saturating_add(1);
         let is_new = queue.times_unavailable == 1;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::nodes::NodeReport;
 use huntlog_client::proto;
-use huntlog_load::nodes::NodeReport;
 use serde_json::json;
 
 use super::levels::{Levels, in_words, level, range, unreachable_members};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::nodes::NodeReport;
 use huntlog_client::proto;
-use huntlog_load::nodes::NodeReport;
 
 /// The lowest feature level. It is also assumed for a node that reports no level.
 const FIRST_LEVEL: u32 = 1;

@@ -1,5 +1,5 @@
+use crate::nodes::NodeReport;
 use huntlog_client::{CallError, proto};
-use huntlog_load::nodes::NodeReport;
 
 use super::check::judge;
 use super::levels::{Levels, unreachable_members};

@@ -1,8 +1,8 @@
 //! The consumer groups: their list, and one group with its failing keys and parked events.
 
+use crate::nodes::choose_partitions;
 use futures::future::try_join_all;
 use huntlog_client::proto;
-use huntlog_load::nodes::choose_partitions;
 use maud::{Markup, html};
 use serde_json::Value;
 

@@ -1,8 +1,8 @@
 //! Random plays of one hunt, with every rule and ruling.
 
 use huntlog_machine::{
-    BatchOutcome, BatchResult, Claim, Clue, Event, EventKind, Hint, HuntDefinition, Limits,
-    Lockout, Progress, RELEASE_0_6, RequiredCount, Ruling, RulingKind, Timestamp, answer_hash,
+    BatchOutcome, BatchResult, Claim, Clue, Event, EventKind, Hint, HuntDefinition, LEVEL_RULINGS,
+    Limits, Lockout, Progress, RequiredCount, Ruling, RulingKind, Timestamp, answer_hash,
     encode_raise_level,
 };
 use proptest::prelude::*;
@@ -217,7 +217,7 @@ impl Game {
         };
         game.replica.epoch("s", "nonce");
         game.replica.apply(0, &[encode_raise_level(level)]);
-        let has_testers = level >= RELEASE_0_6;
+        let has_testers = level >= LEVEL_RULINGS;
         let registered = |player: &str| {
             let (hidden, early_by_ms) = (
                 has_testers && player == "r",

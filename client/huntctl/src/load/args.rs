@@ -1,0 +1,130 @@
+//! The arguments of `replay` and `play`.
+
+#![expect(
+    missing_docs,
+    reason = "doc comments here are help texts, and commands have their own"
+)]
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use huntlog_json::path::destination;
+use unicode_normalization::UnicodeNormalization as _;
+
+use super::recording::Layout;
+
+/// The arguments that `replay` and `play` share.
+#[derive(Debug, Args)]
+pub(crate) struct RunArguments {
+    /// The number of named sessions to submit with.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    pub sessions: u16,
+    /// The number of events in a batch.
+    #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=4_096))]
+    pub batch: u16,
+    /// The maximum number of events to submit per second; by default there is no limit.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    pub rate: Option<u64>,
+    /// The file in which to record acknowledgements, for `verify`.
+    #[arg(long, value_parser = destination_parser())]
+    pub ledger: Option<PathBuf>,
+    /// Create --signal-file once this share of the events is acknowledged,
+    /// such as 50%.
+    #[arg(long, value_parser = parse_percent, requires = "signal_file")]
+    pub signal_at: Option<f64>,
+    /// The file to create at --signal-at. A script can wait for this file, and then inject
+    /// a fault in the middle of the run. With --mark-file, the run slows down until the
+    /// script has written the mark file, for ten seconds at most.
+    #[arg(long, requires = "signal_at", value_parser = destination_parser())]
+    pub signal_file: Option<PathBuf>,
+    /// The file in which a script records when it injected a fault: the wall times just
+    /// before and just after the fault, in nanoseconds since 1970, or one number for both.
+    /// It is read at the end of the run. The summary then has the recovery time: from just
+    /// before the fault until the acknowledgement of an append that was sent after it.
+    #[arg(long)]
+    pub mark_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReplayArguments {
+    /// CSV in UTF-8 with the columns time, team, puzzle, guess, verdict; - is standard input. Times
+    /// are such as 2026-11-20 10:00Z, and verdicts such as Y and N, true and false, or 1 and 0. The
+    /// guesses are sorted by time. All of the file is checked before anything is sent.
+    pub file: PathBuf,
+    /// The hunt to create.
+    #[arg(long, value_parser = parse_hunt)]
+    pub hunt: String,
+    #[command(flatten)]
+    pub layout: Layout,
+    #[command(flatten)]
+    pub run: RunArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PlayArguments {
+    /// The hunt to create.
+    #[arg(long, default_value = "demo", value_parser = parse_hunt)]
+    pub hunt: String,
+    /// The random seed; the same seed generates the same hunt.
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
+    /// The number of teams.
+    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub teams: u32,
+    /// The number of clues.
+    #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub clues: u32,
+    /// The number of treasures; they have more claimants than possible winners.
+    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(0..=1_000))]
+    pub treasures: u32,
+    /// The number of events, over all teams.
+    #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    pub events: u64,
+    #[command(flatten)]
+    pub run: RunArguments,
+}
+
+/// Returns the parser of an argument that names a file or a directory to write. See [`destination`].
+pub(crate) fn destination_parser() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(destination)
+}
+
+/// Normalises the hunt's id to NFC, as the cluster does with new ids, so that the events in the
+/// log equal the events sent. Names on macOS often come in decomposed form.
+fn parse_hunt(name: &str) -> Result<String, Infallible> {
+    Ok(name.nfc().collect())
+}
+
+fn parse_percent(text: &str) -> Result<f64, String> {
+    let number: f64 = text
+        .trim_end_matches('%')
+        .parse()
+        .map_err(|_| "give a percentage, such as 50%".to_owned())?;
+    if (0.0..=100.0).contains(&number) {
+        Ok(number / 100.0)
+    } else {
+        Err("it must be between 0% and 100%".to_owned())
+    }
+}
+
+/// Parses the flags of `play`.
+#[cfg(test)]
+pub(crate) fn play_arguments(flags: &[&str]) -> PlayArguments {
+    let command = PlayArguments::augment_args(clap::Command::new("play").no_binary_name(true));
+    clap::FromArgMatches::from_arg_matches(&command.get_matches_from(flags)).expect("valid flags")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentages_are_within_bounds() {
+        assert_eq!(parse_percent("50%"), Ok(0.5));
+        assert_eq!(parse_percent("12.5"), Ok(0.125));
+        assert!(parse_percent("101%").is_err());
+        assert!(parse_percent("half").is_err());
+    }
+}

@@ -1,0 +1,231 @@
+//! Appending in a closed or an open loop, over any number of sessions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures::{StreamExt, TryStreamExt};
+use huntlog_client::{Appended, Producer, Ticket};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use super::args::LoadArguments;
+use super::payload::Payloads;
+use super::recorder::{Recorder, Window};
+use super::schedule::Schedule;
+use super::target::Target;
+use crate::load::error::LoadError;
+
+/// The maximum number of sessions to open at once.
+const OPENINGS: usize = 256;
+
+/// The pause after a failed append. The client library has already waited and tried again;
+/// the pause keeps a caller from spinning when its session can no longer append.
+pub(super) const AFTER_FAILURE: Duration = Duration::from_millis(50);
+
+/// The grace period after the measurement window, in which an open loop still submits overdue
+/// requests. Such requests remain if the cluster stalls near the window's end.
+const OVERTIME: Duration = Duration::from_secs(10);
+
+/// The sessions of a load.
+#[derive(Debug)]
+pub(super) struct Load {
+    /// The producers, pinned to the partitions of the load in turn.
+    pub producers: Arc<[Producer]>,
+    /// The number of producers per session. A session's producers share one in-flight limit, so
+    /// the total in flight does not depend on the number of partitions.
+    spread: usize,
+    arguments: LoadArguments,
+    /// The events per second of an open loop.
+    pub rate: Option<f64>,
+}
+
+/// One run of a load.
+pub(super) struct LoadRun {
+    pub origin: Instant,
+    pub window: Window,
+    /// The events for each partition of the load.
+    pub payloads: Vec<Payloads>,
+    pub recorder: Arc<Recorder>,
+}
+
+impl LoadRun {
+    fn payloads_of(&self, session: usize) -> &Payloads {
+        &self.payloads[session % self.payloads.len()]
+    }
+}
+
+impl Load {
+    /// Opens the sessions, whose names begin with `prefix`.
+    pub(super) async fn open(
+        target: &Target,
+        prefix: &str,
+        arguments: &LoadArguments,
+    ) -> Result<Self, LoadError> {
+        let client = target.client()?;
+        let (sessions, partitions) = (arguments.sessions as usize, target.partitions.len());
+        let spread = if sessions < partitions { partitions } else { 1 };
+        let places = (0..sessions * spread).zip(target.partitions.iter().copied().cycle());
+        let openings = places.map(|(session, partition)| {
+            let (client, name) = (client.at(partition), format!("{prefix}-{session}"));
+            async move { client.session(&name).await }
+        });
+        let producers: Vec<Producer> = futures::stream::iter(openings)
+            .buffered(OPENINGS)
+            .try_collect()
+            .await?;
+        Ok(Self {
+            producers: producers.into(),
+            spread,
+            arguments: arguments.clone(),
+            rate: arguments.rate.map(|it| it as f64),
+        })
+    }
+
+    /// Appends from the run's origin to the end of its window, and waits for
+    /// the last answers.
+    pub(super) async fn run(&self, run: LoadRun) -> Result<(), LoadError> {
+        match self.rate {
+            Some(rate) => {
+                let schedule = Schedule::new(run.origin, rate, self.arguments.batch);
+                self.run_open(Arc::new(run), schedule).await
+            }
+            None => self.run_closed(Arc::new(run)).await,
+        }
+    }
+
+    async fn run_closed(&self, run: Arc<LoadRun>) -> Result<(), LoadError> {
+        let mut callers = JoinSet::new();
+        let spread = self.spread;
+        for first in (0..self.producers.len()).step_by(spread) {
+            for _ in 0..self.arguments.in_flight() {
+                // Callers begin in different partitions.
+                let turns = (first as u64..)
+                    .flat_map(move |request| (first..first + spread).map(move |it| (request, it)))
+                    .skip(callers.len() % spread);
+                let caller = call_in_turn(Arc::clone(&self.producers), turns, Arc::clone(&run));
+                callers.spawn(caller);
+            }
+        }
+        join_all(callers).await
+    }
+
+    async fn run_open(&self, run: Arc<LoadRun>, schedule: Schedule) -> Result<(), LoadError> {
+        let stop = Arc::new(AtomicBool::new(false));
+        // Stops the submitting thread when `run_open` ends, even if it is cancelled.
+        let _stop = StopOnDrop(Arc::clone(&stop));
+        let producers = Arc::clone(&self.producers);
+        let runtime = Handle::current();
+        let submitting = tokio::task::spawn_blocking(move || {
+            submit_on_time(&runtime, &producers, &run, schedule, &stop)
+        });
+        let answers = submitting.await.map_err(panicked)?;
+        join_all(answers).await
+    }
+}
+
+struct StopOnDrop(Arc<AtomicBool>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+fn panicked(error: tokio::task::JoinError) -> LoadError {
+    LoadError::Task("a part of the benchmark", error)
+}
+
+async fn join_all(mut tasks: JoinSet<()>) -> Result<(), LoadError> {
+    while let Some(ended) = tasks.join_next().await {
+        ended.map_err(panicked)?;
+    }
+    Ok(())
+}
+
+/// Runs one caller of a closed loop, which sends the next request when the last is
+/// answered. Each of its `turns` is a request's number and its session.
+async fn call_in_turn(
+    producers: Arc<[Producer]>,
+    turns: impl Iterator<Item = (u64, usize)>,
+    run: Arc<LoadRun>,
+) {
+    for (request, session) in turns {
+        let began = Instant::now();
+        if began >= run.window.end {
+            return;
+        }
+        let events = run
+            .payloads_of(session)
+            .batch(request, session, began - run.origin);
+        let result = match producers[session].append_batch(events).await {
+            Ok(ticket) => ticket.await,
+            Err(error) => Err(error),
+        };
+        run.recorder.answered(session, began, &result);
+        if result.is_err() {
+            tokio::time::sleep(AFTER_FAILURE).await;
+        }
+    }
+}
+
+/// The time a submitted request was due, and its ticket.
+type Submitted = (Instant, Ticket<Appended>);
+
+/// Runs the thread of an open loop. The thread submits each request when it is due, to the
+/// sessions in turn. One task for each session waits for the answers.
+fn submit_on_time(
+    runtime: &Handle,
+    producers: &Arc<[Producer]>,
+    run: &Arc<LoadRun>,
+    schedule: Schedule,
+    stop: &AtomicBool,
+) -> JoinSet<()> {
+    let mut waiting = JoinSet::new();
+    let submitted: Vec<_> = (0..producers.len())
+        .map(|session| {
+            let (sender, submitted) = mpsc::unbounded_channel();
+            waiting.spawn_on(await_in_turn(submitted, session, Arc::clone(run)), runtime);
+            sender
+        })
+        .collect();
+    for request in 0.. {
+        let due = schedule.due(request);
+        if due >= run.window.end || stop.load(Ordering::Relaxed) {
+            break;
+        }
+        Schedule::wait(due);
+        if Instant::now() > run.window.end + OVERTIME {
+            let left = (request..).take_while(|r| schedule.due(*r) < run.window.end);
+            run.recorder.unsent(left.count() as u64);
+            break;
+        }
+        let session = usize::try_from(request % producers.len() as u64).expect("below a length");
+        let round = request / run.payloads.len() as u64;
+        let events = run
+            .payloads_of(session)
+            .batch(round, session, due - run.origin);
+        // This waits while the library's buffer is full. The next requests are then late,
+        // and their latencies show it.
+        match runtime.block_on(producers[session].append_batch(events)) {
+            // Sending fails only if the receiving task has panicked, and joining that task
+            // reports the panic.
+            Ok(ticket) => drop(submitted[session].send((due, ticket))),
+            Err(error) => run.recorder.answered(session, due, &Err(error)),
+        }
+    }
+    waiting
+}
+
+/// Waits for a session's answers, which arrive in request order. Spawning a task per request
+/// would cost more than the request itself.
+async fn await_in_turn(
+    mut submitted: mpsc::UnboundedReceiver<Submitted>,
+    session: usize,
+    run: Arc<LoadRun>,
+) {
+    while let Some((due, ticket)) = submitted.recv().await {
+        run.recorder.answered(session, due, &ticket.await);
+    }
+}

@@ -1,0 +1,340 @@
+//! The resources that the nodes and this process use under load.
+
+use futures::future::{join_all, try_join_all};
+use procfs::process::Process;
+use procfs::{CurrentSI as _, KernelStats};
+use serde::Serialize;
+
+use super::figures::Figures;
+use crate::exposition::{Exposition, Scraper};
+use crate::load::error::LoadError;
+use crate::load::feedback::Feedback;
+
+/// The admin addresses at which the nodes' metrics are observed.
+pub(super) struct Observer {
+    scraper: Scraper,
+    addresses: Vec<String>,
+    feedback: Feedback,
+}
+
+/// The metrics at one moment.
+#[derive(Debug)]
+pub(super) struct Observation {
+    nodes: Vec<Exposition>,
+    generator: Usage,
+    machine: Option<MachineCounters>,
+}
+
+/// The resources that a process has used.
+#[derive(Debug, Clone, Copy, Default)]
+struct Usage {
+    cpu_seconds: f64,
+    resident_bytes: f64,
+}
+
+impl Usage {
+    /// Returns the usage of this process; zero if /proc cannot be read.
+    fn own() -> Self {
+        let Ok(stat) = Process::myself().and_then(|process| process.stat()) else {
+            return Self::default();
+        };
+        Self {
+            cpu_seconds: (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64,
+            resident_bytes: (stat.rss * procfs::page_size()) as f64,
+        }
+    }
+}
+
+/// Counters of the machine that this process runs on.
+#[derive(Debug, Clone, Copy)]
+struct MachineCounters {
+    ticks: u64,
+    stolen_ticks: u64,
+    tcp_segments: u64,
+}
+
+impl MachineCounters {
+    fn read() -> Option<Self> {
+        let cpu = KernelStats::current().ok()?.total;
+        let further = [cpu.iowait, cpu.irq, cpu.softirq, cpu.steal]
+            .into_iter()
+            .flatten();
+        Some(Self {
+            ticks: cpu.user + cpu.nice + cpu.system + cpu.idle + further.sum::<u64>(),
+            stolen_ticks: cpu.steal?,
+            tcp_segments: tcp_segments_sent()?,
+        })
+    }
+}
+
+/// Reads one column of the kernel's table. procfs refuses the whole table if any column is missing.
+fn tcp_segments_sent() -> Option<u64> {
+    let table = std::fs::read_to_string("/proc/net/snmp").ok()?;
+    let mut rows = table.lines().filter(|row| row.starts_with("Tcp:"));
+    let mut columns = rows.next()?.split(' ').zip(rows.next()?.split(' '));
+    columns.find(|(name, _)| *name == "OutSegs")?.1.parse().ok()
+}
+
+impl Observer {
+    /// Creates an observer of the admin addresses that answer, with a notice about each other.
+    pub(super) async fn of_those_that_answer(
+        scraper: Scraper,
+        addresses: Vec<String>,
+        feedback: Feedback,
+    ) -> Self {
+        let answers = join_all(addresses.iter().map(|a| scraper.fetch_metrics(a))).await;
+        let mut answering = Vec::new();
+        for (address, answer) in addresses.iter().zip(answers) {
+            match answer {
+                Ok(_) => answering.push(address.clone()),
+                Err(error) => (feedback.notice)(&format!(
+                    "this node's resource use is not measured: {error}"
+                )),
+            }
+        }
+        Self {
+            scraper,
+            addresses: answering,
+            feedback,
+        }
+    }
+
+    /// Creates an observer of all these admin addresses.
+    ///
+    /// # Errors
+    /// When one does not answer.
+    pub(super) async fn of_all(
+        scraper: Scraper,
+        addresses: Vec<String>,
+        feedback: Feedback,
+    ) -> Result<Self, LoadError> {
+        try_join_all(addresses.iter().map(|a| scraper.fetch_metrics(a)))
+            .await
+            .map_err(|error| {
+                LoadError::Unavailable(format!("cannot read the nodes' metrics: {error}"))
+            })?;
+        Ok(Self {
+            scraper,
+            addresses,
+            feedback,
+        })
+    }
+
+    pub(super) fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
+    /// Fetches the metrics of all nodes. If any node does not answer, the metrics of all nodes
+    /// are left out, because partial sums would mislead.
+    pub(super) async fn observe(&self) -> Observation {
+        let answers = join_all(self.addresses.iter().map(|a| self.scraper.fetch_metrics(a))).await;
+        let nodes: Result<Vec<_>, String> = answers.into_iter().collect();
+        Observation {
+            nodes: nodes.unwrap_or_else(|error| {
+                (self.feedback.notice)(&format!(
+                    "the nodes' resource use is not measured: {error}"
+                ));
+                Vec::new()
+            }),
+            generator: Usage::own(),
+            machine: MachineCounters::read(),
+        }
+    }
+}
+
+impl Observation {
+    /// Returns the size of the largest log of any node.
+    pub(super) fn largest_log(&self) -> Option<f64> {
+        self.most("huntlog_storage_segments_bytes")
+    }
+
+    /// Returns the largest resident memory of any node.
+    pub(super) fn largest_memory(&self) -> Option<f64> {
+        self.most(RESIDENT)
+    }
+
+    fn most(&self, name: &str) -> Option<f64> {
+        let values = self.nodes.iter().map(|node| node.value(name));
+        values.max_by(f64::total_cmp)
+    }
+}
+
+/// The resources used between two observations.
+#[derive(Debug)]
+pub(super) struct Usages<'a> {
+    pub before: &'a Observation,
+    pub after: &'a Observation,
+    /// The number of events that the load appended between the observations.
+    pub events: u64,
+}
+
+impl Usages<'_> {
+    fn pairs(&self) -> impl Iterator<Item = (&Exposition, &Exposition)> {
+        let complete = self.before.nodes.len() == self.after.nodes.len();
+        let nodes = self.before.nodes.iter().zip(&self.after.nodes);
+        nodes.filter(move |_| complete)
+    }
+
+    /// Returns the increase of each node's metrics.
+    pub(super) fn increases(&self) -> Vec<Exposition> {
+        Vec::from_iter(self.pairs().map(|(before, after)| after.since(before)))
+    }
+
+    /// Returns the CPU time that this process has used.
+    pub(super) fn generator_cpu_seconds(&self) -> f64 {
+        self.after.generator.cpu_seconds - self.before.generator.cpu_seconds
+    }
+
+    /// Adds the figures of the nodes and of this process.
+    pub(super) fn add_to(&self, figures: &mut Figures) {
+        let events = self.events as f64;
+        figures.insert("generator_memory", self.after.generator.resident_bytes);
+        if self.events > 0 {
+            figures.insert("generator_cpu", self.generator_cpu_seconds() / events * 1e6);
+        }
+        let mut added = Exposition::default();
+        self.increases().iter().for_each(|node| added.add(node));
+        self.add_costs_of_entry(&added, figures);
+        let nodes = self.pairs().count() as f64;
+        if nodes == 0.0 {
+            return;
+        }
+        let [began, ended] = [self.before, self.after].map(|moment| moment.most(TERM));
+        let of_all = [
+            ("memory", self.after.largest_memory()),
+            ("memory_before", self.before.largest_memory()),
+            ("memory_peak", self.after.most(RESIDENT_PEAK)),
+            (
+                "terms",
+                ended.zip(began).map(|(ended, began)| ended - began),
+            ),
+        ];
+        figures.extend(
+            of_all
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value?))),
+        );
+        if self.events > 0 {
+            figures.extend([
+                ("cpu", added.value(CPU) / events * 1e6),
+                ("written", added.value(WRITTEN) / events),
+                (
+                    "kept",
+                    added.value("huntlog_storage_segments_bytes") / events,
+                ),
+            ]);
+        }
+        let syncs = added.value("huntlog_storage_sync_seconds_count");
+        if syncs > 0.0 {
+            let applied = added.value("huntlog_events_accepted_total");
+            figures.insert("events_per_sync", applied / syncs);
+        }
+        let means = [
+            ("entries_per_sync", "huntlog_storage_sync_writes"),
+            ("events_per_entry", "huntlog_entry_events"),
+        ];
+        for (figure, histogram) in means {
+            if let Some(mean) = added.mean(histogram) {
+                figures.insert(figure, mean);
+            }
+        }
+        for (mean, p99, histogram) in STAGES {
+            if let Some(seconds) = added.mean(histogram) {
+                figures.insert(mean, seconds * 1e3);
+            }
+            if let Some(seconds) = added.quantile(histogram, 0.99) {
+                figures.insert(p99, seconds * 1e3);
+            }
+        }
+    }
+
+    /// Adds counts that vary less than times do, and the steal, which explains much of the rest.
+    fn add_costs_of_entry(&self, added: &Exposition, figures: &mut Figures) {
+        let machine = self.before.machine.zip(self.after.machine);
+        let grown = |counter: fn(MachineCounters) -> u64| {
+            machine.map_or(0.0, |(before, after)| {
+                counter(after).saturating_sub(counter(before)) as f64
+            })
+        };
+        let ticks = grown(|it| it.ticks);
+        if ticks > 0.0 {
+            figures.insert("steal_percent", 100.0 * grown(|it| it.stolen_ticks) / ticks);
+        }
+        let entries = added.value("huntlog_entry_events_count");
+        let totals = [
+            ("cpu_per_entry", added.value(CPU) * 1e3),
+            (
+                "switches_per_entry",
+                added.value("process_context_switches_total"),
+            ),
+            (
+                "messages_per_entry",
+                added.value("huntlog_peer_messages_total"),
+            ),
+            ("segments_per_entry", grown(|it| it.tcp_segments)),
+        ];
+        // Older nodes lack some of the metrics.
+        let known = totals
+            .into_iter()
+            .filter(|(_, total)| entries > 0.0 && *total > 0.0);
+        figures.extend(known.map(|(name, total)| (name, total / entries)));
+    }
+
+    /// Returns the resources that each node used.
+    pub(super) fn nodes(&self, observer: &Observer) -> Vec<NodeUsage> {
+        let nodes = self.pairs().zip(&observer.addresses);
+        let nodes = nodes.map(|((before, after), address)| {
+            let added = after.since(before);
+            let cpu_seconds = added.value(CPU);
+            NodeUsage {
+                metrics: address.clone(),
+                leads: after.value("huntlog_is_leader") > 0.0,
+                cpu_seconds,
+                cpu_seconds_per_million: (self.events > 0)
+                    .then(|| cpu_seconds / self.events as f64 * 1e6),
+                memory_bytes: after.value(RESIDENT),
+                memory_peak_bytes: after.value(RESIDENT_PEAK),
+                written_bytes: added.value(WRITTEN),
+                events: added.value("huntlog_events_accepted_total"),
+            }
+        });
+        nodes.collect()
+    }
+}
+
+/// The resources that a node used under load.
+#[derive(Debug, Serialize)]
+pub(crate) struct NodeUsage {
+    /// The node's admin address.
+    pub metrics: String,
+    /// Whether the node was the leader at the end.
+    pub leads: bool,
+    /// CPU time during the run.
+    pub cpu_seconds: f64,
+    /// CPU time per million events of the load.
+    pub cpu_seconds_per_million: Option<f64>,
+    /// Resident memory at the end.
+    pub memory_bytes: f64,
+    /// The peak of the node's resident memory since it started.
+    pub memory_peak_bytes: f64,
+    /// Bytes written to disk during the run.
+    pub written_bytes: f64,
+    /// The number of events that the node applied and accepted.
+    pub events: f64,
+}
+
+const CPU: &str = "process_cpu_seconds_total";
+const RESIDENT: &str = "process_resident_memory_bytes";
+const RESIDENT_PEAK: &str = "process_resident_memory_peak_bytes";
+const TERM: &str = "huntlog_term";
+const WRITTEN: &str = "process_disk_written_bytes_total";
+
+/// For each stage of an append: the figure for its mean, the figure for its 99th
+/// percentile, and the nodes' histogram that both come from.
+const STAGES: [(&str, &str, &str); 5] = [
+    ("queue_mean", "queue_p99", "huntlog_proposer_queue_seconds"),
+    ("sync_mean", "sync_p99", "huntlog_storage_sync_seconds"),
+    ("commit_mean", "commit_p99", "huntlog_commit_seconds"),
+    ("apply_mean", "apply_p99", "huntlog_apply_seconds"),
+    ("append_mean", "append_p99", "huntlog_append_seconds"),
+];

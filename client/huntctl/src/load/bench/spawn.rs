@@ -1,0 +1,280 @@
+//! A cluster spawned for a benchmark: real processes on loopback, with their files in a
+//! temporary directory. The processes and the directory are removed at the end.
+
+use std::fs::{self, File};
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::time::{Duration, Instant};
+
+use huntlog_client::{Client, ClientOptions, Tls};
+use tempfile::TempDir;
+
+use super::args::CommonArguments;
+use crate::exposition::Scraper;
+use crate::launch::{LocalNode, node_binary, write_files};
+use crate::load::error::LoadError;
+use crate::nodes::only;
+
+/// The longest wait until nodes are ready, and until they agree on a leader.
+const PATIENCE: Duration = Duration::from_mins(2);
+
+/// The interval at which a node's state is polled, because there is no event to wait for.
+const POLL: Duration = Duration::from_millis(5);
+
+/// The addresses of a cluster, and the credentials for it.
+#[derive(Default)]
+pub(crate) struct Cluster {
+    /// The client addresses of some of its nodes.
+    pub endpoints: Vec<String>,
+    /// The options of every client that the benchmark creates.
+    pub options: ClientOptions,
+    /// The client of the nodes' admin ports.
+    pub scraper: Scraper,
+}
+
+/// A cluster that is killed and removed when this value is dropped.
+#[derive(Debug)]
+pub(super) struct Spawned {
+    nodes: Vec<Node>,
+    /// The directory of the certificates; `None` without TLS.
+    certs: Option<PathBuf>,
+    // The nodes' directory. This field is dropped after the nodes, so that the processes are
+    // gone before their files are removed.
+    _directory: TempDir,
+}
+
+#[derive(Debug)]
+struct Node {
+    local: LocalNode,
+    binary: PathBuf,
+    partitions: Option<u32>,
+    process: Option<Child>,
+}
+
+impl Spawned {
+    /// Starts the cluster that the arguments ask for, and waits until it is ready.
+    pub(super) async fn start(count: u16, arguments: &CommonArguments) -> Result<Self, LoadError> {
+        let binary = node_binary()?;
+        let directory = match &arguments.spawn_dir {
+            Some(parent) => TempDir::with_prefix_in("huntlog-bench-", parent),
+            None => TempDir::with_prefix("huntlog-bench-"),
+        };
+        let directory = directory.map_err(LoadError::io("making the cluster's directory"))?;
+        let ports = ports(count * 3, arguments.spawn_port)?;
+        let local = Vec::from_iter(
+            (1..)
+                .zip(ports.as_chunks().0)
+                .map(|(id, ports)| LocalNode::new(directory.path(), id, *ports)),
+        );
+        let certs = arguments.spawn_tls.then(|| directory.path().join("certs"));
+        write_files(&local, "name = \"bench\"\n", certs.as_deref())?;
+        let nodes = local.into_iter().map(|local| Node {
+            local,
+            binary: binary.clone(),
+            partitions: arguments.partitions,
+            process: None,
+        });
+        let mut cluster = Self {
+            nodes: nodes.collect(),
+            certs,
+            _directory: directory,
+        };
+        for node in &mut cluster.nodes {
+            node.start()?;
+        }
+        cluster.wait_ready().await?;
+        Ok(cluster)
+    }
+
+    /// Returns the endpoints and the credentials for calling this cluster.
+    pub(super) fn cluster(&self, options: ClientOptions) -> Result<Cluster, LoadError> {
+        let tls = self.certs.as_ref().map(|dir| {
+            Tls::from_files(
+                dir.join("ca.pem"),
+                Some((dir.join("admin.pem"), dir.join("admin.key"))),
+            )
+        });
+        Ok(Cluster {
+            endpoints: self.endpoints(),
+            options: ClientOptions {
+                tls: tls.transpose()?,
+                token: None,
+                ..options
+            },
+            // Admin ports need no credentials on loopback.
+            scraper: Scraper::default(),
+        })
+    }
+
+    /// Returns the nodes' client addresses.
+    pub(super) fn endpoints(&self) -> Vec<String> {
+        self.nodes
+            .iter()
+            .map(|node| node.local.client.clone())
+            .collect()
+    }
+
+    /// Returns the nodes' admin addresses, which serve their metrics.
+    pub(super) fn admin_addresses(&self) -> Vec<String> {
+        self.nodes
+            .iter()
+            .map(|node| node.local.admin.clone())
+            .collect()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// Waits until all nodes are ready. Returns how long that took.
+    pub(super) async fn wait_ready(&mut self) -> Result<Duration, LoadError> {
+        let began = Instant::now();
+        for node in &mut self.nodes {
+            while !node.local.is_ready().await {
+                node.must_run()?;
+                if began.elapsed() > PATIENCE {
+                    let id = node.local.id;
+                    return Err(node
+                        .local
+                        .failed(&format!("node {id} is not ready after 2 minutes")));
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        }
+        Ok(began.elapsed())
+    }
+
+    /// Waits until the nodes agree on all leaders, and the numbers of partitions that they lead
+    /// differ by at most one. Returns the position of each partition's leader.
+    pub(super) async fn even_leaders(
+        &mut self,
+        options: &ClientOptions,
+    ) -> Result<Vec<usize>, LoadError> {
+        let clients = self
+            .nodes
+            .iter()
+            .map(|node| only(&node.local.client, options));
+        let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
+        let began = Instant::now();
+        loop {
+            let mut said = Vec::new();
+            for client in &clients {
+                let status = client.status().await?;
+                said.push(Vec::from_iter(
+                    status.partitions.iter().map(|p| p.leader_id),
+                ));
+            }
+            let agreed = said.iter().all(|leaders| *leaders == said[0]);
+            let position = |id: &u64| self.nodes.iter().position(|node| node.local.id == *id);
+            let leaders: Option<Vec<usize>> = said[0].iter().map(position).collect();
+            let share = said[0].len() / self.len()..=said[0].len().div_ceil(self.len());
+            let led = |node: &Node| said[0].iter().filter(|id| **id == node.local.id).count();
+            let even = self.nodes.iter().all(|node| share.contains(&led(node)));
+            if let Some(leaders) = leaders.filter(|_| agreed && even) {
+                return Ok(leaders);
+            }
+            for node in &mut self.nodes {
+                node.must_run()?;
+            }
+            if began.elapsed() > PATIENCE {
+                let words =
+                    format!("the nodes do not agree on evenly spread leaders: they name {said:?}");
+                return Err(LoadError::Unavailable(words));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Kills the node at this position with SIGKILL.
+    pub(super) fn kill(&mut self, position: usize) -> Result<(), LoadError> {
+        self.nodes[position].kill()
+    }
+
+    /// Kills all nodes, drops their files from the page cache, and starts them again.
+    pub(super) async fn restart_cold(&mut self) -> Result<(), LoadError> {
+        for node in &mut self.nodes {
+            node.kill()?;
+            drop_from_page_cache(&node.local.directory)
+                .map_err(LoadError::io("dropping files from the page cache"))?;
+        }
+        self.nodes.iter_mut().try_for_each(Node::start)?;
+        self.wait_ready().await.map(drop)
+    }
+
+    /// Starts the node at this position again.
+    pub(super) fn restart(&mut self, position: usize) -> Result<(), LoadError> {
+        self.nodes[position].start()
+    }
+}
+
+impl Node {
+    fn start(&mut self) -> Result<(), LoadError> {
+        let mut command = self.local.command(&self.binary)?;
+        // An inherited variable would take precedence over a line in the file.
+        if let Some(count) = self.partitions {
+            command.env("HUNTLOG_CLUSTER__PARTITIONS", count.to_string());
+        }
+        let starting = LoadError::io(format!("starting {}", self.binary.display()));
+        self.process = Some(command.spawn().map_err(starting)?);
+        Ok(())
+    }
+
+    fn kill(&mut self) -> Result<(), LoadError> {
+        let Some(mut process) = self.process.take() else {
+            return Ok(());
+        };
+        process
+            .kill()
+            .and_then(|()| process.wait())
+            .map(drop)
+            .map_err(LoadError::io(format!("killing node {}", self.local.id)))
+    }
+
+    fn must_run(&mut self) -> Result<(), LoadError> {
+        (self.process.as_mut()).map_or(Ok(()), |process| self.local.must_run(process))
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        // A process that has already ended needs no killing.
+        let _ = self.kill();
+    }
+}
+
+fn drop_from_page_cache(path: &Path) -> std::io::Result<()> {
+    if path.is_dir() {
+        return fs::read_dir(path)?.try_for_each(|entry| drop_from_page_cache(&entry?.path()));
+    }
+    let file = File::open(path)?;
+    // Only clean pages can be dropped.
+    file.sync_data()?;
+    Ok(rustix::fs::fadvise(
+        &file,
+        0,
+        None,
+        rustix::fs::Advice::DontNeed,
+    )?)
+}
+
+/// Finds `count` free ports, from `first` on if it is given. All stay bound until the last
+/// is found, so that no port is returned twice.
+fn ports(count: u16, first: Option<u16>) -> Result<Vec<u16>, LoadError> {
+    let mut held = Vec::new();
+    for number in 0..count {
+        let port = first.map_or(0, |first| first + number);
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| {
+            LoadError::Usage(format!(
+                "port {port} cannot be bound ({error}); choose another --spawn-port, or leave it out"
+            ))
+        })?;
+        held.push(listener);
+    }
+    let ports = held
+        .iter()
+        .map(|listener| Ok(listener.local_addr()?.port()));
+    ports
+        .collect::<std::io::Result<_>>()
+        .map_err(LoadError::io("looking for free ports"))
+}

@@ -1,0 +1,151 @@
+//! The subscribers of a run, and the delivery times of its events.
+
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use huntlog_client::{Start, Subscription, proto};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::figures::{Figures, add_latencies};
+use super::payload::due_of;
+use super::recorder::{Offsets, Window};
+use super::target::Target;
+use crate::load::error::LoadError;
+use crate::load::latency::Latencies;
+
+/// The longest wait for a subscriber's missing events after the last acknowledgement.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Subscribers that follow the log, starting before the run. Each has a subscription in every
+/// partition of the load.
+pub(super) struct Subscribers {
+    /// The offsets that each subscriber has to reach; `None` until they are known.
+    target: watch::Sender<Option<Offsets>>,
+    tasks: Vec<JoinHandle<Result<Received, LoadError>>>,
+}
+
+impl Drop for Subscribers {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(JoinHandle::abort);
+    }
+}
+
+struct Received {
+    times_us: Latencies,
+    /// The number of events received within the window.
+    events: u64,
+    undelivered: u64,
+}
+
+impl Subscribers {
+    /// Starts `count` subscribers, and returns once each is known to receive new events.
+    pub(super) async fn start(
+        count: u16,
+        cluster: &Target,
+        filter: Option<proto::Filter>,
+        run: u64,
+        origin: Instant,
+        window: Window,
+    ) -> Result<Self, LoadError> {
+        let (target, _) = watch::channel(None);
+        let client = cluster.client()?;
+        let partitions = (0..count).flat_map(|_| cluster.partitions.clone());
+        let starting = partitions.map(async |partition| {
+            let mut subscription = client.at(partition).subscribe(Start::End, filter.clone());
+            subscription.next_page().await?;
+            Ok::<_, LoadError>((partition, subscription))
+        });
+        let tasks = try_join_all(starting).await?.into_iter();
+        let tasks = tasks.map(|(partition, subscription)| {
+            let target = target.subscribe();
+            tokio::spawn(receive(
+                partition,
+                subscription,
+                run,
+                origin,
+                window,
+                target,
+            ))
+        });
+        Ok(Self {
+            tasks: tasks.collect(),
+            target,
+        })
+    }
+
+    /// Waits until each subscriber has everything below `end_offsets`, for [`PATIENCE`] at
+    /// most, and adds the subscribers' figures.
+    pub(super) async fn finish(
+        mut self,
+        end_offsets: Offsets,
+        window: &Window,
+        figures: &mut Figures,
+    ) -> Result<u64, LoadError> {
+        self.target.send_replace(Some(end_offsets));
+        let mut times_us = Latencies::default();
+        let (mut events, mut undelivered) = (0, 0);
+        for task in std::mem::take(&mut self.tasks) {
+            let received = task
+                .await
+                .map_err(|error| LoadError::Task("a subscriber", error))??;
+            times_us.merge(&received.times_us);
+            events += received.events;
+            undelivered += received.undelivered;
+        }
+        let rate = events as f64 / window.duration().as_secs_f64();
+        figures.extend([("delivered", rate), ("undelivered", undelivered as f64)]);
+        let names = [
+            "delivery_mean",
+            "delivery_p50",
+            "delivery_p90",
+            "delivery_p99",
+            "delivery_p99.9",
+            "delivery_max",
+        ];
+        add_latencies(figures, names, &times_us);
+        Ok(events)
+    }
+}
+
+async fn receive(
+    partition: u32,
+    mut subscription: Subscription,
+    run: u64,
+    origin: Instant,
+    window: Window,
+    mut target: watch::Receiver<Option<Offsets>>,
+) -> Result<Received, LoadError> {
+    let mut received = Received {
+        times_us: Latencies::default(),
+        events: 0,
+        undelivered: 0,
+    };
+    let mut deadline = None;
+    loop {
+        let reached = subscription.next_offset().unwrap_or_default();
+        let own = |offsets: &Offsets| offsets.get(&partition).copied().unwrap_or_default();
+        let wanted = target.borrow_and_update().as_ref().map(own);
+        if let Some(wanted) = wanted {
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + PATIENCE);
+            if reached >= wanted || Instant::now() >= deadline {
+                received.undelivered = wanted.saturating_sub(reached);
+                return Ok(received);
+            }
+        }
+        let page = tokio::select! {
+            page = subscription.next_page() => page?,
+            Ok(()) = target.changed() => continue,
+        };
+        let now = Instant::now();
+        if window.contains(now) {
+            received.events += page.len() as u64;
+        }
+        for event in &page {
+            let due = due_of(run, event).map(|due| origin + due);
+            if let Some(due) = due.filter(|due| window.contains(*due)) {
+                received.times_us.record(now.saturating_duration_since(due));
+            }
+        }
+    }
+}

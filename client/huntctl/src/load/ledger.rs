@@ -1,0 +1,135 @@
+//! The ledger of a run: a JSON Lines file that records every acknowledgement as it arrives.
+//! `verify` later compares the nodes' logs with this file.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+
+use huntlog_client::proto::{self, event_outcome::Outcome};
+use prost::Message;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::load::error::LoadError;
+
+/// One line of a ledger.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "record", rename_all = "snake_case")]
+pub(super) enum Record {
+    /// The first line.
+    Run {
+        /// The version of this format.
+        version: u32,
+        /// The hunt that is played.
+        hunt: String,
+        /// The hunt's partition.
+        partition: u32,
+    },
+    /// A batch that was acknowledged.
+    Batch(AcknowledgedBatch),
+    /// A batch that failed.
+    Failed {
+        /// The batch's session.
+        session: String,
+        /// The batch's sequence.
+        sequence: u64,
+        /// Whether the batch was reported as not applied, so that none of it may be in
+        /// the log.
+        not_applied: bool,
+    },
+}
+
+/// A batch that was acknowledged.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct AcknowledgedBatch {
+    /// The batch's session.
+    pub session: String,
+    /// The batch's sequence.
+    pub sequence: u64,
+    /// The index of the Raft log entry that carries the batch.
+    pub log_index: u64,
+    /// The number of events in the batch.
+    pub events: usize,
+    /// The offset and the fingerprint of each accepted event; empty if the cluster no
+    /// longer had the outcomes.
+    pub accepted: Vec<(u64, String)>,
+    /// Whether `accepted` is complete.
+    pub outcomes_known: bool,
+    /// Whether an earlier attempt had already applied the batch.
+    pub duplicate: bool,
+    /// The number of attempts; 0 if a resumed replay found the batch already in the log.
+    pub attempts: u32,
+    /// The time the answered attempt was sent, in ns since 1970.
+    pub sent_ns: u64,
+    /// The time the answer arrived, in ns since 1970.
+    pub acked_ns: u64,
+}
+
+/// Identifies an event by the first bytes of its SHA-256. The creation of a hunt has an
+/// empty fingerprint: in the log its answers are replaced with hashes, so the event is not
+/// the one that was sent.
+pub(super) fn fingerprint(event: &proto::Event) -> String {
+    if matches!(event.kind, Some(proto::event::Kind::HuntCreated(_))) {
+        return String::new();
+    }
+    hex::encode(&Sha256::digest(event.encode_to_vec())[..8])
+}
+
+/// A ledger being written. Each line is written immediately, so that it survives a crash of
+/// this process.
+#[derive(Debug)]
+pub(super) struct LedgerWriter {
+    file: File,
+    name: String,
+}
+
+impl LedgerWriter {
+    /// Creates a ledger, replacing an existing file.
+    pub(super) fn create(path: &Path, hunt: &str, partition: u32) -> Result<Self, LoadError> {
+        let name = path.display().to_string();
+        let file = File::create(path).map_err(LoadError::io(format!("creating {name}")))?;
+        let mut writer = Self { file, name };
+        writer.write(&Record::Run {
+            version: 1,
+            hunt: hunt.to_owned(),
+            partition,
+        })?;
+        Ok(writer)
+    }
+
+    /// Adds a line.
+    pub(super) fn write(&mut self, record: &Record) -> Result<(), LoadError> {
+        let mut line = serde_json::to_vec(record).expect("records have string keys only");
+        line.push(b'\n');
+        self.file
+            .write_all(&line)
+            .map_err(LoadError::io(format!("writing {}", self.name)))
+    }
+}
+
+/// Reads a ledger.
+pub(super) fn read(path: &Path) -> Result<Vec<Record>, LoadError> {
+    let name = path.display();
+    let file = File::open(path).map_err(LoadError::io(format!("opening {name}")))?;
+    let mut records = Vec::new();
+    for (index, line) in BufReader::new(file).lines().enumerate() {
+        let line = line.map_err(LoadError::io(format!("reading {name}")))?;
+        let record = serde_json::from_str(&line)
+            .map_err(|e| LoadError::Usage(format!("{name}, line {}: {e}", index + 1)))?;
+        records.push(record);
+    }
+    if !matches!(records.first(), Some(Record::Run { version: 1, .. })) {
+        return Err(LoadError::Usage(format!(
+            "{name} is not a ledger, or is of an unsupported version"
+        )));
+    }
+    Ok(records)
+}
+
+/// Returns the offset of an accepted event.
+pub(super) fn offset(outcome: &proto::EventOutcome) -> Option<u64> {
+    match outcome.outcome.as_ref()? {
+        Outcome::Accepted(accepted) => Some(accepted.offset),
+        Outcome::Rejected(_) => None,
+    }
+}

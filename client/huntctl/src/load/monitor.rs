@@ -1,0 +1,227 @@
+//! Measurements of a run: counts, latencies, the longest time without an acknowledgement,
+//! and the recovery from a fault that a script injected.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use huntlog_client::Appended;
+use huntlog_json::time::wall_ns;
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+
+use crate::load::args::RunArguments;
+use crate::load::error::LoadError;
+use crate::load::latency::Latencies;
+use crate::load::ledger::offset;
+
+#[derive(Debug, Default, serde::Serialize)]
+struct Counts {
+    sent: u64,
+    acknowledged: u64,
+    rejected: u64,
+    retried: u64,
+    duplicates: u64,
+    recovered: u64,
+    #[serde(skip)]
+    batches: u64,
+}
+
+#[derive(Debug)]
+struct Signal {
+    after_events: u64,
+    file: PathBuf,
+}
+
+/// The measurements of a run.
+#[derive(Debug)]
+pub(super) struct Monitor {
+    started: Instant,
+    started_ns: u64,
+    counts: Counts,
+    latency_us: Latencies,
+    /// The send time and the acknowledgement time of each acknowledged attempt, in ns since
+    /// 1970.
+    acks: Vec<(u64, u64)>,
+    signal: Option<Signal>,
+    mark_file: Option<PathBuf>,
+    bar: ProgressBar,
+}
+
+impl Monitor {
+    /// Creates the monitor of a run of `total_events` events.
+    pub(super) fn new(total_events: u64, arguments: &RunArguments, bar: ProgressBar) -> Self {
+        let share = arguments.signal_at.unwrap_or(1.0);
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            clippy::cast_precision_loss,
+            reason = "a share of a count, to be reached roughly"
+        )]
+        let after_events = (total_events as f64 * share) as u64;
+        Self {
+            started: Instant::now(),
+            started_ns: wall_ns(),
+            counts: Counts::default(),
+            latency_us: Latencies::default(),
+            acks: Vec::new(),
+            signal: arguments
+                .signal_file
+                .clone()
+                .map(|file| Signal { after_events, file }),
+            mark_file: arguments.mark_file.clone(),
+            bar,
+        }
+    }
+
+    /// Converts a reading of the monotonic clock to wall time.
+    pub(super) fn wall_ns(&self, at: Instant) -> u64 {
+        let since = at.saturating_duration_since(self.started).as_nanos();
+        self.started_ns + u64::try_from(since).unwrap_or(u64::MAX / 2)
+    }
+
+    /// Counts events that are being sent.
+    pub(super) fn sent(&mut self, events: u64) {
+        self.counts.sent += events;
+    }
+
+    /// Counts events that were applied in an earlier run. Returns true if this call created
+    /// the signal file.
+    pub(super) fn recovered(&mut self, events: u64) -> Result<bool, LoadError> {
+        self.counts.recovered += events;
+        self.bar.inc(events);
+        self.signal_if_due()
+    }
+
+    /// Counts an acknowledged batch. Returns true if this call created the signal file.
+    pub(super) fn acknowledged(
+        &mut self,
+        appended: &Appended,
+        events: u64,
+        submitted: Instant,
+        acked: Instant,
+    ) -> Result<bool, LoadError> {
+        let counts = &mut self.counts;
+        counts.batches += 1;
+        counts.acknowledged += events;
+        let outcomes = appended.outcomes.iter().flatten();
+        counts.rejected += outcomes.filter(|it| offset(it).is_none()).count() as u64;
+        if appended.attempts > 1 {
+            counts.retried += events;
+        }
+        if appended.duplicate {
+            counts.duplicates += events;
+        }
+        self.latency_us
+            .record(acked.saturating_duration_since(submitted));
+        self.acks
+            .push((self.wall_ns(appended.sent_at), self.wall_ns(acked)));
+        self.bar.inc(events);
+        self.signal_if_due()
+    }
+
+    fn signal_if_due(&mut self) -> Result<bool, LoadError> {
+        let done = self.counts.acknowledged + self.counts.recovered;
+        let Some(signal) = self.signal.take_if(|signal| done >= signal.after_events) else {
+            return Ok(false);
+        };
+        let text = json!({"acknowledged": done, "wall_ns": wall_ns()}).to_string();
+        let name = signal.file.display();
+        // Write a draft and rename it, so that a waiting script never sees a partial file.
+        let draft = signal.file.with_extension("draft");
+        std::fs::write(&draft, text)
+            .and_then(|()| std::fs::rename(&draft, &signal.file))
+            .map_err(LoadError::io(format!("writing {name}")))?;
+        Ok(true)
+    }
+
+    /// Ends the run and returns its summary.
+    pub(super) fn finish(mut self) -> Result<Value, LoadError> {
+        self.bar.finish_and_clear();
+        let elapsed = self.started.elapsed();
+        self.acks.sort_unstable_by_key(|(_, acked)| *acked);
+        let marks = self.mark_file.as_deref().map(read_marks).transpose()?;
+        let marks = marks.flatten();
+        let counts = &self.counts;
+        Ok(json!({
+            "events": counts,
+            "batches": counts.batches,
+            "elapsed_ms": millis(elapsed),
+            "events_per_second": per_second(counts.acknowledged, elapsed),
+            "ack_latency_us": {
+                "p50": self.latency_us.value_at_quantile(0.5),
+                "p99": self.latency_us.value_at_quantile(0.99),
+                "max": self.latency_us.max(),
+            },
+            "longest_gap": longest_gap(&self.acks),
+            "mark": marks.map(|marks| recovery(&self.acks, marks)),
+        }))
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn per_second(events: u64, elapsed: Duration) -> u64 {
+    let micros = elapsed.as_micros().max(1);
+    u64::try_from(u128::from(events) * 1_000_000 / micros).unwrap_or(u64::MAX)
+}
+
+/// Finds the longest time between two acknowledgements.
+fn longest_gap(acks: &[(u64, u64)]) -> Value {
+    acks.windows(2)
+        .map(|pair| (pair[1].1 - pair[0].1, pair[0].1))
+        .max()
+        .map_or(Value::Null, |(gap_ns, began_ns)| {
+            json!({"ms": gap_ns / 1_000_000, "began_ns": began_ns, "ended_ns": began_ns + gap_ns})
+        })
+}
+
+/// Reads the wall times just before and just after a fault. None while the file does not
+/// exist.
+fn read_marks(path: &Path) -> Result<Option<(u64, u64)>, LoadError> {
+    let name = path.display();
+    let text = match std::fs::read_to_string(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(source) => return Err(LoadError::io(format!("reading {name}"))(source)),
+    };
+    let numbers: Result<Vec<u64>, _> = text.split_whitespace().map(str::parse).collect();
+    match numbers.as_deref() {
+        Ok([at]) => Ok(Some((*at, *at))),
+        Ok([before, after]) if before <= after => Ok(Some((*before, *after))),
+        _ => Err(LoadError::Usage(format!(
+            "{name} must hold one time, or two ascending times, in ns since 1970"
+        ))),
+    }
+}
+
+/// Measures the recovery time: from just `before` the fault to the first acknowledgement of an
+/// attempt sent `after` it. Earlier attempts do not count, because they may have been answered
+/// before the fault.
+fn recovery(acks: &[(u64, u64)], (before, after): (u64, u64)) -> Value {
+    let next = acks.iter().find(|(sent, _)| *sent > after);
+    json!({
+        "before_ns": before,
+        "after_ns": after,
+        "next_ack_ns": next.map(|(_, acked)| acked),
+        "to_next_ack_ms": next.map(|(_, acked)| (acked - before) / 1_000_000),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recovery_counts_from_the_kill_to_an_answer_to_something_sent_after_it() {
+        const MS: u64 = 1_000_000;
+        // The kill begins at 10 ms. The second acknowledgement arrives later, but does not
+        // count, because its request was sent before the kill.
+        let acks = [(5 * MS, 9 * MS), (8 * MS, 11 * MS), (300 * MS, 350 * MS)];
+        let marks = (10 * MS, 12 * MS);
+        assert_eq!(recovery(&acks, marks)["to_next_ack_ms"], 340);
+        assert_eq!(longest_gap(&acks)["ms"], 339);
+        assert_eq!(recovery(&acks[..2], marks)["to_next_ack_ms"], Value::Null);
+    }
+}

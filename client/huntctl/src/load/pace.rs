@@ -1,0 +1,140 @@
+//! Rate limiting of a run. A run never exceeds `--rate`. After signalling a script, it slows
+//! down until the script has injected its fault: a short recording would otherwise end before
+//! the fault.
+
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::load::args::RunArguments;
+
+/// The pause between two batches while waiting for the script.
+const SLOW: Duration = Duration::from_millis(20);
+
+/// The longest wait for the script.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// A run's pace, shared by its sessions.
+#[derive(Debug)]
+pub(super) struct Pace {
+    per_event: Duration,
+    mark_file: Option<PathBuf>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The earliest time of the next batch.
+    next: Instant,
+    /// The time until which the run waits for the mark file.
+    awaiting_until: Option<Instant>,
+}
+
+impl Pace {
+    pub(super) fn new(arguments: &RunArguments) -> Self {
+        let per_event = arguments.rate.map_or(Duration::ZERO, |rate| {
+            Duration::from_secs(1) / u32::try_from(rate).unwrap_or(u32::MAX)
+        });
+        Self {
+            per_event,
+            mark_file: arguments.mark_file.clone(),
+            state: Mutex::new(State {
+                next: Instant::now(),
+                awaiting_until: None,
+            }),
+        }
+    }
+
+    fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Starts waiting for the mark file. Called after signalling the script.
+    pub(super) fn signalled(&self) {
+        if self.mark_file.is_some() {
+            self.with(|state| state.awaiting_until = Some(Instant::now() + PATIENCE));
+        }
+    }
+
+    fn awaits_mark(&self) -> bool {
+        let Some(until) = self.with(|state| state.awaiting_until) else {
+            return false;
+        };
+        let made = self.mark_file.as_ref().is_some_and(|file| file.exists());
+        let awaits = !made && Instant::now() < until;
+        if !awaits {
+            self.with(|state| state.awaiting_until = None);
+        }
+        awaits
+    }
+
+    /// Waits until a batch of `events` events may be submitted. Once the script has been
+    /// signalled, a session's last batch also waits for the mark file. A call that is cancelled
+    /// while waiting does not count against the rate.
+    pub(super) async fn turn(&self, events: usize, last: bool) {
+        let events = u32::try_from(events).unwrap_or(u32::MAX);
+        loop {
+            let at = self.with(|state| state.next);
+            tokio::time::sleep_until(at).await;
+            let slow = self.awaits_mark();
+            let step = if slow { SLOW } else { self.per_event * events };
+            self.with(|state| state.next = state.next.max(at) + step);
+            if !(slow && last) {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pace(flags: &[&str]) -> Pace {
+        Pace::new(&crate::load::args::play_arguments(flags).run)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rate_is_kept_over_all_sessions() {
+        let pace = pace(&["--rate", "1000"]);
+        let start = Instant::now();
+        for _ in 0..10 {
+            pace.turn(100, false).await;
+        }
+        assert_eq!(start.elapsed().as_millis(), 900);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_the_signal_the_last_batch_waits_for_the_mark() {
+        let space = tempfile::tempdir().expect("a temporary directory");
+        let mark = space.path().join("mark");
+        let pace = pace(&["--mark-file", mark.to_str().expect("UTF-8")]);
+        let start = Instant::now();
+        pace.turn(1, true).await;
+        assert_eq!(start.elapsed(), Duration::ZERO, "there was no signal yet");
+        pace.signalled();
+        pace.turn(1, false).await;
+        let last = async {
+            pace.turn(1, true).await;
+            start.elapsed()
+        };
+        let script = async {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            std::fs::write(&mark, "1").expect("writable");
+        };
+        let (waited, ()) = tokio::join!(last, script);
+        assert!(waited >= Duration::from_millis(500), "{waited:?}");
+        assert!(waited < Duration::from_secs(1), "{waited:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_script_that_never_comes_is_not_waited_for_long() {
+        let pace = pace(&["--mark-file", "/nowhere/mark"]);
+        pace.signalled();
+        let start = Instant::now();
+        pace.turn(1, true).await;
+        assert!(start.elapsed() >= PATIENCE && start.elapsed() < 2 * PATIENCE);
+    }
+}

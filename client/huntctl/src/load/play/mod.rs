@@ -1,0 +1,290 @@
+//! Play of a generated hunt, in many sessions at once, with a check of every outcome that
+//! can be predicted.
+//!
+//! A team's events go through one session, in order, so that the outcome of each guess
+//! follows from the team's own past, whatever the other sessions do. Only treasures are
+//! contested across sessions: for them the number of winners is checked. The scoreboard's
+//! solves are compared at the end.
+
+mod generator;
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use huntlog_client::proto::event_outcome::Outcome;
+use huntlog_client::{Appended, Client, Producer, event, proto};
+use serde::Serialize;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use crate::load::args::PlayArguments;
+use crate::load::error::LoadError;
+use crate::load::feedback::Feedback;
+use crate::load::run::{PlannedBatch, Run, session_name};
+use crate::scoreboard;
+use generator::{Expected, World};
+
+/// The maximum number of registrations in one batch.
+const REGISTRATIONS: usize = 512;
+
+/// The maximum number of unexpected outcomes to list individually.
+const TOLD: usize = 20;
+
+/// The result of playing a generated hunt.
+#[derive(Debug, Serialize)]
+pub(crate) struct Report {
+    /// The hunt that was played.
+    pub hunt: String,
+    /// The number of outcomes that differ from the predicted ones. Any is a failure.
+    pub surprises: u64,
+    /// Descriptions of the first of them.
+    pub first_surprises: Vec<String>,
+    /// The run's counts, latencies and recovery time, as a JSON object.
+    #[serde(flatten)]
+    pub summary: Value,
+}
+
+/// Generates a hunt and plays it.
+pub(crate) async fn run(
+    client: &Client,
+    arguments: &PlayArguments,
+    feedback: Feedback,
+) -> Result<Report, LoadError> {
+    let mut world = World::new(arguments);
+    let setup = setup(&world);
+    let setup_batches = setup.len() as u64;
+    let client = &client.at(client.locate(world.hunt()).await?);
+    let bar = (feedback.bar)(arguments.events, "play");
+    let run = Run::new(client, world.hunt(), arguments.events, &arguments.run, bar)?;
+    let producers = open_sessions(client, arguments).await?;
+    let control = &producers[0];
+
+    let mut surprises = Surprises::default();
+    for batch in setup {
+        run.drive(control, [batch], |moves, appended| {
+            surprises.compare_outcomes(moves, appended)
+        })
+        .await?;
+        surprises.must_be_none("the hunt could not be set up")?;
+    }
+    let shares = split(&mut world, arguments, setup_batches);
+    let last_of_control = setup_batches + shares[0].len() as u64;
+    let runs = producers.iter().zip(shares).map(async |(producer, share)| {
+        let mut surprises = Surprises::default();
+        let done = |moves: &Vec<Expected>, appended: &Appended| {
+            surprises.compare_outcomes(moves, appended)
+        };
+        run.drive(producer, share, done).await?;
+        Ok::<_, LoadError>(surprises)
+    });
+    for of_session in try_join_all(runs).await? {
+        surprises.merge(of_session);
+    }
+    let finish = PlannedBatch {
+        sequence: last_of_control + 1,
+        events: vec![event::hunt_finished(world.hunt())],
+        expected: Vec::new(),
+        tag: vec![Expected::Accepted],
+    };
+    run.drive(control, [finish], |moves, appended| {
+        surprises.compare_outcomes(moves, appended)
+    })
+    .await?;
+    for producer in producers {
+        producer.close().await?;
+    }
+    check_treasures(&world, &mut surprises);
+    check_scoreboard(client, &world, &mut surprises).await?;
+    Ok(Report {
+        hunt: world.hunt().to_owned(),
+        surprises: surprises.count,
+        first_surprises: surprises.told,
+        summary: run.finish()?,
+    })
+}
+
+/// Opens the sessions, which must be new: a generated hunt is played once.
+async fn open_sessions(
+    client: &Client,
+    arguments: &PlayArguments,
+) -> Result<Vec<Producer>, LoadError> {
+    let mut hash = Sha256::new();
+    for number in [
+        arguments.seed,
+        arguments.events,
+        arguments.teams.into(),
+        arguments.clues.into(),
+        arguments.treasures.into(),
+        arguments.run.batch.into(),
+        arguments.run.sessions.into(),
+    ] {
+        hash.update(number.to_le_bytes());
+    }
+    hash.update(&arguments.hunt);
+    let fingerprint = hex::encode(&hash.finalize()[..8]);
+    let mut producers = Vec::new();
+    for index in 0..usize::from(arguments.run.sessions) {
+        let name = session_name("play", &arguments.hunt, &fingerprint, index);
+        let producer = client.session(&name).await?;
+        if producer.last_sequence() > 0 {
+            return Err(LoadError::Failed(format!(
+                "hunt {} was played with these flags before; choose another --hunt",
+                arguments.hunt
+            )));
+        }
+        producers.push(producer);
+    }
+    Ok(producers)
+}
+
+/// Plans the batches that create the hunt and its teams. Each batch has to succeed before
+/// the next is sent.
+fn setup(world: &World) -> Vec<PlannedBatch<Vec<Expected>>> {
+    let hunt = world.hunt();
+    let mut batches = vec![(
+        vec![
+            event::hunt_created(hunt, world.definition()),
+            event::hunt_opened(hunt),
+        ],
+        vec![event::expect_no_event(hunt)],
+    )];
+    let teams: Vec<u32> = (0..world.teams()).collect();
+    batches.extend(teams.chunks(REGISTRATIONS).map(|chunk| {
+        let registrations = chunk.iter().map(|team| world.registration(*team));
+        (registrations.collect(), Vec::new())
+    }));
+    batches.push((vec![event::hunt_started(hunt)], Vec::new()));
+    let numbered = (1..).zip(batches);
+    numbered
+        .map(|(sequence, (events, expected))| PlannedBatch {
+            sequence,
+            tag: vec![Expected::Accepted; events.len()],
+            events,
+            expected,
+        })
+        .collect()
+}
+
+/// Generates the moves of all teams and splits them into batches. All moves of one team go to
+/// the same session.
+fn split(
+    world: &mut World,
+    arguments: &PlayArguments,
+    setup_batches: u64,
+) -> Vec<Vec<PlannedBatch<Vec<Expected>>>> {
+    let sessions = usize::from(arguments.run.sessions);
+    let size = usize::from(arguments.run.batch);
+    let mut moves: Vec<Vec<(proto::Event, Expected)>> = vec![Vec::new(); sessions];
+    for _ in 0..arguments.events {
+        let (team, event, expected) = world.next_move();
+        moves[team as usize % sessions].push((event, expected));
+    }
+    let shares = moves.into_iter().enumerate();
+    shares
+        .map(|(session, moves)| {
+            let first = if session == 0 { setup_batches + 1 } else { 1 };
+            let mut moves = moves.into_iter().peekable();
+            let mut share = Vec::new();
+            while moves.peek().is_some() {
+                let (events, tag) = moves.by_ref().take(size).unzip();
+                share.push(PlannedBatch {
+                    sequence: first + share.len() as u64,
+                    events,
+                    expected: Vec::new(),
+                    tag,
+                });
+            }
+            share
+        })
+        .collect()
+}
+
+/// Outcomes that differ from the expected ones.
+#[derive(Debug, Default)]
+struct Surprises {
+    count: u64,
+    told: Vec<String>,
+    /// The number of winners of each treasure.
+    winners: BTreeMap<u32, u32>,
+}
+
+impl Surprises {
+    fn compare_outcomes(
+        &mut self,
+        moves: &[Expected],
+        appended: &Appended,
+    ) -> Result<(), LoadError> {
+        let outcomes = appended.outcomes.as_deref().ok_or_else(|| {
+            LoadError::Failed("the cluster no longer keeps a batch's outcomes".to_owned())
+        })?;
+        for (expected, outcome) in moves.iter().zip(outcomes) {
+            if !expected.is_met_by(outcome) {
+                let got = huntlog_json::outcome(Some(outcome));
+                let sequence = appended.sequence;
+                self.add(format!("batch {sequence}: {expected:?} became {got}"));
+            } else if let (Expected::Contest(treasure), Some(Outcome::Accepted(_))) =
+                (expected, &outcome.outcome)
+            {
+                *self.winners.entry(*treasure).or_default() += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, words: String) {
+        self.count += 1;
+        if self.told.len() < TOLD {
+            self.told.push(words);
+        }
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.count += other.count;
+        self.told.extend(other.told);
+        self.told.truncate(TOLD);
+        for (treasure, winners) in other.winners {
+            *self.winners.entry(treasure).or_default() += winners;
+        }
+    }
+
+    fn must_be_none(&self, what: &str) -> Result<(), LoadError> {
+        match self.told.first() {
+            None => Ok(()),
+            Some(first) => Err(LoadError::Failed(format!("{what}: {first}"))),
+        }
+    }
+}
+
+/// Checks that a treasure limited to n has exactly min(n, claimants) winners.
+fn check_treasures(world: &World, surprises: &mut Surprises) {
+    for (treasure, winners) in world.foreseen_winners() {
+        let got = surprises.winners.get(&treasure).copied().unwrap_or(0);
+        if got != winners {
+            surprises.add(format!(
+                "treasure {treasure} has {got} winners instead of {winners}"
+            ));
+        }
+    }
+}
+
+/// Checks that the scoreboard has the expected solves of each team.
+async fn check_scoreboard(
+    client: &Client,
+    world: &World,
+    surprises: &mut Surprises,
+) -> Result<(), LoadError> {
+    let rows = scoreboard::fetch(client, world.hunt(), 0, None).await?.rows;
+    let mut solved: BTreeMap<String, u32> = rows
+        .into_iter()
+        .map(|row| (row.player, row.solved))
+        .collect();
+    for (team, foreseen) in world.foreseen_solves() {
+        let got = solved.remove(&team);
+        if got != Some(foreseen) {
+            surprises.add(format!(
+                "the scoreboard has {got:?} solves of {team}, expected {foreseen}"
+            ));
+        }
+    }
+    Ok(())
+}

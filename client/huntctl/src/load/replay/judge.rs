@@ -1,0 +1,155 @@
+//! Comparison of the cluster's outcomes with the recorded verdicts, Y (right) or N (wrong).
+//!
+//! A guess that solves its clue must have verdict Y, and a wrong guess must have N. If the team
+//! has already solved the clue, the cluster rejects the guess without judging it (CLUE_SOLVED).
+//! The verdict must then match the guess's text: Y for one of the puzzle's answers, N for
+//! anything else. Every other rejection counts as a disagreement.
+
+use std::collections::HashSet;
+
+use huntlog_client::proto;
+use huntlog_client::proto::event_outcome::Outcome;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::plan::Part;
+use crate::load::error::LoadError;
+use crate::load::recording::{Guess, Recording};
+
+/// The maximum number of disagreements to list one by one.
+const TOLD: usize = 20;
+
+/// The cluster's outcome of an event.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Observed {
+    Solved,
+    Wrong,
+    /// Accepted without being judged: the event is not a guess.
+    Accepted,
+    /// The reason; None when the rejection is known only from the event's absence from
+    /// the log.
+    Rejected(Option<proto::RejectReason>),
+}
+
+impl Observed {
+    pub(super) fn of(outcome: &proto::EventOutcome) -> Self {
+        match &outcome.outcome {
+            Some(Outcome::Accepted(accepted)) => Self::of_effects(&accepted.effects),
+            Some(Outcome::Rejected(rejected)) => Self::Rejected(Some(rejected.reason())),
+            None => Self::Rejected(Some(proto::RejectReason::Unspecified)),
+        }
+    }
+
+    pub(super) fn of_effects(effects: &[proto::Effect]) -> Self {
+        use proto::effect::Effect;
+        effects
+            .iter()
+            .find_map(|effect| match effect.effect {
+                Some(Effect::ClueSolved(_)) => Some(Self::Solved),
+                Some(Effect::AnswerWrong(_)) => Some(Self::Wrong),
+                _ => None,
+            })
+            .unwrap_or(Self::Accepted)
+    }
+
+    fn words(self) -> String {
+        match self {
+            Self::Solved => "solved".to_owned(),
+            Self::Wrong => "wrong".to_owned(),
+            Self::Accepted => "accepted without effect".to_owned(),
+            Self::Rejected(Some(reason)) => {
+                format!("rejected: {}", huntlog_json::reject_reason(reason))
+            }
+            Self::Rejected(None) => "rejected".to_owned(),
+        }
+    }
+}
+
+/// The comparison of outcomes with recorded verdicts.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Verdicts {
+    /// The number of guesses whose outcome matches the verdict. Fewer than all is a failure.
+    pub agreements: u64,
+    /// The number of guesses whose outcome does not.
+    pub disagreements: u64,
+    /// The number of guesses at clues that their teams had solved already.
+    pub rejected_as_already_solved: u64,
+    /// The first disagreements, each with `line`, `team`, `puzzle`, `guess`, `verdict`, `outcome`.
+    pub first_disagreements: Vec<Value>,
+}
+
+/// The agreements and disagreements so far. Outcomes are taken in the recording's order.
+pub(super) struct Judge<'a> {
+    recording: &'a Recording,
+    solved: HashSet<(usize, usize)>,
+    pub verdicts: Verdicts,
+}
+
+impl<'a> Judge<'a> {
+    pub(super) fn new(recording: &'a Recording) -> Self {
+        Self {
+            recording,
+            solved: HashSet::new(),
+            verdicts: Verdicts::default(),
+        }
+    }
+
+    /// Checks the outcomes of one batch. A rejected setup event ends the replay; a guess is
+    /// only counted as an agreement or a disagreement.
+    pub(super) fn compare_verdicts(
+        &mut self,
+        part: &Part,
+        observed: impl Iterator<Item = Observed>,
+    ) -> Result<(), LoadError> {
+        match part {
+            Part::Setup => {
+                for observed in observed {
+                    if let Observed::Rejected(_) = observed {
+                        let why = format!("the hunt could not be set up: {}", observed.words());
+                        return Err(LoadError::Failed(why));
+                    }
+                }
+            }
+            Part::Guesses(range) => {
+                for (index, observed) in range.clone().zip(observed) {
+                    self.judge(&self.recording.guesses[index], observed);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn judge(&mut self, guess: &Guess, observed: Observed) {
+        let key = (guess.team, guess.puzzle);
+        let agrees = match observed {
+            Observed::Solved => {
+                self.solved.insert(key);
+                guess.right
+            }
+            Observed::Wrong => !guess.right,
+            Observed::Rejected(Some(proto::RejectReason::ClueSolved) | None)
+                if self.solved.contains(&key) =>
+            {
+                self.verdicts.rejected_as_already_solved += 1;
+                let answers = &self.recording.puzzles[guess.puzzle].answers;
+                guess.right == answers.contains(&guess.text)
+            }
+            Observed::Accepted | Observed::Rejected(_) => false,
+        };
+        if agrees {
+            self.verdicts.agreements += 1;
+            return;
+        }
+        self.verdicts.disagreements += 1;
+        if self.verdicts.first_disagreements.len() < TOLD {
+            self.verdicts.first_disagreements.push(json!({
+                "line": guess.line,
+                "team": self.recording.teams[guess.team].name,
+                "puzzle": self.recording.puzzles[guess.puzzle].named.name,
+                "guess": guess.text,
+                "verdict": if guess.right { "Y" } else { "N" },
+                "outcome": observed.words(),
+            }));
+        }
+    }
+}

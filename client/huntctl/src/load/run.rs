@@ -1,0 +1,238 @@
+//! Submission of planned batches under fixed sequences, with their measurements and their
+//! ledger.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
+use huntlog_client::{AppendError, Appended, Client, Disposition, Producer, proto};
+use indicatif::ProgressBar;
+use serde_json::Value;
+
+use crate::load::args::RunArguments;
+use crate::load::error::LoadError;
+use crate::load::ledger::{AcknowledgedBatch, LedgerWriter, Record, fingerprint, offset};
+use crate::load::monitor::Monitor;
+use crate::load::pace::Pace;
+
+/// The maximum number of unanswered batches in each session. It exceeds the client library's
+/// in-flight limit, so that the library always has another batch to send.
+const OUTSTANDING: usize = 64;
+
+/// A batch to submit, with its planner's tag.
+#[derive(Debug)]
+pub(super) struct PlannedBatch<T> {
+    /// The batch's fixed sequence.
+    pub sequence: u64,
+    /// The events to append.
+    pub events: Vec<proto::Event>,
+    /// The revisions that the batch expects.
+    pub expected: Vec<proto::ExpectedRevision>,
+    /// The planner's own data.
+    pub tag: T,
+}
+
+/// A submitted batch that is not answered yet.
+struct Submitted<T> {
+    sequence: u64,
+    events: usize,
+    fingerprints: Vec<String>,
+    submitted: Instant,
+    tag: T,
+}
+
+/// One run of `replay` or `play`.
+pub(super) struct Run {
+    hunt: String,
+    monitor: Mutex<Monitor>,
+    ledger: Option<Mutex<LedgerWriter>>,
+    pace: Pace,
+}
+
+impl Run {
+    /// Starts a run of `total_events` events.
+    pub(super) fn new(
+        client: &Client,
+        hunt: &str,
+        total_events: u64,
+        arguments: &RunArguments,
+        bar: ProgressBar,
+    ) -> Result<Self, LoadError> {
+        let ledger = arguments
+            .ledger
+            .as_deref()
+            .map(|path| LedgerWriter::create(path, hunt, client.partition()))
+            .transpose()?;
+        Ok(Self {
+            hunt: hunt.to_owned(),
+            monitor: Mutex::new(Monitor::new(total_events, arguments, bar)),
+            ledger: ledger.map(Mutex::new),
+            pace: Pace::new(arguments),
+        })
+    }
+
+    /// Submits `batches` in order and calls `done` with each acknowledgement. Stops submitting
+    /// at the first failure, and waits for the batches in flight.
+    pub(super) async fn drive<T>(
+        &self,
+        producer: &Producer,
+        batches: impl IntoIterator<Item = PlannedBatch<T>>,
+        mut done: impl FnMut(&T, &Appended) -> Result<(), LoadError>,
+    ) -> Result<(), LoadError> {
+        let mut batches = batches.into_iter().peekable();
+        let mut next = batches.next();
+        let mut outstanding = FuturesOrdered::new();
+        let mut failure = None;
+        loop {
+            let may_submit = failure.is_none() && outstanding.len() < OUTSTANDING;
+            let next_events = match &next {
+                Some(batch) if may_submit => batch.events.len(),
+                _ => 0,
+            };
+            if next_events == 0 && outstanding.is_empty() {
+                return failure.map_or(Ok(()), Err);
+            }
+            let is_last = batches.peek().is_none();
+            tokio::select! {
+                Some((batch, result)) = outstanding.next(), if !outstanding.is_empty() => {
+                    let judged = self.settle(producer, &batch, result, &mut done);
+                    if let Err(error) = judged {
+                        failure.get_or_insert(error);
+                    }
+                }
+                () = self.pace.turn(next_events, is_last), if next_events > 0 => {
+                    let batch = next.take().expect("it has events");
+                    next = batches.next();
+                    let (batch, ticket) = self.submit(producer, batch).await?;
+                    outstanding.push_back(async move { (batch, ticket.await) });
+                }
+            }
+        }
+    }
+
+    async fn submit<T>(
+        &self,
+        producer: &Producer,
+        batch: PlannedBatch<T>,
+    ) -> Result<(Submitted<T>, huntlog_client::Ticket<Appended>), LoadError> {
+        let submitted = Submitted {
+            sequence: batch.sequence,
+            events: batch.events.len(),
+            fingerprints: self.fingerprints(&batch.events),
+            submitted: Instant::now(),
+            tag: batch.tag,
+        };
+        lock(&self.monitor).sent(submitted.events as u64);
+        let ticket = producer
+            .append_at(batch.sequence, batch.events, batch.expected)
+            .await?;
+        Ok((submitted, ticket))
+    }
+
+    fn fingerprints(&self, events: &[proto::Event]) -> Vec<String> {
+        match &self.ledger {
+            Some(_) => events.iter().map(fingerprint).collect(),
+            None => Vec::new(),
+        }
+    }
+
+    fn settle<T>(
+        &self,
+        producer: &Producer,
+        batch: &Submitted<T>,
+        result: Result<Appended, AppendError>,
+        done: &mut impl FnMut(&T, &Appended) -> Result<(), LoadError>,
+    ) -> Result<(), LoadError> {
+        let appended = match result {
+            Ok(appended) => appended,
+            Err(error) => return Err(self.failed(producer, batch.sequence, error)?),
+        };
+        let acked = Instant::now();
+        let outcomes = appended.outcomes.as_deref().unwrap_or_default();
+        let mut monitor = lock(&self.monitor);
+        let signalled =
+            monitor.acknowledged(&appended, batch.events as u64, batch.submitted, acked)?;
+        let (sent_ns, acked_ns) = (monitor.wall_ns(appended.sent_at), monitor.wall_ns(acked));
+        drop(monitor);
+        if signalled {
+            self.pace.signalled();
+        }
+        self.record(|| {
+            let prints = batch.fingerprints.iter();
+            Record::Batch(AcknowledgedBatch {
+                session: producer.session().to_owned(),
+                sequence: batch.sequence,
+                log_index: appended.log_index,
+                events: batch.events,
+                accepted: outcomes
+                    .iter()
+                    .zip(prints)
+                    .filter_map(|(outcome, print)| Some((offset(outcome)?, print.clone())))
+                    .collect(),
+                outcomes_known: appended.outcomes.is_some(),
+                duplicate: appended.duplicate,
+                attempts: appended.attempts,
+                sent_ns,
+                acked_ns,
+            })
+        })?;
+        done(&batch.tag, &appended)
+    }
+
+    fn failed(
+        &self,
+        producer: &Producer,
+        sequence: u64,
+        error: AppendError,
+    ) -> Result<LoadError, LoadError> {
+        let session = producer.session();
+        self.record(|| Record::Failed {
+            session: session.to_owned(),
+            sequence,
+            not_applied: error.disposition() == Disposition::NotApplied,
+        })?;
+        let context = format!("hunt {}, session {session}, batch {sequence}", self.hunt);
+        Ok(LoadError::from(error).during(&context))
+    }
+
+    /// Records a batch that was applied in an earlier run, and adds `counted` events to the
+    /// run's progress.
+    pub(super) fn recovered(
+        &self,
+        counted: u64,
+        batch: AcknowledgedBatch,
+    ) -> Result<(), LoadError> {
+        if lock(&self.monitor).recovered(counted)? {
+            self.pace.signalled();
+        }
+        self.record(|| Record::Batch(batch))
+    }
+
+    fn record(&self, record: impl FnOnce() -> Record) -> Result<(), LoadError> {
+        match &self.ledger {
+            Some(ledger) => lock(ledger).write(&record()),
+            None => Ok(()),
+        }
+    }
+
+    /// Ends the run and returns its summary.
+    pub(super) fn finish(self) -> Result<Value, LoadError> {
+        let monitor = self.monitor.into_inner();
+        monitor.unwrap_or_else(PoisonError::into_inner).finish()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Derives a session name from the content to submit. The same command thus finds its session
+/// again after a crash, and a different command gets a different session.
+pub(super) fn session_name(what: &str, hunt: &str, fingerprint: &str, index: usize) -> String {
+    let mut end = hunt.len().min(64);
+    while !hunt.is_char_boundary(end) {
+        end -= 1;
+    }
+    format!("{what}:{}:{fingerprint}:{index}", &hunt[..end])
+}

@@ -1,0 +1,163 @@
+//! Status requests, sent to each node individually.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use futures::future::join_all;
+use huntlog_client::{CallError, Client, ClientOptions, ConfigError, Reason, proto};
+
+use crate::load::LoadError;
+
+/// The status of one node, or the reason why it is missing.
+pub(crate) struct NodeReport {
+    /// The node's address as host:port.
+    pub address: String,
+    /// The node's answer.
+    pub status: Result<proto::GetStatusResponse, CallError>,
+}
+
+impl NodeReport {
+    /// Returns the id of the node's cluster, if the node answers and belongs to one.
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
+        let status = self.status.as_ref().ok()?;
+        Some(status.cluster_id.as_str()).filter(|id| !id.is_empty())
+    }
+
+    /// Returns the address and the reason, if TLS or the caller's identity was refused.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let Err(CallError::Refused(refusal)) = &self.status else {
+            return None;
+        };
+        let reason = &refusal.reason;
+        (*reason == Reason::TlsRefused || *reason == proto::ErrorReason::Unauthenticated)
+            .then(|| format!("{}: {refusal}", self.address))
+    }
+
+    /// Returns the node's state in this partition.
+    pub(crate) fn partition(&self, partition: u32) -> Option<&proto::PartitionStatus> {
+        let status = self.status.as_ref().ok()?;
+        status.partitions.iter().find(|p| p.partition == partition)
+    }
+
+    /// Says why the report lacks this partition.
+    pub(crate) fn describe_absence(&self, partition: u32) -> String {
+        let why = match &self.status {
+            Err(_) => "does not respond",
+            Ok(node) if node.quarantined.iter().any(|it| it.partition == partition) => {
+                "quarantined (see `huntctl doctor`)"
+            }
+            Ok(_) => "has no partition",
+        };
+        format!("{}: {why}", self.address)
+    }
+}
+
+/// Fails if every node that answers refuses the caller. Such refusals say nothing about the nodes'
+/// health.
+pub(crate) fn check_admitted(reports: &[NodeReport]) -> Result<(), LoadError> {
+    let refusals = Vec::from_iter(reports.iter().filter_map(NodeReport::refusal));
+    match refusals.is_empty() || reports.iter().any(|report| report.status.is_ok()) {
+        true => Ok(()),
+        false => Err(LoadError::Failed(refusals.join("\n"))),
+    }
+}
+
+/// Creates a client that talks only to the node at `address`.
+pub(crate) fn only(address: &str, options: &ClientOptions) -> Result<Client, ConfigError> {
+    let options = ClientOptions {
+        follow_leader: false,
+        ..options.clone()
+    };
+    Client::connect([address], options)
+}
+
+/// Fetches the status of every known node, and of every member listed in their answers.
+pub(crate) async fn survey(
+    client: &Client,
+    options: &ClientOptions,
+) -> Result<Vec<NodeReport>, ConfigError> {
+    let within = async |seconds| {
+        let options = ClientOptions {
+            timeout: options.timeout.min(Duration::from_secs(seconds)),
+            ..options.clone()
+        };
+        survey_from(client.known_nodes().into_iter().collect(), &options).await
+    };
+    // A dead node is reported quickly. One that its leader hears may only be behind a long queue.
+    let reports = within(1).await?;
+    let statuses = reports.iter().filter_map(|it| it.status.as_ref().ok());
+    let members = statuses
+        .flat_map(|it| &it.partitions)
+        .flat_map(|it| &it.members);
+    let mut heard = members.filter(|it| it.since_contact.is_some_and(|ago| ago.seconds == 0));
+    let is_late = |address: &str| {
+        let report = reports.iter().find(|it| it.address == address);
+        report
+            .is_some_and(|it| matches!(it.status, Err(CallError::Unavailable { attempts: 1, .. })))
+    };
+    match heard.any(|member| is_late(&member.client_address)) {
+        true => within(5).await,
+        false => Ok(reports),
+    }
+}
+
+/// Fetches the status of the nodes at the `wanted` addresses, and of every member listed in
+/// their answers.
+pub(crate) async fn survey_from(
+    mut wanted: BTreeSet<String>,
+    options: &ClientOptions,
+) -> Result<Vec<NodeReport>, ConfigError> {
+    let mut asked = BTreeSet::new();
+    let mut reports = Vec::new();
+    while !wanted.is_empty() {
+        let clients = wanted
+            .iter()
+            .map(|address| Ok((address.clone(), only(address, options)?)))
+            .collect::<Result<Vec<_>, ConfigError>>()?;
+        let answers = clients.into_iter().map(|(address, client)| async move {
+            NodeReport {
+                address,
+                status: client.status().await,
+            }
+        });
+        asked.append(&mut wanted);
+        for report in join_all(answers).await {
+            // Take the members from partition 0, or from the next partition if 0 is quarantined.
+            let first = report
+                .status
+                .iter()
+                .flat_map(|node| node.partitions.first());
+            for member in first.flat_map(|partition| &partition.members) {
+                let address = member.client_address.clone();
+                if !address.is_empty() && !asked.contains(&address) {
+                    wanted.insert(address);
+                }
+            }
+            reports.push(report);
+        }
+    }
+    Ok(without_aliases(reports))
+}
+
+/// Keeps one report for each node, which may be known under several addresses.
+fn without_aliases(mut reports: Vec<NodeReport>) -> Vec<NodeReport> {
+    let mut seen = BTreeSet::new();
+    reports.retain(|report| match &report.status {
+        Ok(status) => seen.insert(status.node_uuid.clone()),
+        Err(_) => true,
+    });
+    reports.sort_by_key(|report| report.status.as_ref().map_or(u64::MAX, |s| s.node_id));
+    reports
+}
+
+/// Returns the partition that is `chosen`, or else all `count`.
+pub(crate) fn choose_partitions(count: u32, chosen: Option<u32>) -> Result<Range<u32>, LoadError> {
+    match chosen {
+        None => Ok(0..count),
+        Some(partition) if partition < count => Ok(partition..partition + 1),
+        Some(partition) => Err(LoadError::Usage(format!(
+            "there is no partition {partition}: the cluster has {count}, numbered from 0"
+        ))),
+    }
+}

@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use huntlog_json::diagnostics::{describe_toml_error, offset_of};
 use huntlog_json::input::LineColumn;
 use huntlog_json::path::{create_dir, inherit_owner};
 use huntlog_tls::{Authorities, Connector, Keys};
@@ -132,11 +133,10 @@ impl ContextsFile {
             read => read.map_err(Failure::input(path.display()))?,
         };
         let file: Self = toml::from_str(&text).map_err(|error| {
-            let offset = text.floor_char_boundary(error.span().unwrap_or_default().start);
-            let (path, place) = (path.display(), LineColumn::of(&text, offset));
+            let (path, place) = (path.display(), LineColumn::of(&text, offset_of(&error)));
             Failure::Usage(format!(
                 "{path}: {place}: {}; correct the file, or remove it",
-                huntlog_access::describe_toml_error(&text, &error)
+                describe_toml_error(&text, &error)
             ))
         })?;
         Ok(Self { path, ..file })

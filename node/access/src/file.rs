@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use huntlog_ids::ID_BYTES_MAX;
+use huntlog_json::diagnostics::describe_toml_error;
+use huntlog_json::input::LineColumn;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use toml::Spanned;
@@ -276,7 +278,7 @@ impl WrittenIdentity {
 /// Puts the file, the line and the column before each of the first faults.
 fn locate(path: &Path, text: &str, faults: &Faults) -> Vec<String> {
     let located = faults.iter().take(FAULTS_MAX).map(|(span, fault)| {
-        let (line, column) = line_and_column(text, span.start);
+        let LineColumn { line, column } = LineColumn::of(text, span.start);
         let fault = &fault[..fault.floor_char_boundary(FAULT_BYTES_MAX)];
         format!("{}:{line}:{column}: {fault}", path.display())
     });
@@ -292,28 +294,6 @@ fn reword(text: &str, error: &toml::de::Error) -> String {
         true => NOT_A_HASH.to_owned(),
         false => describe_toml_error(text, error).replace("variant", "role"),
     }
-}
-
-/// Returns the message of an error in `text`. For a wrong value it names the key, and no type of Rust.
-#[must_use]
-pub fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
-    let message = error.message();
-    let wrong = message.strip_prefix("invalid ");
-    let Some((found, expected)) = wrong.and_then(|it| it.rsplit_once(", expected ")) else {
-        return message.to_owned();
-    };
-    let expected = match expected {
-        "a sequence" => "a list in square brackets",
-        "a boolean" => "true or false",
-        "a nonzero u64" => "a number above 0",
-        _ if expected.starts_with("struct ") || expected == "a map" => "a table",
-        _ => expected,
-    };
-    let before = &text[..text.floor_char_boundary(error.span().map_or(0, |it| it.start))];
-    let assigned = before.trim_end().strip_suffix('=').map(str::trim_end);
-    let key = assigned.and_then(|it| it.rsplit(|c: char| c != '_' && !c.is_alphanumeric()).next());
-    let key = key.map_or(String::new(), |key| format!("`{key}`: "));
-    format!("{key}invalid {found}, expected {expected}")
 }
 
 fn read_scope(key: &str, written: Option<Strings>, faults: &mut Faults) -> Scope {
@@ -391,13 +371,4 @@ fn facts_of(identity: &Identity) -> [String; 8] {
 fn digest_of(lines: impl Iterator<Item = String>) -> u64 {
     let hash = Sha256::digest(Vec::from_iter(lines).join("\n"));
     u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
-}
-
-/// Returns the line and the column of the byte `offset`, both counted from 1. The column
-/// counts characters.
-#[must_use]
-pub fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
-    let before = text.get(..offset).unwrap_or(text);
-    let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
-    (before.matches('\n').count() + 1, column)
 }

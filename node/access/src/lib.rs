@@ -12,7 +12,6 @@ mod tokens;
 pub use add_token::add_token;
 pub use file::{
     Access, AccessError, IDENTITIES_MAX, SPIFFE_PREFIX, check_identity_name, check_name,
-    describe_toml_error, line_and_column,
 };
 pub use identity::{ALL_HUNTS, Allowed, Forbidden, Identity, LOCAL, Quota, Scope, Subject};
 pub use methods::{METHODS, Permission, Role, Rule, Scopes};

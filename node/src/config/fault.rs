@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use huntlog_json::diagnostics::most_similar;
+
 /// The severity of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
@@ -85,21 +87,14 @@ impl Findings {
 /// Suggests a replacement for an unknown name: the most similar known name or, if none is
 /// similar, all names of its section. The section is the part before the last dot.
 pub(super) fn hint(unknown: &str, known: impl IntoIterator<Item = String>) -> String {
-    fn parts(path: &str) -> (&str, &str) {
-        let (section, name) = path.rsplit_once('.').unwrap_or(("", path));
-        (section, name.trim_matches(['[', ']']))
+    fn section(path: &str) -> &str {
+        path.rsplit_once('.').map_or("", |(section, _)| section)
     }
-    let (section, name) = parts(unknown);
     let known: Vec<_> = known.into_iter().collect();
-    let meant = known
-        .iter()
-        .map(|path| (strsim::jaro_winkler(name, parts(path).1), path))
-        .filter(|(similarity, _)| *similarity > 0.8)
-        .max_by(|(a, _), (b, _)| a.total_cmp(b));
-    if let Some((_, path)) = meant {
+    if let Some(path) = most_similar(unknown, known.iter().map(String::as_str)) {
         return format!("did you mean {path}?");
     }
-    let here = known.iter().filter(|path| parts(path).0 == section);
+    let here = known.iter().filter(|it| section(it) == section(unknown));
     match &here.map(String::as_str).collect::<Vec<_>>()[..] {
         [] => "remove it".to_owned(),
         names => format!("expected one of {}", names.join(", ")),

@@ -5,7 +5,8 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::PathBuf;
 
-use huntlog_access::line_and_column;
+use huntlog_json::diagnostics::offset_of;
+use huntlog_json::input::LineColumn;
 use toml::de::{DeTable, DeValue};
 
 use super::fault::{Findings, Location, hint};
@@ -58,7 +59,7 @@ impl Sources {
         match place {
             Location::WholeFile => self.file.display().to_string(),
             Location::File(offset) => {
-                let (line, column) = line_and_column(text, offset);
+                let LineColumn { line, column } = LineColumn::of(text, offset);
                 format!("{}:{line}:{column}", self.file.display())
             }
             Location::Variable(index) => self.environment[index].0.display().to_string(),
@@ -80,7 +81,7 @@ impl Sources {
         }
         let (table, errors) = DeTable::parse_recoverable(text);
         for error in &errors {
-            let place = Location::File(error.span().map_or(0, |span| span.start));
+            let place = Location::File(offset_of(error));
             findings.error(place, format!("not valid TOML: {}", error.message()));
         }
         if !errors.is_empty() {
@@ -178,19 +179,5 @@ fn add_entries<'a>(
             }
             _ => findings.unknown(place, "key", &path, paths()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn places_count_lines_and_characters_from_one() {
-        let text = "a = 1\nü = \"é\" # x\n";
-        assert_eq!(line_and_column(text, 0), (1, 1));
-        let hash = text.find('#').expect("there is one");
-        assert_eq!(line_and_column(text, hash), (2, 9));
-        assert_eq!(line_and_column(text, text.len()), (3, 1));
     }
 }

@@ -48,8 +48,9 @@ pub struct LineColumn {
 }
 
 impl LineColumn {
-    /// Returns the place of the byte at `offset`, which begins a character.
+    /// Returns the place of the byte at `offset`. An offset past the end stands for the end.
     pub fn of(text: &str, offset: usize) -> Self {
+        let offset = text.floor_char_boundary(offset);
         let line = text[..offset].rsplit(['\n', '\r']).next();
         Self {
             line: 1 + line_ends(text, 0..offset),
@@ -98,5 +99,14 @@ mod tests {
         let text = "a\nb\r\nc\rdü|";
         let place = LineColumn::of(text, text.len() - 1);
         assert_eq!(place, LineColumn { line: 4, column: 3 });
+    }
+
+    #[test]
+    fn places_count_lines_and_characters_from_one() {
+        let text = "a = 1\nü = \"é\" # x\n";
+        let place = |offset| LineColumn::of(text, offset).to_string();
+        assert_eq!(place(0), "line 1, column 1");
+        assert_eq!(place(text.find('#').expect("one")), "line 2, column 9");
+        assert_eq!(place(text.len()), "line 3, column 1");
     }
 }

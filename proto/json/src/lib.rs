@@ -7,6 +7,7 @@
 
 pub mod csv;
 mod definition;
+pub mod diagnostics;
 mod error;
 mod event;
 mod field;
@@ -17,6 +18,7 @@ pub mod path;
 mod payload;
 mod scoreboard;
 mod source;
+pub mod table;
 pub mod text;
 pub mod time;
 
@@ -28,4 +30,4 @@ pub use names::{
 };
 pub use outcome::{committed, effect, outcome};
 pub use scoreboard::{as_of, clue_stats, player_name, points, scoreboard, scoreboard_row};
-pub use source::{DefinitionSource, parse_events, syntax_error};
+pub use source::{DefinitionSource, parse_events};

@@ -12,9 +12,10 @@ use serde_json::{Map, Value};
 use toml::de::{DeTable, DeValue};
 
 use crate::definition::Definition;
+use crate::diagnostics::{offset_of, wrong_value};
 use crate::error::{FieldError, ParseError};
 use crate::event::Event;
-use crate::input::{self, LineColumn, line_ends};
+use crate::input::{self, LineColumn};
 
 /// Parses events: JSON objects one after the other, indented or not, or arrays of them.
 pub fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, ParseError> {
@@ -29,7 +30,7 @@ pub fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, ParseError> {
             let event = from_value::<Event>(&value).and_then(proto::Event::try_from);
             events.push(event.map_err(|error| {
                 let offset = start + Syntax::Json.find(json, &error.path);
-                ParseError::Field(line_of(text, offset), error)
+                ParseError::Field(LineColumn::of(text, offset).line, error)
             })?);
         }
     }
@@ -67,7 +68,7 @@ impl DefinitionSource {
     /// Creates an error about the field at `path`, such as `clues[3].points`. The error has the
     /// field's line, and names a clue or treasure by its id.
     pub fn error_at(&self, path: &str, message: &str) -> ParseError {
-        let line = line_of(&self.text, self.syntax.find(&self.text, path));
+        let line = LineColumn::of(&self.text, self.syntax.find(&self.text, path)).line;
         let by_id = path.split_once('[').and_then(|(list, rest)| {
             let (index, field) = rest.split_once(']')?;
             let id = self.value[list][index.parse::<usize>().ok()?]["id"].as_str()?;
@@ -79,10 +80,6 @@ impl DefinitionSource {
             FieldError::new(by_id.as_deref().unwrap_or(path), message),
         )
     }
-}
-
-fn line_of(text: &str, offset: usize) -> usize {
-    1 + line_ends(text, 0..offset)
 }
 
 fn offset_in(text: &str, part: &RawValue) -> usize {
@@ -102,7 +99,7 @@ impl Syntax {
             Self::Json => serde_json::from_str(text).map_err(|it| json_error(text, 0, &it))?,
             Self::Toml => {
                 let table = text.parse().map_err(|error: toml::de::Error| {
-                    syntax_error(text, error.span().map_or(0, |it| it.start), error.message())
+                    syntax_error(text, offset_of(&error), error.message())
                 })?;
                 let value = json_of_toml(toml::Value::Table(table));
                 Lenient::deserialize(value)
@@ -171,7 +168,7 @@ fn json_error(text: &str, start: usize, error: &serde_json::Error) -> ParseError
 }
 
 /// Describes an error at `offset`, and names a character there that a word processor has put in.
-pub fn syntax_error(text: &str, offset: usize, message: &str) -> ParseError {
+pub(crate) fn syntax_error(text: &str, offset: usize, message: &str) -> ParseError {
     let offset = text.floor_char_boundary(offset);
     let line = text[..offset].rfind('\n').map_or(0, |end| end + 1);
     let mut line = text[line..].chars().take_while(|c| *c != '\n');
@@ -205,21 +202,11 @@ fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, FieldError> {
     serde_path_to_error::deserialize(value).map_err(|error| {
         let (path, message) = (error.path().to_string(), error.inner().to_string());
         let path = path.trim_start_matches('.');
-        let parts = message.strip_prefix("invalid ");
-        let Some((found, expected)) = parts.and_then(|it| it.rsplit_once(", expected ")) else {
+        let Some((found, needed)) = wrong_value(&message, "an object with named fields") else {
             return FieldError::new(
                 path,
                 message.replacen("unknown variant", "unknown value", 1),
             );
-        };
-        let needed = match expected {
-            "u32" => "a whole number from 0 to 4294967295",
-            "u64" => "a whole number from 0 up",
-            "i64" => "a whole number",
-            "a string" | "string or map" => "text in quotation marks",
-            "a boolean" => "true or false",
-            "a sequence" => "a list in square brackets",
-            _ => "an object with named fields",
         };
         let found = match found.split_once(": ").map_or("sequence", |it| it.1) {
             "sequence" => "a list",

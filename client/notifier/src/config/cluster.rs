@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use huntlog_client::{Client, ClientOptions, ConfigError, Tls, Token};
+use huntlog_json::table::Table;
 
 use super::read_text;
-use super::table::Table;
 use crate::limits;
 
 /// The files that prove an identity.

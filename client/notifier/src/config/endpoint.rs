@@ -8,6 +8,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use huntlog_client::proto::{Filter, KeyOrdering};
+use huntlog_json::table::Table;
 use huntlog_json::{parse_effect_type, parse_event_type, time};
 use huntlog_tls::Authorities;
 use huntlog_tls::rustls::RootCertStore;
@@ -15,7 +16,6 @@ use hyper::Uri;
 use ring::hmac;
 
 use super::parse_hunt;
-use super::table::Table;
 use crate::delivery::address;
 use crate::limits;
 

@@ -2,7 +2,6 @@
 
 mod cluster;
 mod endpoint;
-mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -12,10 +11,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use huntlog_json::input;
+use huntlog_json::table::{self, Table};
 
 pub(crate) use cluster::{Cluster, Identity};
 pub(crate) use endpoint::{Endpoint, Format, RetryPolicy};
-use table::Table;
 
 use crate::failure::Failure;
 use crate::limits;
@@ -48,14 +47,15 @@ impl Config {
 
     /// Relative paths in `text` start in `dir`.
     fn parse(text: &str, dir: &Path) -> Result<Self, Vec<String>> {
-        table::parse(text, |mut top| {
+        let config = table::parse(text, |mut top| {
             let cluster = Cluster::read(&mut top.table("cluster"), dir);
             let admin_listen = top.table("admin").text("listen", parse_address);
             let scoreboard = top.table("scoreboard");
             let scoreboard =
                 (top.has("scoreboard")).then(|| Scoreboard::read(scoreboard, &cluster, dir));
             let mut names = Vec::new();
-            let tables = top.tables("endpoint").into_iter();
+            let needed = "tables that begin with [[endpoint]] are needed";
+            let tables = top.tables("endpoint", usize::MAX, needed).into_iter();
             let endpoints = tables.filter_map(|table| Endpoint::read(table, &mut names, dir));
             if !top.has("endpoint") && scoreboard.is_none() {
                 top.error(
@@ -69,7 +69,8 @@ impl Config {
                 cluster,
                 scoreboard,
             }
-        })
+        });
+        config.map_err(|faults| table::describe(text, faults))
     }
 }
 

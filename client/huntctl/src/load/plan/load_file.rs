@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use huntlog_client::limits;
 use huntlog_json::input::{self, LineColumn};
-use huntlog_json::text::{fitted, is_deceptive, printable};
+use huntlog_json::table::{self, Fault, Problem, Table};
+use huntlog_json::text::{fitted, is_deceptive};
 use huntlog_json::time::parse_duration;
-use toml::Spanned;
-use toml::de::{DeTable, DeValue};
+use toml::de::DeValue;
 
 use super::load::{EventKind, Group, HuntLoad, Machine};
 use super::model::{NODES_MAX, WORKERS_MAX};
@@ -68,303 +68,188 @@ fn time(text: &str) -> Option<Duration> {
     parse_duration(text).ok().filter(|it| *it <= TIME_MAX)
 }
 
-/// A table whose keys are taken out as they are read, so that the unknown ones remain.
-struct Section<'a> {
-    text: &'a str,
-    /// The path before its keys, such as `events.`.
-    path: String,
-    /// The offset at which it begins.
-    at: usize,
-    table: DeTable<'a>,
+/// Parses a string or a number. [`describe`] adds the value to the error.
+fn scalar<T>(
+    value: &DeValue<'_>,
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<T, String> {
+    let parsed = match value {
+        DeValue::String(text) => parse(text.trim()),
+        DeValue::Integer(number) => parse(&number.to_string()),
+        DeValue::Float(number) => parse(number.as_str()),
+        _ => None,
+    };
+    parsed.ok_or_else(|| format!("expected {expected}"))
 }
 
-impl<'a> Section<'a> {
-    /// Fails unless all keys are among `keys`. A misspelt key is thus reported as such, and not as
-    /// a missing one.
-    fn allow(&self, keys: &[&str]) -> Result<(), String> {
-        let mut given = self.table.keys();
-        given
-            .find(|key| !keys.contains(&key.get_ref().as_ref()))
-            .map_or(Ok(()), |key| {
-                let what = format!("unknown key; the keys here are {}", keys.join(", "));
-                Err(self.fault(key.span().start, key.get_ref(), &what))
-            })
-    }
-
-    fn fault(&self, at: usize, key: &str, what: &str) -> String {
-        let (line, key) = (
-            LineColumn::of(self.text, at).line,
-            fitted(key, NAME_CHARS_MAX),
-        );
-        format!("line {line}: {}{}: {what}", self.path, printable(&key))
-    }
-
-    fn unexpected(&self, key: &str, value: &Spanned<DeValue<'_>>, expected: &str) -> String {
-        let given = printable(&fitted(&self.text[value.span()], NAME_CHARS_MAX));
-        self.fault(
-            value.span().start,
-            key,
-            &format!("expected {expected}, not {given}"),
-        )
-    }
-
-    fn optional<T>(
-        &self,
-        key: &str,
-        expected: &str,
-        parse: impl Fn(&str) -> Option<T>,
-    ) -> Result<Option<T>, String> {
-        let value = self.table.get(key);
-        value
-            .map(|value| self.parse(key, value, expected, &parse))
-            .transpose()
-    }
-
-    fn parse<T>(
-        &self,
-        key: &str,
-        value: &Spanned<DeValue<'_>>,
-        expected: &str,
-        parse: impl Fn(&str) -> Option<T>,
-    ) -> Result<T, String> {
-        let text = match value.get_ref() {
-            DeValue::String(text) => Some(text.trim()),
-            DeValue::Integer(_) | DeValue::Float(_) => Some(&self.text[value.span()]),
-            _ => None,
-        };
-        text.and_then(parse)
-            .ok_or_else(|| self.unexpected(key, value, expected))
-    }
-
-    fn required<T>(
-        &self,
-        key: &str,
-        expected: &str,
-        parse: impl Fn(&str) -> Option<T>,
-    ) -> Result<T, String> {
-        self.optional(key, expected, parse)?
-            .ok_or_else(|| self.missing(key, expected))
-    }
-
-    fn missing(&self, key: &str, expected: &str) -> String {
-        self.fault(self.at, key, &format!("missing; expected {expected}"))
-    }
-
-    fn count<T>(&self, key: &str, range: RangeInclusive<T>) -> Result<Option<T>, String>
-    where
-        T: std::str::FromStr + PartialOrd + std::fmt::Display,
-    {
-        let expected = format!("a whole number from {} to {}", range.start(), range.end());
-        self.optional(key, &expected, |text| {
-            text.replace('_', "")
-                .parse()
-                .ok()
-                .filter(|count| range.contains(count))
-        })
-    }
-
-    fn name(&self, taken: &[&str]) -> Result<String, String> {
-        let expected = format!("a name of its own, of 1 to {NAME_CHARS_MAX} visible characters");
-        self.required("name", &expected, |name| {
-            let fits = (1..=NAME_CHARS_MAX).contains(&name.chars().count());
-            (fits && !name.contains(is_deceptive) && !taken.contains(&name))
-                .then(|| name.to_owned())
-        })
-    }
-
-    fn below(
-        &self,
-        key: &str,
-        value: &Spanned<DeValue<'a>>,
-        keys: &[&str],
-        form: &str,
-    ) -> Result<Self, String> {
-        let table = value.get_ref().as_table();
-        let section = Self {
-            text: self.text,
-            path: format!("{key}."),
-            at: value.span().start,
-            table: table
-                .ok_or_else(|| self.unexpected(key, value, form))?
-                .clone(),
-        };
-        section.allow(keys).map(|()| section)
-    }
-
-    /// Returns the table `[key]`; an empty one if it is missing.
-    fn table(&self, key: &str, keys: &[&str]) -> Result<Self, String> {
-        let empty = Spanned::new(0..0, DeValue::Table(DeTable::new()));
-        let value = self.table.get(key).unwrap_or(&empty);
-        self.below(key, value, keys, &format!("a table [{key}]"))
-    }
-
-    /// Returns the tables `[[key]]`.
-    fn tables(&self, key: &str, keys: &[&str]) -> Result<Vec<Self>, String> {
-        let form = format!("up to {SECTIONS_MAX} tables [[{key}]]");
-        let Some(value) = self.table.get(key) else {
-            return Ok(Vec::new());
-        };
-        let values = value
-            .get_ref()
-            .as_array()
-            .filter(|it| it.len() <= SECTIONS_MAX);
-        let values = values.ok_or_else(|| self.unexpected(key, value, &form))?;
-        values
-            .iter()
-            .map(|value| self.below(key, value, keys, &form))
-            .collect()
-    }
+fn optional<T>(
+    table: &mut Table<'_>,
+    key: &'static str,
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Option<T> {
+    table.value(key, |value| scalar(value, expected, parse))
 }
 
-fn read_kind(section: &Section<'_>, load: &HuntLoad) -> Result<EventKind, String> {
+/// Returns the default after a fault, so that the table's other keys are still read.
+fn required<T: Default>(
+    table: &mut Table<'_>,
+    key: &'static str,
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> T {
+    if !table.has(key) {
+        table.error(key, &format!("missing; expected {expected}"));
+    }
+    optional(table, key, expected, parse).unwrap_or_default()
+}
+
+fn count<T>(table: &mut Table<'_>, key: &'static str, range: RangeInclusive<T>) -> Option<T>
+where
+    T: std::str::FromStr + PartialOrd + std::fmt::Display,
+{
+    let expected = format!("a whole number from {} to {}", range.start(), range.end());
+    optional(table, key, &expected, |text| {
+        let count = text.replace('_', "").parse::<T>().ok();
+        count.filter(|count| range.contains(count))
+    })
+}
+
+fn read_name(table: &mut Table<'_>, is_taken: impl Fn(&str) -> bool) -> String {
+    let expected = format!("a name of its own, of 1 to {NAME_CHARS_MAX} visible characters");
+    required(table, "name", &expected, |name| {
+        let fits = (1..=NAME_CHARS_MAX).contains(&name.chars().count());
+        (fits && !name.contains(is_deceptive) && !is_taken(name)).then(|| name.to_owned())
+    })
+}
+
+fn read_kind(table: &mut Table<'_>, load: &HuntLoad) -> EventKind {
+    let name = read_name(table, |name| load.kinds.iter().any(|it| it.name == name));
     let players = f64::from(load.players);
     let rate = |text: &str| Some(quantity(text, RATES)? * players).filter(|it| *it <= RATE_MAX);
-    let average = section.required(
-        "rate",
-        &format!("{RATE}, and at most a billion a second in all"),
-        rate,
-    )?;
+    let expected = format!("{RATE}, and at most a billion a second in all");
+    let average: f64 = required(table, "rate", &expected, rate);
     // The same rate in another unit may be a rounding error lower.
     let peak = |text: &str| rate(text).filter(|peak| *peak >= average * (1.0 - 1e-9));
+    let peak = optional(table, "peak", &format!("{RATE}, and at least `rate`"), peak);
     let bytes_max = limits::EVENT_BYTES - 2 * limits::EVENT_OVERHEAD_BYTES;
-    let bytes = section.required("size", &format!("{SIZE}, at most {bytes_max} B"), |text| {
+    let expected = format!("{SIZE}, at most {bytes_max} B");
+    let bytes: f64 = required(table, "size", &expected, |text| {
         size(text).filter(|it| *it <= bytes_max as f64)
-    })?;
+    });
     #[expect(clippy::cast_possible_truncation, reason = "at most 1 MiB")]
     let bytes = bytes.ceil() as u32;
     let batch_max = most_in_a_batch(bytes).min(4_096);
-    Ok(EventKind {
-        name: section.name(&Vec::from_iter(
-            load.kinds.iter().map(|it| it.name.as_str()),
-        ))?,
+    EventKind {
+        name,
         average,
-        peak: (section.optional("peak", &format!("{RATE}, and at least `rate`"), peak)?)
-            .unwrap_or(average),
+        peak: peak.unwrap_or(average),
         bytes,
-        batch: section.count("batch", 1..=batch_max)?.unwrap_or(1),
-        subscribers: section.count("subscribers", 0..=1_000)?.unwrap_or(0),
-    })
+        batch: count(table, "batch", 1..=batch_max).unwrap_or(1),
+        subscribers: count(table, "subscribers", 0..=1_000).unwrap_or(0),
+    }
 }
 
-fn read_group(section: &Section<'_>, load: &HuntLoad) -> Result<Group, String> {
+fn read_group(table: &mut Table<'_>, load: &HuntLoad) -> Group {
     let names = Vec::from_iter(load.kinds.iter().map(|it| it.name.as_str()));
     let expected = format!("a list of some of {names:?}");
     let mut kinds = Vec::from_iter(0..names.len());
-    if let Some(value) = section.table.get("events") {
-        let list = value.get_ref().as_array().filter(|it| !it.is_empty());
-        let list = list.ok_or_else(|| section.unexpected("events", value, &expected))?;
+    let list = table.value("events", |value| {
+        let list = value.as_array().filter(|it| !it.is_empty());
+        list.ok_or_else(|| format!("expected {expected}"))
+    });
+    if let Some(list) = list {
         let position = |name: &str| names.iter().position(|it| *it == name);
-        let listed = list
-            .iter()
-            .map(|name| section.parse("events", name, &expected, position));
-        let listed: Vec<usize> = listed.collect::<Result<_, _>>()?;
+        let listed: Vec<usize> = (list.iter())
+            .filter_map(|it| table.convert("events", it, scalar(it.get_ref(), &expected, position)))
+            .collect();
         kinds.retain(|kind| listed.contains(kind));
     }
-    let is_by_hunt = section.optional("order", r#""hunt" or "player""#, |text| {
+    let is_by_hunt = optional(table, "order", r#""hunt" or "player""#, |text| {
         ["hunt", "player"].contains(&text).then_some(text == "hunt")
-    })?;
-    Ok(Group {
-        name: section.name(&Vec::from_iter(
-            load.groups.iter().map(|it| it.name.as_str()),
-        ))?,
+    });
+    Group {
+        name: read_name(table, |name| load.groups.iter().any(|it| it.name == name)),
         kinds,
-        handler: section.required("handler", TIME, time)?,
-        concurrency: section.count("concurrency", 1..=2_048)?.unwrap_or(64),
-        workers: section.count("workers", 1..=WORKERS_MAX)?,
+        handler: required(table, "handler", TIME, time),
+        concurrency: count(table, "concurrency", 1..=2_048).unwrap_or(64),
+        workers: count(table, "workers", 1..=WORKERS_MAX),
         // As for a real group.
         is_by_hunt: is_by_hunt.unwrap_or(true),
-    })
+    }
 }
 
-fn read_machine(section: &Section<'_>) -> Result<Machine, String> {
+fn read_machine(table: &mut Table<'_>) -> Machine {
     let cores = |text: &str| quantity(text, &[("", 1.0)]);
-    Ok(Machine {
-        cores: section
-            .optional("cores", "a number above zero", cores)?
-            .unwrap_or(2.0),
-        memory_bytes: section.optional("memory", SIZE, size)?.unwrap_or(4e9),
-        disk_bytes: section.optional("disk", SIZE, size)?.unwrap_or(100e9),
-        disk_bytes_per_second: section.optional("disk_speed", SPEED, speed)?,
-        network_bytes_per_second: section.optional("network", SPEED, speed)?.unwrap_or(125e6),
-    })
+    Machine {
+        cores: optional(table, "cores", "a number above zero", cores).unwrap_or(2.0),
+        memory_bytes: optional(table, "memory", SIZE, size).unwrap_or(4e9),
+        disk_bytes: optional(table, "disk", SIZE, size).unwrap_or(100e9),
+        disk_bytes_per_second: optional(table, "disk_speed", SPEED, speed),
+        network_bytes_per_second: optional(table, "network", SPEED, speed).unwrap_or(125e6),
+    }
+}
+
+fn read_top(mut top: Table<'_>) -> HuntLoad {
+    if !top.has("players") {
+        top.error("players", "missing; expected a whole number");
+    }
+    let players: u32 = count(&mut top, "players", 1..=100_000_000).unwrap_or(1);
+    let mut cluster = top.table("cluster");
+    let mut load = HuntLoad {
+        players,
+        hunts: count(&mut top, "hunts", 1..=players.min(100_000)).unwrap_or(1),
+        duration: optional(&mut top, "duration", TIME, time),
+        retention: optional(&mut top, "retention", TIME, time),
+        p99: optional(&mut top, "p99", TIME, time),
+        failures: count(&mut top, "failures", 0..=2).unwrap_or(1),
+        machine: read_machine(&mut top.table("machine")),
+        nodes: count(&mut cluster, "nodes", 1..=NODES_MAX),
+        partitions: count(&mut cluster, "partitions", 1..=limits::PARTITIONS),
+        ..HuntLoad::default()
+    };
+    let expected = |key: &str| format!("expected up to {SECTIONS_MAX} tables [[{key}]]");
+    for mut table in top.tables("events", SECTIONS_MAX, &expected("events")) {
+        load.kinds.push(read_kind(&mut table, &load));
+    }
+    if load.kinds.is_empty() {
+        top.error(
+            "events",
+            "missing; expected a table [[events]] for each kind of event",
+        );
+    }
+    for mut table in top.tables("groups", SECTIONS_MAX, &expected("groups")) {
+        load.groups.push(read_group(&mut table, &load));
+    }
+    load
+}
+
+fn describe(text: &str, fault: &Fault) -> String {
+    let at = LineColumn::of(text, fault.span.start);
+    let what = match &fault.problem {
+        Problem::Syntax(why) => {
+            let line = fitted(text.lines().nth(at.line - 1).unwrap_or_default(), 60);
+            let hint = r#"a value with a unit needs quotes, as in size = "200 B""#;
+            return format!("{at}: this is not TOML: {why}; {hint}. The line is: {line}");
+        }
+        Problem::UnknownKey(keys) => format!("unknown key; the keys here are {}", keys.join(", ")),
+        Problem::Value(why) => match &text[fault.span.clone()] {
+            "" => why.clone(),
+            given => format!("{why}, not {}", fitted(given, NAME_CHARS_MAX)),
+        },
+    };
+    let dot = if fault.table.is_empty() { "" } else { "." };
+    let key = fitted(&fault.key, NAME_CHARS_MAX);
+    format!("line {}: {}{dot}{key}: {what}", at.line, fault.table)
 }
 
 fn read_load(text: &str) -> Result<HuntLoad, String> {
-    let table = DeTable::parse(text).map_err(|error| {
-        let at = LineColumn::of(
-            text,
-            text.floor_char_boundary(error.span().map_or(0, |it| it.start)),
-        );
-        let line = printable(&fitted(
-            text.lines().nth(at.line - 1).unwrap_or_default(),
-            60,
-        ));
-        let hint = r#"a value with a unit needs quotes, as in size = "200 B""#;
-        format!(
-            "{at}: this is not TOML: {}; {hint}. The line is: {line}",
-            error.message()
-        )
-    })?;
-    let top = Section {
-        text,
-        path: String::new(),
-        at: 0,
-        table: table.into_inner(),
-    };
-    top.allow(&[
-        "players",
-        "hunts",
-        "duration",
-        "retention",
-        "p99",
-        "failures",
-        "events",
-        "groups",
-        "machine",
-        "cluster",
-    ])?;
-    let players = top.count("players", 1..=100_000_000)?;
-    let players = players.ok_or_else(|| top.missing("players", "a whole number"))?;
-    let failures = top.count("failures", 0..=2)?.unwrap_or(1);
-    let cluster = top.table("cluster", &["nodes", "partitions"])?;
-    let mut load = HuntLoad {
-        players,
-        hunts: top.count("hunts", 1..=players.min(100_000))?.unwrap_or(1),
-        duration: top.optional("duration", TIME, time)?,
-        retention: top.optional("retention", TIME, time)?,
-        p99: top.optional("p99", TIME, time)?,
-        failures,
-        machine: read_machine(&top.table(
-            "machine",
-            &["cores", "memory", "disk", "disk_speed", "network"],
-        )?)?,
-        nodes: cluster.count("nodes", 1..=NODES_MAX)?,
-        partitions: cluster.count("partitions", 1..=limits::PARTITIONS)?,
-        ..HuntLoad::default()
-    };
-    for section in top.tables(
-        "events",
-        &["name", "rate", "peak", "size", "batch", "subscribers"],
-    )? {
-        load.kinds.push(read_kind(&section, &load)?);
-    }
-    if load.kinds.is_empty() {
-        return Err(top.missing("events", "a table [[events]] for each kind of event"));
-    }
-    for section in top.tables(
-        "groups",
-        &[
-            "name",
-            "events",
-            "handler",
-            "order",
-            "concurrency",
-            "workers",
-        ],
-    )? {
-        load.groups.push(read_group(&section, &load)?);
-    }
-    Ok(load)
+    table::parse(text, read_top).map_err(|faults| {
+        // A misspelt key is reported as such, and not as a missing one.
+        let unknown = (faults.iter()).find(|it| matches!(it.problem, Problem::UnknownKey(_)));
+        describe(text, unknown.unwrap_or(&faults[0]))
+    })
 }
 
 impl HuntLoad {

@@ -116,11 +116,7 @@ impl Dispatcher {
             None => {}
         }
         if receipt.replay {
-            let replay = Replay {
-                key: receipt.key.clone(),
-                stage: ReplayStage::Delivered,
-            };
-            self.replays.insert(receipt.first_offset, replay);
+            self.set_replay(&receipt, ReplayStage::Delivered);
         } else {
             self.window.bytes -= self
                 .mark_dirty(&receipt.key)
@@ -221,13 +217,7 @@ impl Dispatcher {
                 }),
                 false => ReplayStage::Unread,
             };
-            self.replays.insert(
-                offset,
-                Replay {
-                    key: receipt.key.clone(),
-                    stage,
-                },
-            );
+            self.set_replay(receipt, stage);
         } else {
             let freed = queue.skip_to(
                 if is_done {
@@ -243,6 +233,12 @@ impl Dispatcher {
         if let Some(worker) = worker.and_then(|worker| self.workers.get_mut(&worker)) {
             worker.in_flight -= 1;
         }
+    }
+
+    fn set_replay(&mut self, receipt: &Receipt, stage: ReplayStage) {
+        let key = receipt.key.clone();
+        self.replays
+            .insert(receipt.first_offset, Replay { key, stage });
     }
 
     fn note_failure(
@@ -264,13 +260,7 @@ impl Dispatcher {
                 offset,
                 failure: Some(failure),
             });
-            self.replays.insert(
-                offset,
-                Replay {
-                    key: receipt.key.clone(),
-                    stage,
-                },
-            );
+            self.set_replay(receipt, stage);
         } else if let queue = self.mark_dirty(&receipt.key)
             && queue.position(read_to) == offset
         {

@@ -1,7 +1,6 @@
-"""The cluster under test. The Rust test that has started this program owns the
-nodes: it is asked for a deed by a line on stdout and answers on stdin."""
+"""The cluster under test, with the stubs of each node."""
 
-import sys
+import signal
 
 import grpc
 
@@ -39,48 +38,31 @@ class Node:
 
 
 class Cluster:
-    """All nodes, and the deeds that can be done to them."""
+    """All nodes. `processes` is the `Nodes` of client/python/tests/nodes.py."""
 
-    def __init__(self, addresses: list[str]):
-        self.nodes = {
-            id: Node(id, address) for id, address in enumerate(addresses, start=1)
-        }
-
-    def _deed(self, words: str) -> str:
-        print(words, flush=True)
-        answer = sys.stdin.readline().strip()
-        if not answer:
-            raise SystemExit(f"`{words}` was not done")
-        return answer
+    def __init__(self, processes):
+        self.processes = processes
+        self.nodes = {id: Node(id, address) for id, address in processes.addresses.items()}
 
     def start(self, node: Node) -> None:
-        self._deed(f"start {node.id}")
+        self.processes.start(node.id)
 
     def kill(self, node: Node) -> None:
-        """SIGKILL, and its end."""
-        self._deed(f"kill {node.id}")
-
-    def terminate(self, node: Node) -> None:
-        """SIGTERM, without waiting for its end."""
-        self._deed(f"terminate {node.id}")
-
-    def ended(self, node: Node) -> None:
-        """Waits for the end of a terminated node."""
-        self._deed(f"ended {node.id}")
+        self.processes.kill(node.id)
 
     def pause(self, node: Node) -> None:
-        self._deed(f"pause {node.id}")
+        self.processes.signal(signal.SIGSTOP, node.id)
 
     def resume(self, node: Node) -> None:
-        self._deed(f"resume {node.id}")
+        self.processes.signal(signal.SIGCONT, node.id)
 
-    def wait_ready(self) -> None:
-        """Waits until every running node is ready."""
-        self._deed("ready")
+    def heal(self) -> None:
+        """Resumes or starts every node, and waits until all are ready."""
+        self.processes.heal()
 
     def leader(self) -> Node:
-        """The leader that all running nodes agree on."""
-        return self.nodes[int(self._deed("leader"))]
+        """The leader that all nodes agree on."""
+        return self.nodes[self.processes.leaders()[0]]
 
     def others(self, node: Node) -> list[Node]:
         return [other for other in self.nodes.values() if other is not node]

@@ -1,6 +1,7 @@
 """The contract while nodes start, die, freeze, fill up and stop."""
 
 import queue
+import signal
 import time
 
 import grpc
@@ -25,9 +26,7 @@ def starts(cluster: Cluster) -> None:
     request = service_pb.OpenSessionRequest(session="early", nonce=b"8 bytes.")
     refused = refusal(lambda: node.events.OpenSession(request, timeout=10))
     expect(refused, Code.UNAVAILABLE, "STARTING", "NOT_APPLIED", retry=True)
-    for other in cluster.others(node):
-        cluster.start(other)
-    cluster.wait_ready()
+    cluster.heal()
     assert {health(node) for node in cluster.nodes.values()} == {"SERVING"}
 
 
@@ -80,8 +79,7 @@ def survives_a_kill(cluster: Cluster, producer: Producer) -> None:
     while len(seen) < len(sent):
         seen.extend(event.offset for event in next(answers).events)
     assert seen == list(range(end, end + len(sent))), seen
-    cluster.start(leader)
-    cluster.wait_ready()
+    cluster.heal()
 
 
 def until_appended(node: Node, producer: Producer, request) -> None:
@@ -111,9 +109,7 @@ def has_no_leader(cluster: Cluster, producer: Producer) -> None:
     stale = service_pb.Consistency(stale=service_pb.Stale())
     assert read(node, consistency=stale)
     assert health(node) == "NOT_SERVING"
-    cluster.resume(leader)
-    cluster.start(other)
-    cluster.wait_ready()
+    cluster.heal()
     # Sending the same sequence again settles the outcome, UNKNOWN or not.
     until_appended(node, producer, request)
 
@@ -143,7 +139,7 @@ def is_deposed(cluster: Cluster, first: Producer, second: Producer) -> None:
             time.sleep(0.02)
         cluster.resume(leader)
         in_flight = refusal(lost.result)
-        cluster.wait_ready()
+        cluster.heal()
         until_appended(survivor, first, overdue)
         until_appended(survivor, second, proposed)
         if refused and "NO_LEADER" not in (refused.reason, in_flight.reason):
@@ -180,9 +176,7 @@ def is_overloaded(cluster: Cluster, producers: list[Producer]) -> None:
             else:
                 # On a slow machine the follower has given its leader up.
                 assert refused.reason == "NO_LEADER", refused
-        cluster.resume(leader)
-        cluster.resume(other)
-        cluster.wait_ready()
+        cluster.heal()
         for producer, request, _ in calls:
             until_appended(node, producer, request)
         reasons = {refused.reason for refused in refusals}
@@ -201,7 +195,7 @@ def drains(cluster: Cluster, producer: Producer) -> None:
     # drains.
     for follower in cluster.others(leader):
         cluster.pause(follower)
-    cluster.terminate(leader)
+    cluster.processes.signal(signal.SIGTERM, leader.id)
     refused = refusal(lambda: [answer for answer in following])
     expect(refused, Code.UNAVAILABLE, "DRAINING", None, retry=True)
     request = producer.request([custom(HUNT)])
@@ -209,10 +203,9 @@ def drains(cluster: Cluster, producer: Producer) -> None:
     expect(refused, Code.UNAVAILABLE, "DRAINING", "NOT_APPLIED", retry=True)
     for follower in cluster.others(leader):
         cluster.resume(follower)
-    cluster.ended(leader)
+    cluster.processes.wait(leader.id)
     until_appended(cluster.others(leader)[0], producer, request)
-    cluster.start(leader)
-    cluster.wait_ready()
+    cluster.heal()
 
 
 def keeps_its_promise(cluster: Cluster, producers: list[Producer]) -> None:

@@ -1,14 +1,11 @@
-"""A worker of a group, through stubs generated from the .proto files alone. The
-arguments are the nodes' client addresses; cluster.py says how they are started.
-It ends at the first answer that is not as the contract says."""
+"""A worker of a group, through stubs generated from the .proto files alone."""
 
 import itertools
 import queue
-import sys
 
 import grpc
 
-from cluster import Cluster, Node
+from cluster import Node
 from failure import expect, patiently, refusal
 from faults import until_appended
 from play import HUNT, definition
@@ -54,11 +51,9 @@ class Stream:
             self.receive()
 
 
-def main() -> None:
-    cluster = Cluster(sys.argv[1:])
-    for node in cluster.nodes.values():
-        cluster.start(node)
-    cluster.wait_ready()
+def test_worker_keeps_its_delivery_and_settles_once(prepare) -> None:
+    cluster = prepare()
+    cluster.heal()
     leader = cluster.leader()
     node = cluster.others(leader)[0]
 
@@ -108,7 +103,3 @@ def main() -> None:
     assert [(event.offset, event.reason) for event in parked] == [(2, "why")], parked
     pages = node.events.Read(service_pb.ReadRequest(from_offset=4))
     assert sum(len(page.events) for page in pages) == 1
-    print("done", flush=True)
-
-
-main()

@@ -1,12 +1,9 @@
 """Plays a hunt in each of twelve partitions through generated stubs alone. The
 program knows one node and no hash function: LocateHunt says where a hunt belongs."""
 
-import sys
-
 import grpc
 
 import play
-from cluster import Cluster
 from failure import expect, patiently, refusal
 from producer import Producer, custom, reasons
 from reading import read
@@ -58,11 +55,9 @@ def list_hunts(node) -> list[tuple[str, int]]:
         request.page_token = page.next_page_token
 
 
-def main() -> None:
-    cluster = Cluster(sys.argv[1:])
-    for node in cluster.nodes.values():
-        cluster.start(node)
-    cluster.wait_ready()
+def test_one_node_serves_hunts_of_every_partition(prepare) -> None:
+    cluster = prepare(partitions=PARTITIONS)
+    cluster.heal()
     node = cluster.nodes[1]
     hunts = locate_hunts(node)
     producers = {
@@ -87,7 +82,3 @@ def main() -> None:
         request = hunt_pb.GetHuntRequest(hunt=hunt)
         assert patiently(lambda: node.hunts.GetHunt(request, timeout=10)).hunt.revision == 6
     assert list_hunts(node) == sorted((hunt, partition) for partition, hunt in hunts.items())
-    print("done", flush=True)
-
-
-main()

@@ -1,14 +1,12 @@
 """Reads and subscriptions from before the retained history, through stubs
-generated from the .proto files alone. The arguments are the client addresses of
-nodes that keep no more than they have to; cluster.py says how they are started.
-It ends at the first answer that is not as the contract says."""
+generated from the .proto files alone."""
 
-import sys
 import time
 
 import grpc
+import pytest
 
-from cluster import Cluster, Node
+from cluster import Node
 from failure import Refusal, expect, patiently, refusal
 from faults import LARGE, until_appended
 from play import HUNT, definition
@@ -18,12 +16,11 @@ from stubs import event_pb, service_pb
 Code = grpc.StatusCode
 
 
-def main() -> None:
-    cluster = Cluster(sys.argv[1:])
+@pytest.mark.slow
+def test_read_before_the_retained_history_names_the_earliest_offset(prepare) -> None:
+    cluster = prepare("--retention-max-age-seconds=1")
+    cluster.heal()
     nodes = list(cluster.nodes.values())
-    for node in nodes:
-        cluster.start(node)
-    cluster.wait_ready()
     node = cluster.others(cluster.leader())[0]
     producer = Producer(node, "python")
     created = event_pb.HuntCreated(definition=definition())
@@ -36,7 +33,6 @@ def main() -> None:
     assert 0 < earliest <= end, (earliest, end)
     for node in nodes:
         refuses_what_is_gone(node, earliest)
-    print("done", flush=True)
 
 
 def reading(node: Node, from_offset: int):
@@ -82,6 +78,3 @@ def refuses_what_is_gone(node: Node, earliest: int) -> None:
             )
     for ask in (reading, subscribing):
         assert ask(node, earliest).events[0].offset == earliest
-
-
-main()

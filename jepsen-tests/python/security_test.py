@@ -1,13 +1,10 @@
-"""Mutual TLS and tokens, with nothing but gRPC's own credentials. The arguments are
-the client addresses of nodes that require TLS, and ./secrets has the clients' files.
-It ends at the first answer that is not as the contract says."""
+"""Mutual TLS and tokens, with nothing but gRPC's own credentials."""
 
-import sys
 from pathlib import Path
 
 import grpc
 
-from cluster import Cluster, Node
+from cluster import Node
 from failure import expect, patiently, refusal
 from faults import until_appended
 from play import HUNT, definition
@@ -16,22 +13,28 @@ from reading import health, reflects_itself
 from stubs import admin_pb, event_pb, service_pb
 
 Code = grpc.StatusCode
+GAME = """
+[[identity]]
+name = "game"
+roles = ["producer", "reader"]
+hunts = ["harbour"]
+sessions = ["game/*"]
+"""
 
 
-def main() -> None:
-    cluster = Cluster(sys.argv[1:])
-    for node in cluster.nodes.values():
-        cluster.start(node)
-    cluster.wait_ready()
+def test_certificate_or_token_gives_the_rights_of_its_identity(prepare) -> None:
+    cluster = prepare("--security-access-file=certs/access.toml")
+    secure(cluster.processes)
+    cluster.heal()
     # A follower has to forward the writes, over its own TLS connection.
     plain = cluster.others(cluster.leader())[0]
-    root = connect(plain, name="root")
+    root = connect(plain, name="admin")
     organiser = patiently(lambda: Producer(root, "organiser"))
     created = event_pb.HuntCreated(definition=definition())
     creation = organiser.request([event_pb.Event(hunt=HUNT, hunt_created=created)])
     until_appended(root, organiser, creation)
 
-    token = secret("game.token").decode()
+    token = secret("game.token").decode().strip()
     for session, node in [
         ("game/certificate", connect(plain, name="game")),
         ("game/token", connect(plain, token=token)),
@@ -44,11 +47,29 @@ def main() -> None:
     refuses_a_stranger(connect(plain, token=token[:-1]), "no identity has this token")
     error = plain.admin.GetStatus.future(admin_pb.GetStatusRequest(), 10).exception()
     assert error and error.code() == Code.UNAVAILABLE, error
-    print("done", flush=True)
+
+
+def secure(processes) -> None:
+    """Makes the nodes require TLS. They know `admin` and `game`, but not `stranger`."""
+    processes.ctl("cert", "init", *(f"--node={id}=127.0.0.1" for id in processes.addresses))
+    for name in ("game", "stranger"):
+        processes.ctl("cert", "issue", f"client/{name}")
+    with open("certs/access.toml", "a") as access:
+        access.write(GAME)
+    processes.ctl("token", "new", "game", "--access=certs/access.toml", "--out=certs/game.token")
+    for id in processes.addresses:
+        with open(f"node{id}.toml", "a") as config:
+            config.write(
+                f'[tls]\nca = "certs/ca.pem"\n'
+                f'cert = "certs/node{id}.pem"\nkey = "certs/node{id}.key"\n'
+            )
+    processes.ctl_flags = [
+        "--tls-ca=certs/ca.pem", "--tls-cert=certs/admin.pem", "--tls-key=certs/admin.key",
+    ]
 
 
 def secret(file: str) -> bytes:
-    return Path("secrets", file).read_bytes()
+    return Path("certs", file).read_bytes()
 
 
 def connect(node: Node, *, name: str = "", token: str = "") -> Node:
@@ -105,6 +126,3 @@ def refuses_a_stranger(node: Node, why: str) -> None:
         refused = refusal(call)
         expect(refused, Code.UNAUTHENTICATED, "UNAUTHENTICATED", disposition, retry=False)
         assert why in refused.message, refused
-
-
-main()

@@ -61,6 +61,9 @@ class Nodes:
         return self
 
     def __exit__(self, *_):
+        self.close()
+
+    def close(self):
         for node in list(self.processes):
             self.kill(node)
 
@@ -68,17 +71,24 @@ class Nodes:
         """Resumes or starts every node, and waits until the cluster is healthy."""
         self.signal(signal.SIGCONT, *self.processes)
         for node in self.addresses.keys() - self.processes.keys():
-            command = [BINARIES / "huntlog-node", "run", "--config", f"node{node}.toml"]
-            with open(self.directory / f"node{node}.log", "a") as log:
-                self.processes[node] = subprocess.Popen(
-                    [*self.wrapper(node), *command, *self.flags], cwd=self.directory, stderr=log
-                )
+            self.start(node)
         until(lambda: self.ctl("cluster", "health", check=False) is not None)
 
+    def start(self, node):
+        command = [BINARIES / "huntlog-node", "run", "--config", f"node{node}.toml"]
+        with open(self.directory / f"node{node}.log", "a") as log:
+            self.processes[node] = subprocess.Popen(
+                [*self.wrapper(node), *command, *self.flags], cwd=self.directory, stderr=log
+            )
+
     def kill(self, node):
-        process = self.processes.pop(node)
-        process.kill()
-        process.wait()
+        self.processes[node].kill()
+        self.wait(node)
+
+    def wait(self, node):
+        """Waits until the node has exited."""
+        self.processes[node].wait()
+        del self.processes[node]
 
     def signal(self, number, *nodes):
         for node in nodes:

@@ -12,309 +12,178 @@ pub mod machine;
 #[cfg(feature = "planted-bugs")]
 pub use chosen::{AlreadyPlanted, is_planted, plant};
 
-/// A bug that can be planted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Bug {
-    /// An append to the log is reported as durable before it is.
-    AcknowledgeBeforeSync,
-    /// A duplicate batch is applied a second time.
-    NoDedup,
-    /// A snapshot is written without the sessions.
-    SnapshotWithoutSessions,
-    /// A node that starts from a snapshot has an empty table of sessions.
-    DedupWipedByRestart,
-    /// A node answers linearizable reads from its own state, without a read index.
-    NoReadIndex,
-    /// A leader gives read indexes without confirming that it still leads.
-    DeposedLeaderReads,
-    /// A response to a request from before a read counts towards the quorum that confirms the read.
-    OldResponseConfirmsRead,
-    /// A node answers a stale read before it has caught up to the read's minimum offset.
-    MinOffsetIgnored,
-    /// A duplicate batch is answered with the current revision instead of the recorded
-    /// one.
-    OutcomesNotRecorded,
-    /// Appends of a superseded epoch are applied.
-    FencedEpochAccepted,
-    /// Sessions expire by the node's clock instead of the log's time.
-    ExpiryByWallClock,
-    /// The truncation of a deposed leader's entries is not written to disk.
-    TruncationNotPersisted,
-    /// A vote is not written to disk.
-    VoteNotPersisted,
-    /// Applying an entry gives a result that depends on a hash map's iteration order.
-    HashMapIterated,
-    /// A subscription skips one event when it is resumed.
-    SubscriptionSkips,
-    /// A subscription misses the first event after a hunt's creation.
-    SubscriptionBeginsLate,
-    /// A limited treasure has one winner too many.
-    ClaimCountedTwice,
-    /// Events that need a feature level are accepted and applied before that level is
-    /// in force.
-    AppliedBelowLevel,
-    /// The feature level comes from the node's release instead of the replicated state.
-    LevelOfTheRelease,
-    /// The digest includes the feature level too early, while the cluster is still at a level
-    /// whose digests omit it.
-    DigestCoversTooEarly,
-    /// The answer to one group's heartbeat counts for every group of the node.
-    BeatAcksEveryGroup,
-    /// A node exits as soon as one group has removed it, though other groups still need its vote.
-    GroupRemovalEndsNode,
-    /// A checkpoint leaves out the partitions that were idle in the last segment.
-    CheckpointOmitsIdle,
-    /// The votes of all groups are stored under a single partition's key.
-    VotesUnderOneKey,
-    /// A hunt is created in a partition that does not own its slot.
-    SlotNotChecked,
-    /// A batch that is refused as NOT_HERE does not use its sequence up.
-    NotHereNotRecorded,
-    /// When a batch's outcome is unknown, the client resends the batch to another partition.
-    UnknownSentElsewhere,
-    /// The client matches an answer to a session by name alone, ignoring the partition.
-    AnswerCreditedByName,
-    /// A vector cursor applies one partition's progress to the other partitions too.
-    CursorTakesOtherProgress,
-    /// A settlement is confirmed to its worker before it is in the log.
-    ConfirmBeforeCommit,
-    /// A batch is accepted with an acknowledgement of an older fence.
-    FenceNotChecked,
-    /// A group's floor rises past a key that still has events to deliver, and that is not listed.
-    FloorPassesWaitingKey,
-    /// A snapshot is written without the groups.
-    SnapshotWithoutGroups,
-    /// A new leader counts an event's attempts from 1 again.
-    AttemptsForgotten,
-    /// A share goes to its next owner while the last one still has deliveries of it in hand.
-    GrantedWhileDraining,
-    /// The replay of a parked event takes the group's floor back to that event.
-    ReplayMovesFloor,
-    /// A retry's time is computed from the node's clock instead of the log's time.
-    BackoffByOwnClock,
-    /// A leader ignores the deliveries that a worker has in hand when it attaches again.
-    InHandIgnored,
-    /// The acknowledgements of a batch are applied although its expected revision does not hold.
-    AcksDespiteRefusal,
-    /// Events that are dropped from a group's look-ahead are not read again.
-    LookAheadNotReadAgain,
-    /// The index of topics leaves out the effects.
-    EffectsNotIndexed,
-    /// A moment given by time leaves out the entries of exactly that time.
-    TimeBoundExclusive,
-    /// A fold misses the last of a run of entries in a hunt's list of changes.
-    ChangesOneShort,
-    /// A fold leaves out the events of the clock.
-    ClockLeftOutOfFold,
-    /// A checkpoint after an entry is used as the state before that entry.
-    CheckpointOneEntryEarly,
-    /// A what-if leaves out the rejected events.
-    RejectedLeftOutOfWhatIf,
-    /// A credit breaks ties by its own offset, not by the attempt's.
-    CreditAtOwnOffset,
-    /// A stopping worker loses the keys whose handlers still run, with all its others.
-    RunningKeysGivenUp,
-    /// A backup gets a node's log to its end, including entries that are not committed.
-    BackupTakesUncommitted,
-    /// An incremental backup is served without a read index.
-    BackupSkipsReadIndex,
-    /// A backup is extended if the log ids match, whatever its digest.
-    BackupIgnoresDigest,
-    /// A restore to a time keeps the first entry after that time.
-    CutOneEntryLate,
-    /// A restored log keeps the old cluster's memberships.
-    OldMembershipsKept,
-    /// A restored cluster accepts epochs of the old one.
-    ForkDoesNotFence,
-    /// A snapshot is written without the forks, and so without the floor of epochs and fences.
-    SnapshotWithoutForks,
-    /// The client does not check a cursor's cluster id.
-    CursorIdIgnored,
-    /// A replica that leaves a node loses its stored vote.
-    DormantReplicaErased,
-    /// A move removes the old voter before the new one votes.
-    RemovedBeforePromoted,
-    /// A move keeps its target node, even if that node is dead.
-    NeverRetargeted,
-    /// A node refuses Raft's messages for a partition that has left it.
-    DormantReplicaDeaf,
-    /// A subscription stays on a node that its partition has left.
-    SubscriptionOutlivesReplica,
-    /// The unapplied entries of a replica that has left keep their segment for ever.
-    DormantTailPins,
-    /// A silent node loses its replicas before the healing delay is over.
-    HealsAtOnce,
-    /// An original partition creates a hunt whose id names a pool.
-    ReservationIgnored,
-    /// A pool's partitions start without the existing groups.
-    PoolWithoutGroups,
-    /// A replication stream is dropped after two seconds without a response, although bytes flow.
-    SlowStreamDropped,
-    /// A leader without a quorum keeps sending heartbeats, so its followers refuse to vote.
-    QuorumlessLeaderBeats,
-    /// A node takes any heartbeat as proof that it receives what its partition commits.
-    HeartbeatProvesCurrent,
-    /// A replica moves to a node that keeps less of its history.
-    MoveIgnoresHistory,
-    /// A replica is copied to a node whose disk has no room for it.
-    CopyIgnoresRoom,
-    /// A node that responds keeps its replicas, although they make no progress.
-    StallIgnored,
+/// Declares [`Bug`]. Each entry has a description, a variant, a name on the command line, and after
+/// `=>` the invariants or checks that catch the bug. `docs/internals/invariants.md` numbers them.
+macro_rules! bugs {
+    ($($(#[$description:meta])+ $variant:ident $name:literal => $caught_by:literal,)+) => {
+        /// A bug that can be planted.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Bug {
+            $(
+                $(#[$description])+
+                #[doc = concat!("Caught by: ", $caught_by, ".")]
+                $variant,
+            )+
+        }
+
+        impl Bug {
+            /// Every bug.
+            pub const ALL: [Self; [$($name),+].len()] = [$(Self::$variant),+];
+
+            /// Returns the bug's name on a command line.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)+
+                }
+            }
+        }
+    };
 }
 
-impl Bug {
-    /// Every bug.
-    pub const ALL: [Self; 71] = [
-        Self::AcknowledgeBeforeSync,
-        Self::NoDedup,
-        Self::SnapshotWithoutSessions,
-        Self::DedupWipedByRestart,
-        Self::NoReadIndex,
-        Self::DeposedLeaderReads,
-        Self::OldResponseConfirmsRead,
-        Self::MinOffsetIgnored,
-        Self::OutcomesNotRecorded,
-        Self::FencedEpochAccepted,
-        Self::ExpiryByWallClock,
-        Self::TruncationNotPersisted,
-        Self::VoteNotPersisted,
-        Self::HashMapIterated,
-        Self::SubscriptionSkips,
-        Self::SubscriptionBeginsLate,
-        Self::ClaimCountedTwice,
-        Self::AppliedBelowLevel,
-        Self::LevelOfTheRelease,
-        Self::DigestCoversTooEarly,
-        Self::BeatAcksEveryGroup,
-        Self::GroupRemovalEndsNode,
-        Self::CheckpointOmitsIdle,
-        Self::VotesUnderOneKey,
-        Self::SlotNotChecked,
-        Self::NotHereNotRecorded,
-        Self::UnknownSentElsewhere,
-        Self::AnswerCreditedByName,
-        Self::CursorTakesOtherProgress,
-        Self::ConfirmBeforeCommit,
-        Self::FenceNotChecked,
-        Self::FloorPassesWaitingKey,
-        Self::SnapshotWithoutGroups,
-        Self::AttemptsForgotten,
-        Self::GrantedWhileDraining,
-        Self::ReplayMovesFloor,
-        Self::BackoffByOwnClock,
-        Self::InHandIgnored,
-        Self::AcksDespiteRefusal,
-        Self::LookAheadNotReadAgain,
-        Self::EffectsNotIndexed,
-        Self::TimeBoundExclusive,
-        Self::ChangesOneShort,
-        Self::ClockLeftOutOfFold,
-        Self::CheckpointOneEntryEarly,
-        Self::RejectedLeftOutOfWhatIf,
-        Self::CreditAtOwnOffset,
-        Self::RunningKeysGivenUp,
-        Self::BackupTakesUncommitted,
-        Self::BackupSkipsReadIndex,
-        Self::BackupIgnoresDigest,
-        Self::CutOneEntryLate,
-        Self::OldMembershipsKept,
-        Self::ForkDoesNotFence,
-        Self::SnapshotWithoutForks,
-        Self::CursorIdIgnored,
-        Self::DormantReplicaErased,
-        Self::RemovedBeforePromoted,
-        Self::NeverRetargeted,
-        Self::DormantReplicaDeaf,
-        Self::SubscriptionOutlivesReplica,
-        Self::DormantTailPins,
-        Self::HealsAtOnce,
-        Self::ReservationIgnored,
-        Self::PoolWithoutGroups,
-        Self::SlowStreamDropped,
-        Self::QuorumlessLeaderBeats,
-        Self::HeartbeatProvesCurrent,
-        Self::MoveIgnoresHistory,
-        Self::CopyIgnoresRoom,
-        Self::StallIgnored,
-    ];
-
-    /// Returns the bug's name on a command line.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::AcknowledgeBeforeSync => "acknowledge-before-sync",
-            Self::NoDedup => "no-dedup",
-            Self::SnapshotWithoutSessions => "snapshot-without-sessions",
-            Self::DedupWipedByRestart => "dedup-wiped-by-restart",
-            Self::NoReadIndex => "no-read-index",
-            Self::DeposedLeaderReads => "deposed-leader-reads",
-            Self::OldResponseConfirmsRead => "old-response-confirms-read",
-            Self::MinOffsetIgnored => "min-offset-ignored",
-            Self::OutcomesNotRecorded => "outcomes-not-recorded",
-            Self::FencedEpochAccepted => "fenced-epoch-accepted",
-            Self::ExpiryByWallClock => "expiry-by-wall-clock",
-            Self::TruncationNotPersisted => "truncation-not-persisted",
-            Self::VoteNotPersisted => "vote-not-persisted",
-            Self::HashMapIterated => "hash-map-iterated",
-            Self::SubscriptionSkips => "subscription-skips",
-            Self::SubscriptionBeginsLate => "subscription-begins-late",
-            Self::ClaimCountedTwice => "claim-counted-twice",
-            Self::AppliedBelowLevel => "applied-below-level",
-            Self::LevelOfTheRelease => "level-of-the-release",
-            Self::DigestCoversTooEarly => "digest-covers-too-early",
-            Self::BeatAcksEveryGroup => "beat-acks-every-group",
-            Self::GroupRemovalEndsNode => "group-removal-ends-node",
-            Self::CheckpointOmitsIdle => "checkpoint-omits-idle",
-            Self::VotesUnderOneKey => "votes-under-one-key",
-            Self::SlotNotChecked => "slot-not-checked",
-            Self::NotHereNotRecorded => "not-here-not-recorded",
-            Self::UnknownSentElsewhere => "unknown-sent-elsewhere",
-            Self::AnswerCreditedByName => "answer-credited-by-name",
-            Self::CursorTakesOtherProgress => "cursor-takes-other-progress",
-            Self::ConfirmBeforeCommit => "confirm-before-commit",
-            Self::FenceNotChecked => "fence-not-checked",
-            Self::FloorPassesWaitingKey => "floor-passes-waiting-key",
-            Self::SnapshotWithoutGroups => "snapshot-without-groups",
-            Self::AttemptsForgotten => "attempts-forgotten",
-            Self::GrantedWhileDraining => "granted-while-draining",
-            Self::ReplayMovesFloor => "replay-moves-floor",
-            Self::BackoffByOwnClock => "backoff-by-own-clock",
-            Self::InHandIgnored => "in-hand-ignored",
-            Self::AcksDespiteRefusal => "acks-despite-refusal",
-            Self::LookAheadNotReadAgain => "look-ahead-not-read-again",
-            Self::EffectsNotIndexed => "effects-not-indexed",
-            Self::TimeBoundExclusive => "time-bound-exclusive",
-            Self::ChangesOneShort => "changes-one-short",
-            Self::ClockLeftOutOfFold => "clock-left-out-of-fold",
-            Self::CheckpointOneEntryEarly => "checkpoint-one-entry-early",
-            Self::RejectedLeftOutOfWhatIf => "rejected-left-out-of-what-if",
-            Self::CreditAtOwnOffset => "credit-at-own-offset",
-            Self::RunningKeysGivenUp => "running-keys-given-up",
-            Self::BackupTakesUncommitted => "backup-takes-uncommitted",
-            Self::BackupSkipsReadIndex => "backup-skips-read-index",
-            Self::BackupIgnoresDigest => "backup-ignores-digest",
-            Self::CutOneEntryLate => "cut-one-entry-late",
-            Self::OldMembershipsKept => "old-memberships-kept",
-            Self::ForkDoesNotFence => "fork-does-not-fence",
-            Self::SnapshotWithoutForks => "snapshot-without-forks",
-            Self::CursorIdIgnored => "cursor-id-ignored",
-            Self::DormantReplicaErased => "dormant-replica-erased",
-            Self::RemovedBeforePromoted => "removed-before-promoted",
-            Self::NeverRetargeted => "never-retargeted",
-            Self::DormantReplicaDeaf => "dormant-replica-deaf",
-            Self::SubscriptionOutlivesReplica => "subscription-outlives-replica",
-            Self::DormantTailPins => "dormant-tail-pins",
-            Self::HealsAtOnce => "heals-at-once",
-            Self::ReservationIgnored => "reservation-ignored",
-            Self::PoolWithoutGroups => "pool-without-groups",
-            Self::SlowStreamDropped => "slow-stream-dropped",
-            Self::QuorumlessLeaderBeats => "quorumless-leader-beats",
-            Self::HeartbeatProvesCurrent => "heartbeat-proves-current",
-            Self::MoveIgnoresHistory => "move-ignores-history",
-            Self::CopyIgnoresRoom => "copy-ignores-room",
-            Self::StallIgnored => "stall-ignored",
-        }
-    }
+bugs! {
+    /// A log write is reported durable before it is synced.
+    AcknowledgeBeforeSync "acknowledge-before-sync" => "I1; after power cuts, I2 to I5 and I7",
+    /// A duplicate batch is applied again.
+    NoDedup "no-dedup" => "I3, I4, I5, I10",
+    /// A snapshot omits the sessions.
+    SnapshotWithoutSessions "snapshot-without-sessions" => "I7",
+    /// A node that starts from a snapshot has no sessions.
+    DedupWipedByRestart "dedup-wiped-by-restart" => "I7",
+    /// A node serves linearizable reads without a read index.
+    NoReadIndex "no-read-index" => "I6",
+    /// A leader gives out read indexes without confirming that it leads.
+    DeposedLeaderReads "deposed-leader-reads" => "I6",
+    /// A response from before a read counts towards the read's quorum.
+    OldResponseConfirmsRead "old-response-confirms-read" => "I6, under `held-links`",
+    /// A stale read is served before its minimum offset is applied.
+    MinOffsetIgnored "min-offset-ignored" => "I6",
+    /// A duplicate gets the current revision instead of the recorded one.
+    OutcomesNotRecorded "outcomes-not-recorded" => "I3, I5",
+    /// Appends of a superseded epoch are applied.
+    FencedEpochAccepted "fenced-epoch-accepted" => "I4, I10",
+    /// Sessions expire by the node's clock instead of log time.
+    ExpiryByWallClock "expiry-by-wall-clock" => "I7",
+    /// The truncation of a deposed leader's entries is not written to disk.
+    TruncationNotPersisted "truncation-not-persisted" => "I12 at the next start; I1",
+    /// A vote is not written to disk.
+    VoteNotPersisted "vote-not-persisted" => "terms only rise; I12, as a peer remembers the vote",
+    /// Apply depends on a hash map's iteration order.
+    HashMapIterated "hash-map-iterated" => "I7; I3, I5, I6",
+    /// A subscription skips one event when it is resumed.
+    SubscriptionSkips "subscription-skips" => "I2, I5",
+    /// A subscription misses the first event after a hunt's creation.
+    SubscriptionBeginsLate "subscription-begins-late" => "I2, I5",
+    /// A limited treasure has one winner too many.
+    ClaimCountedTwice "claim-counted-twice" => "I8",
+    /// Events are accepted before their feature level is active.
+    AppliedBelowLevel "applied-below-level" => "I12 on the earlier release; I7; liveness",
+    /// A node takes the feature level from its release instead of the log.
+    LevelOfTheRelease "level-of-the-release" => "I12, I7, liveness",
+    /// The digest covers the feature level while the cluster is still at level 1.
+    DigestCoversTooEarly "digest-covers-too-early" => "I12 on the earlier release; liveness",
+    /// The response to one partition's heartbeat counts for all.
+    BeatAcksEveryGroup "beat-acks-every-group" => "I15",
+    /// A node exits once one partition has removed it, though others still need its vote.
+    GroupRemovalEndsNode "group-removal-ends-node" => "the exit of a node that still votes",
+    /// A checkpoint leaves out the partitions that were idle in the last segment.
+    CheckpointOmitsIdle "checkpoint-omits-idle" => "I1, I12",
+    /// All partitions store their votes under one key.
+    VotesUnderOneKey "votes-under-one-key" => "terms only rise; I12",
+    /// A hunt is created in a partition that does not own its slot.
+    SlotNotChecked "slot-not-checked" => "I13",
+    /// A batch refused with `NOT_HERE` does not consume its sequence number.
+    NotHereNotRecorded "not-here-not-recorded" => "the stray client (I3)",
+    /// The client resends a batch of unknown outcome to another partition.
+    UnknownSentElsewhere "unknown-sent-elsewhere" => "the router (I13)",
+    /// The client matches a response to a session by name, ignoring the partition.
+    AnswerCreditedByName "answer-credited-by-name" => "the router's history; I13",
+    /// A vector cursor takes another partition's offset.
+    CursorTakesOtherProgress "cursor-takes-other-progress" => "the collector (I5)",
+    /// A settlement is confirmed before it is in the log.
+    ConfirmBeforeCommit "confirm-before-commit" => "I17",
+    /// An acknowledgement under an old fence is accepted.
+    FenceNotChecked "fence-not-checked" => "I19",
+    /// A group's floor rises past a key that still has events to deliver, and that is not listed.
+    FloorPassesWaitingKey "floor-passes-waiting-key" => "I16",
+    /// A snapshot omits the consumer groups.
+    SnapshotWithoutGroups "snapshot-without-groups" => "I7",
+    /// A new coordinator counts an event's attempts from 1 again.
+    AttemptsForgotten "attempts-forgotten" => "I20",
+    /// A key shard moves while its owner has deliveries in flight.
+    GrantedWhileDraining "granted-while-draining" => "I20",
+    /// Replaying a parked event moves the ack floor back.
+    ReplayMovesFloor "replay-moves-floor" => "I16",
+    /// A retry's time is computed from the node's clock instead of the log's time.
+    BackoffByOwnClock "backoff-by-own-clock" => "I7",
+    /// The coordinator ignores a reattaching worker's in-flight deliveries.
+    InHandIgnored "in-hand-ignored" => "I18, I20",
+    /// The acknowledgements of a refused batch are applied.
+    AcksDespiteRefusal "acks-despite-refusal" => "I19",
+    /// Events dropped from the look-ahead are not read again.
+    LookAheadNotReadAgain "look-ahead-not-read-again" => "I16",
+    /// The topic index omits effects.
+    EffectsNotIndexed "effects-not-indexed" => "I16",
+    /// A moment given by time omits the events of that millisecond.
+    TimeBoundExclusive "time-bound-exclusive" => "I21",
+    /// A fold misses the last of a run of entries in a hunt's list of changes.
+    ChangesOneShort "changes-one-short" => "I21",
+    /// A fold skips the events that the clock causes.
+    ClockLeftOutOfFold "clock-left-out-of-fold" => "I21",
+    /// A checkpoint after an entry is used as the state before that entry.
+    CheckpointOneEntryEarly "checkpoint-one-entry-early" => "I21",
+    /// A what-if skips rejected events.
+    RejectedLeftOutOfWhatIf "rejected-left-out-of-what-if" => "I21",
+    /// A credit breaks ties by its own offset instead of the attempt's.
+    CreditAtOwnOffset "credit-at-own-offset" => "I21",
+    /// A stopping worker loses the keys of its running handlers.
+    RunningKeysGivenUp "running-keys-given-up" => "I20",
+    /// A backup gets a node's log to its end, including entries that are not committed.
+    BackupTakesUncommitted "backup-takes-uncommitted" => "I22",
+    /// An incremental backup is served without a read index.
+    BackupSkipsReadIndex "backup-skips-read-index" => "I22",
+    /// A backup is extended if the log ids match, whatever its digest.
+    BackupIgnoresDigest "backup-ignores-digest" => "I22",
+    /// A restore to a time keeps the first entry after it.
+    CutOneEntryLate "cut-one-entry-late" => "I23",
+    /// A restored log keeps the old memberships.
+    OldMembershipsKept "old-memberships-kept" => "I12 on the restored cluster",
+    /// A restored cluster accepts old epochs.
+    ForkDoesNotFence "fork-does-not-fence" => "I24",
+    /// A snapshot is written without the forks, and so without the floor of epochs and fences.
+    SnapshotWithoutForks "snapshot-without-forks" => "I7, I24",
+    /// The client does not check a cursor's cluster id.
+    CursorIdIgnored "cursor-id-ignored" => "I25",
+    /// A replica that leaves a node loses its stored vote.
+    DormantReplicaErased "dormant-replica-erased" => "I26",
+    /// A move demotes the old voter before the new one votes.
+    RemovedBeforePromoted "removed-before-promoted" => "I27",
+    /// A move keeps a target that is dead.
+    NeverRetargeted "never-retargeted" => "I28",
+    /// A node refuses Raft's messages for a partition that has left it.
+    DormantReplicaDeaf "dormant-replica-deaf" => "I28",
+    /// A subscription stays on a node that its partition has left.
+    SubscriptionOutlivesReplica "subscription-outlives-replica" => "I29",
+    /// The unapplied entries of a replica that has left keep their segment for ever.
+    DormantTailPins "dormant-tail-pins" => "I29",
+    /// One failed round of peer probes counts as the whole healing delay.
+    HealsAtOnce "heals-at-once" => "I30",
+    /// An original partition creates a hunt whose id names a pool.
+    ReservationIgnored "reservation-ignored" => "I13",
+    /// A pool's partitions start without the existing groups.
+    PoolWithoutGroups "pool-without-groups" => "liveness: the group never finishes",
+    /// A replication stream is dropped after two seconds without a response, although bytes flow.
+    SlowStreamDropped "slow-stream-dropped" => "I32",
+    /// A leader without a quorum keeps renewing its lease, so its followers refuse to vote.
+    QuorumlessLeaderBeats "quorumless-leader-beats" => "I31",
+    /// A node takes any heartbeat as proof that it receives what its partition commits.
+    HeartbeatProvesCurrent "heartbeat-proves-current" => "I33",
+    /// A replica moves to a node that keeps less history.
+    MoveIgnoresHistory "move-ignores-history" => "I34",
+    /// A copy starts on a disk without room for it.
+    CopyIgnoresRoom "copy-ignores-room" => "I35",
+    /// A node that responds keeps its replicas, although they make no progress.
+    StallIgnored "stall-ignored" => "I28, under `disk-hung`",
 }
 
 /// The error for a name that no bug has.

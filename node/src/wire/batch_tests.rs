@@ -4,32 +4,19 @@ use v1::event::Kind;
 use v1::expected_revision::Expected;
 
 use super::*;
-
-fn event(player: &str, kind: Kind) -> v1::Event {
-    v1::Event {
-        hunt: "h".to_owned(),
-        player: player.to_owned(),
-        occurred_at: None,
-        kind: Some(kind),
-    }
-}
+use crate::wire::testing::{
+    batch_of, clue_attempted, custom_kind, definition, event, hint_taken, hunt_created,
+    player_registered,
+};
 
 fn custom(payload_bytes: usize) -> v1::Event {
-    let custom = v1::Custom {
-        r#type: "position".to_owned(),
-        payload: vec![1; payload_bytes].into(),
-    };
-    event("", Kind::Custom(custom))
+    event("", custom_kind("position", &vec![1; payload_bytes]))
 }
 
 fn batch(events: Vec<v1::Event>) -> v1::Batch {
     v1::Batch {
-        session: "s".to_owned(),
         epoch: 4,
-        sequence: 7,
-        events,
-        expected_revisions: Vec::new(),
-        acks: Vec::new(),
+        ..batch_of("s", 7, events)
     }
 }
 
@@ -40,27 +27,11 @@ fn paths(batch: v1::Batch) -> Vec<String> {
     }
 }
 
-fn definition() -> v1::HuntDefinition {
-    v1::HuntDefinition {
-        clues: vec![v1::Clue {
-            id: "c".to_owned(),
-            answers: vec!["x".to_owned()],
-            ..v1::Clue::default()
-        }],
-        ..v1::HuntDefinition::default()
-    }
-}
-
 /// Returns one event of each kind, as a client may send it.
 fn every_kind() -> Vec<v1::Event> {
     let text = str::to_owned;
     vec![
-        event(
-            "",
-            Kind::HuntCreated(v1::HuntCreated {
-                definition: Some(definition()),
-            }),
-        ),
+        event("", hunt_created(definition("c"))),
         event("", Kind::HuntOpened(v1::HuntOpened {})),
         event("", Kind::HuntStarted(v1::HuntStarted {})),
         event("", Kind::HuntPaused(v1::HuntPaused {})),
@@ -72,13 +43,7 @@ fn every_kind() -> Vec<v1::Event> {
                 reason: text("rain"),
             }),
         ),
-        event(
-            "p",
-            Kind::PlayerRegistered(v1::PlayerRegistered {
-                display_name: text("The\tFoxes"),
-                ..Default::default()
-            }),
-        ),
+        event("p", player_registered("The\tFoxes")),
         event("p", Kind::PlayerWithdrawn(v1::PlayerWithdrawn {})),
         event(
             "p",
@@ -86,26 +51,14 @@ fn every_kind() -> Vec<v1::Event> {
                 reason: text("a map"),
             }),
         ),
-        event(
-            "p",
-            Kind::ClueAttempted(v1::ClueAttempted {
-                clue: text("c"),
-                answer: String::new(),
-            }),
-        ),
+        event("p", clue_attempted("c", "")),
         event(
             "p",
             Kind::TreasureClaimed(v1::TreasureClaimed {
                 treasure: text("t"),
             }),
         ),
-        event(
-            "p",
-            Kind::HintTaken(v1::HintTaken {
-                clue: text("c"),
-                hint: text("1"),
-            }),
-        ),
+        event("p", hint_taken("c", "1")),
         custom(3),
         announced("c", "the well is dry"),
     ]
@@ -336,29 +289,12 @@ fn every_fault_of_a_batch_is_named() {
     bad_hunt.hunt = "a\nb".to_owned();
     let mut no_kind = custom(0);
     no_kind.kind = None;
-    let attempt = event(
-        "",
-        Kind::ClueAttempted(v1::ClueAttempted {
-            clue: String::new(),
-            answer: "x".to_owned(),
-        }),
-    );
-    let hint = event(
-        "p",
-        Kind::HintTaken(v1::HintTaken {
-            clue: "c".repeat(129),
-            hint: String::new(),
-        }),
-    );
+    let attempt = event("", clue_attempted("", "x"));
+    let hint = event("p", hint_taken(&"c".repeat(129), ""));
     let untyped = event("", Kind::Custom(v1::Custom::default()));
     let opened = event("p", Kind::HuntOpened(v1::HuntOpened {}));
     let undefined = event("", Kind::HuntCreated(v1::HuntCreated { definition: None }));
-    let no_clues = event(
-        "",
-        Kind::HuntCreated(v1::HuntCreated {
-            definition: Some(v1::HuntDefinition::default()),
-        }),
-    );
+    let no_clues = event("", hunt_created(v1::HuntDefinition::default()));
     let mut request = batch(vec![
         bad_time, bad_hunt, no_kind, attempt, hint, untyped, opened, undefined, no_clues,
     ]);
@@ -398,11 +334,7 @@ fn every_fault_of_a_batch_is_named() {
 
 #[test]
 fn the_normal_forms_of_attempts_count_in_the_log() {
-    let attempted = v1::ClueAttempted {
-        clue: "c".to_owned(),
-        answer: "x".repeat(3_000),
-    };
-    let attempts = vec![event("p", Kind::ClueAttempted(attempted)); 1_000];
+    let attempts = vec![event("p", clue_attempted("c", &"x".repeat(3_000))); 1_000];
     let refused = batch_command(batch(attempts)).expect_err("6 MB are too many");
     assert_eq!(refused.0[0].path, "batch");
     assert!(refused.0[0].message.contains("attempts"), "{refused}");

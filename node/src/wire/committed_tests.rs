@@ -2,55 +2,33 @@
 
 use bytes::Bytes;
 use huntlog_machine::committed::events;
-use huntlog_machine::{
-    BatchResult, CommandResult, EntryBuilder, LATEST_LEVEL, Limits, LogId, Machine,
-    encode_open_session, encode_raise_level,
-};
+use huntlog_machine::{BatchResult, CommandResult, LATEST_LEVEL};
 use huntlog_proto::encoded::Page;
-use huntlog_raft::{NodeId, PartitionId};
+use huntlog_raft::PartitionId;
 use prost::Message as _;
 
 use super::*;
+use crate::wire::testing::{
+    self, Replica, batch_of, clue_attempted, custom_kind, hint_taken, hunt_created,
+    player_registered,
+};
 use crate::wire::{append_response, batch_command, hunt_to_proto, player_to_proto};
 
 const START_MS: u64 = 1_700_000_000_000;
 
-/// A machine and its log of two entries: a session's opening and one batch.
+/// A replica whose last entry, at index 2, is one batch.
 struct Played {
-    machine: Machine,
+    replica: Replica,
     entry: Bytes,
     record: Bytes,
     response: v1::AppendResponse,
 }
 
 fn play(events: Vec<v1::Event>) -> Played {
-    let mut machine = Machine::new(PartitionId(0), Limits::default());
-    let log_id = |index| LogId {
-        term: 1,
-        node_id: NodeId(1),
-        index,
-    };
-    let mut opening = EntryBuilder::new(START_MS, None);
-    opening.push(&encode_raise_level(LATEST_LEVEL));
-    opening.push(&encode_open_session("s", b"12345678"));
-    machine
-        .apply(log_id(1), &opening.finish())
-        .expect("the entry is whole");
-    let named = batch_command(v1::Batch {
-        session: "s".to_owned(),
-        epoch: 1,
-        sequence: 1,
-        events,
-        expected_revisions: Vec::new(),
-        acks: Vec::new(),
-    })
-    .expect("the batch is valid");
-    let mut builder = EntryBuilder::new(START_MS + 1_500, None);
-    builder.push(&named.command);
-    let entry = builder.finish();
-    let applied = machine
-        .apply(log_id(2), &entry)
-        .expect("the entry is whole");
+    let mut replica = Replica::new(LATEST_LEVEL, START_MS, &["s"]);
+    let named = batch_command(batch_of("s", 1, events)).expect("the batch is valid");
+    replica.time_ms += 1_500;
+    let (entry, applied) = replica.apply([&named.command]);
     let [CommandResult::Batch(BatchResult::Applied(outcome))] = &applied.results[..] else {
         panic!("one batch, applied: {:?}", applied.results);
     };
@@ -64,19 +42,17 @@ fn play(events: Vec<v1::Event>) -> Played {
         ),
         record: applied.record.clone(),
         entry,
-        machine,
+        replica,
     }
 }
 
 fn event(player: &str, kind: Kind) -> v1::Event {
     v1::Event {
-        hunt: "h".to_owned(),
-        player: player.to_owned(),
         occurred_at: Some(prost_types::Timestamp {
             seconds: 5,
             nanos: 7,
         }),
-        kind: Some(kind),
+        ..testing::event(player, kind)
     }
 }
 
@@ -108,53 +84,24 @@ fn whole_hunt() -> Vec<v1::Event> {
         }],
         ..v1::HuntDefinition::default()
     };
-    let attempt = |clue: &str, answer: &str| {
-        Kind::ClueAttempted(v1::ClueAttempted {
-            clue: text(clue),
-            answer: text(answer),
-        })
-    };
     let claim = || {
         Kind::TreasureClaimed(v1::TreasureClaimed {
             treasure: text("t"),
         })
     };
     vec![
-        event(
-            "",
-            Kind::HuntCreated(v1::HuntCreated {
-                definition: Some(definition),
-            }),
-        ),
+        event("", hunt_created(definition)),
         event("", Kind::HuntOpened(v1::HuntOpened {})),
-        event(
-            "p",
-            Kind::PlayerRegistered(v1::PlayerRegistered {
-                display_name: text("Foxes"),
-                ..Default::default()
-            }),
-        ),
+        event("p", player_registered("Foxes")),
         event("", Kind::HuntStarted(v1::HuntStarted {})),
-        event("p", attempt("c1", "wrong")),
-        event("p", attempt("c2", "right")),
-        event("p", attempt("c1", "Right!")),
-        event(
-            "p",
-            Kind::HintTaken(v1::HintTaken {
-                clue: text("c2"),
-                hint: text("h1"),
-            }),
-        ),
+        event("p", clue_attempted("c1", "wrong")),
+        event("p", clue_attempted("c2", "right")),
+        event("p", clue_attempted("c1", "Right!")),
+        event("p", hint_taken("c2", "h1")),
         event("p", claim()),
         event("p", claim()),
-        event(
-            "p",
-            Kind::Custom(v1::Custom {
-                r#type: text("position"),
-                payload: Bytes::from_static(b"48.1,11.5"),
-            }),
-        ),
-        event("p", attempt("c2", "right")),
+        event("p", custom_kind("position", b"48.1,11.5")),
+        event("p", clue_attempted("c2", "right")),
     ]
 }
 
@@ -331,10 +278,6 @@ fn readers_see_hunts_that_pause_and_end() {
         begun.truncate(4);
         begun
     };
-    let other = v1::PlayerRegistered {
-        display_name: "Owls".to_owned(),
-        ..Default::default()
-    };
     for (after, more) in [
         (
             begun(),
@@ -352,7 +295,7 @@ fn readers_see_hunts_that_pause_and_end() {
         (
             begun(),
             vec![
-                event("q", Kind::PlayerRegistered(other)),
+                event("q", player_registered("Owls")),
                 event("", Kind::HuntPaused(v1::HuntPaused {})),
                 event("", Kind::HuntResumed(v1::HuntResumed {})),
                 event("p", Kind::PlayerWithdrawn(v1::PlayerWithdrawn {})),
@@ -388,14 +331,9 @@ fn what_the_clock_does_has_no_session() {
             nanos: 0,
         });
     }
-    let mut machine = play(scheduled).machine;
-    let tick = EntryBuilder::new(START_MS + 10_000, None).finish();
-    let log_id = LogId {
-        term: 1,
-        node_id: NodeId(1),
-        index: 3,
-    };
-    let applied = machine.apply(log_id, &tick).expect("whole");
+    let mut replica = play(scheduled).replica;
+    replica.time_ms = START_MS + 10_000;
+    let (tick, applied) = replica.apply([]);
     let read = read_back(PartitionId(0), 3, &tick, &applied.record);
     assert_eq!(read.len(), 1);
     assert_eq!(read[0].origin(), v1::Origin::Clock);
@@ -408,7 +346,7 @@ fn what_the_clock_does_has_no_session() {
 
 #[test]
 fn the_state_is_answered_as_it_is() {
-    let machine = play(whole_hunt()).machine;
+    let machine = play(whole_hunt()).replica.machine;
     let hunt = hunt_to_proto(machine.view().hunt("h").expect("created"));
     assert_eq!(hunt.state(), v1::HuntState::Running);
     assert_eq!((hunt.revision, hunt.players), (10, 1));

@@ -1,21 +1,21 @@
 //! I11: tests of the largest results that valid requests can produce. At every feature level,
 //! the resulting records, answers (also to retries) and reads stay within their size limits.
 
-use bytes::Bytes;
 use huntlog_machine::committed::events;
 use huntlog_machine::limits::{CLUES_MAX, RECORD_BYTES_MAX};
 use huntlog_machine::{
-    BatchOutcome, BatchResult, CommandResult, EntryBuilder, FIRST_LEVEL, LATEST_LEVEL,
-    LEVEL_RESULT_LIMITS, Limits, LogId, Machine, encode_open_session, encode_raise_level,
+    BatchOutcome, BatchResult, CommandResult, EncodedCommand, FIRST_LEVEL, LATEST_LEVEL,
+    LEVEL_RESULT_LIMITS,
 };
 use huntlog_proto::encoded::Page;
 use huntlog_proto::v1::{self, event::Kind};
-use huntlog_raft::{NodeId, PartitionId};
+use huntlog_raft::PartitionId;
 use proptest::prelude::*;
 use prost::Message as _;
 
+use super::testing::{Replica, batch_of, clue_attempted, event, hunt_created, player_registered};
 use super::{
-    NamedCommand, append_response, batch_command, encode_committed, hunt_to_proto, player_to_proto,
+    append_response, batch_command, encode_committed, hunt_to_proto, player_to_proto,
     settled_batch_command,
 };
 use crate::limits;
@@ -72,60 +72,20 @@ fn fan() -> impl Strategy<Value = Fan> {
     })
 }
 
-struct Replica {
-    machine: Machine,
-    next_index: u64,
-}
-
-impl Replica {
-    fn apply(&mut self, entry: &Bytes) -> huntlog_machine::Applied {
-        let index = self.next_index;
-        self.next_index += 1;
-        let (term, node_id) = (1, 1);
-        let log_id = LogId {
-            term,
-            node_id: NodeId(node_id),
-            index,
-        };
-        self.machine.apply(log_id, entry).expect("a sound log")
-    }
-
-    /// Returns the command that a node proposes for a request at the machine's feature
-    /// level.
-    fn command(&self, session: usize, sequence: u64, events: Vec<v1::Event>) -> NamedCommand {
-        let batch = v1::Batch {
-            session: session.to_string(),
-            epoch: 1,
-            sequence,
-            events,
-            expected_revisions: Vec::new(),
-            acks: Vec::new(),
-        };
-        let command = match self.machine.view().level() < LEVEL_RESULT_LIMITS {
-            true => batch_command(batch),
-            false => settled_batch_command(batch, self.machine.view()),
-        };
-        command.expect("it is legal")
-    }
-
-    fn append(&mut self, commands: &[NamedCommand]) -> (Bytes, huntlog_machine::Applied) {
-        let mut builder = EntryBuilder::new(1_000, None);
-        for named in commands {
-            builder.push(&named.command);
-        }
-        let entry = builder.finish();
-        let applied = self.apply(&entry);
-        (entry, applied)
-    }
-}
-
-fn event(player: &str, kind: Kind) -> v1::Event {
-    v1::Event {
-        hunt: "h".to_owned(),
-        player: player.to_owned(),
-        occurred_at: None,
-        kind: Some(kind),
-    }
+/// Returns the command that a node proposes for a request at the replica's feature level.
+fn command(
+    replica: &Replica,
+    session: usize,
+    sequence: u64,
+    events: Vec<v1::Event>,
+) -> EncodedCommand {
+    let batch = batch_of(&session.to_string(), sequence, events);
+    let view = replica.machine.view();
+    let named = match view.level() < LEVEL_RESULT_LIMITS {
+        true => batch_command(batch),
+        false => settled_batch_command(batch, view),
+    };
+    named.expect("it is legal").command
 }
 
 impl Fan {
@@ -169,60 +129,38 @@ impl Fan {
     }
 
     fn solved(&self, player: usize, gate: usize) -> v1::Event {
-        let attempted = v1::ClueAttempted {
-            clue: self.id(gate),
-            answer: "a".to_owned(),
-        };
-        event(&player.to_string(), Kind::ClueAttempted(attempted))
+        event(&player.to_string(), clue_attempted(&self.id(gate), "a"))
     }
 
     /// Sets up a replica with a running hunt, in which each player has one gate left to solve.
     fn set_up(&self) -> Replica {
-        let mut replica = Replica {
-            machine: Machine::new(PartitionId(0), Limits::default()),
-            next_index: 0,
-        };
-        let mut opening = EntryBuilder::new(1_000, None);
-        opening.push(&encode_raise_level(self.level));
-        replica.apply(&opening.finish());
-        let mut opening = EntryBuilder::new(1_000, None);
-        for session in 0..=self.batches {
-            opening.push(&encode_open_session(&session.to_string(), b"12345678"));
-        }
-        replica.apply(&opening.finish());
-        let created = v1::HuntCreated {
-            definition: Some(self.definition()),
-        };
+        let sessions: Vec<_> = (0..=self.batches)
+            .map(|session| session.to_string())
+            .collect();
+        let mut replica = Replica::new(self.level, 1_000, &sessions);
         let mut setup = vec![
-            event("", Kind::HuntCreated(created)),
+            event("", hunt_created(self.definition())),
             event("", Kind::HuntOpened(v1::HuntOpened {})),
             event("", Kind::HuntStarted(v1::HuntStarted {})),
         ];
         for player in 0..self.players {
-            let registered = v1::PlayerRegistered {
-                display_name: self.text(),
-                ..Default::default()
-            };
-            setup.push(event(
-                &player.to_string(),
-                Kind::PlayerRegistered(registered),
-            ));
+            setup.push(event(&player.to_string(), player_registered(&self.text())));
             let gates = (0..self.gates).filter(|gate| *gate != self.last_gate(player).0);
             setup.extend(gates.map(|gate| self.solved(player, gate)));
         }
         for (sequence, events) in (1..).zip(setup.chunks(2_000)) {
-            let command = replica.command(self.batches, sequence, events.to_vec());
-            replica.append(&[command]);
+            let batch = command(&replica, self.batches, sequence, events.to_vec());
+            replica.apply([&batch]);
         }
         replica
     }
 
     /// Returns the batches in which every player solves the last gate.
-    fn solve(&self, replica: &Replica) -> Vec<NamedCommand> {
+    fn solve(&self, replica: &Replica) -> Vec<EncodedCommand> {
         let batch = |session| {
             let players = (session..self.players).step_by(self.batches);
             let solved = players.map(|player| self.solved(player, self.last_gate(player).0));
-            replica.command(session, 1, solved.collect())
+            command(replica, session, 1, solved.collect())
         };
         (0..self.batches).map(batch).collect()
     }
@@ -287,14 +225,14 @@ proptest! {
     fn the_most_that_is_unlocked_at_once_is_kept_answered_and_read(fan in fan()) {
         let mut replica = fan.set_up();
         let commands = fan.solve(&replica);
-        let (entry, applied) = replica.append(&commands);
+        let (entry, applied) = replica.apply(&commands);
         prop_assert!(applied.record.len() <= RECORD_BYTES_MAX);
         for (session, result) in applied.results.iter().enumerate() {
             let told = told(result).expect("it was applied");
             fan.check_answer(session, told, false)?;
         }
         // Retry the batches. If a session still has its batch's outcome, check that answer too.
-        let (_, again) = replica.append(&commands);
+        let (_, again) = replica.apply(&commands);
         for (session, result) in again.results.iter().enumerate() {
             if let Some(told) = told(result) {
                 fan.check_answer(session, told, true)?;

@@ -3,14 +3,15 @@
 //! machine can apply. `PROPTEST_CASES` makes the run longer.
 
 use bytes::Bytes;
-use huntlog_machine::{EntryBuilder, LATEST_LEVEL, Limits, LogId, Machine, encode_raise_level};
+use huntlog_machine::LATEST_LEVEL;
 use huntlog_proto::v1;
 use huntlog_proto::v1::event::Kind;
-use huntlog_raft::{NodeId, PartitionId};
+use huntlog_raft::NodeId;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use prost::Message;
 
+use super::testing::{Replica, clue_attempted, custom_kind, hint_taken, player_registered};
 use super::{
     InvalidRequest, batch_command, consistency_from_proto, filter_from_proto, hunt_id,
     members_from_proto, node_from_proto, open_session_command, page, page_size_within, player_id,
@@ -104,26 +105,17 @@ fn kind() -> impl Strategy<Value = Option<Kind>> {
             Some(Kind::HuntResumed(v1::HuntResumed {})),
             Some(Kind::HuntFinished(v1::HuntFinished {})),
             Some(Kind::HuntCancelled(v1::HuntCancelled { reason: text() })),
-            Some(Kind::PlayerRegistered(v1::PlayerRegistered {
-                display_name: text(),
-                ..Default::default()
-            })),
+            Some(player_registered("")),
             Some(Kind::PlayerWithdrawn(v1::PlayerWithdrawn {})),
             Some(Kind::PlayerDisqualified(v1::PlayerDisqualified {
                 reason: text(),
             })),
         ]),
-        (id(), id()).prop_map(
-            |(clue, answer)| Some(Kind::ClueAttempted(v1::ClueAttempted { clue, answer }))
-        ),
+        (id(), id()).prop_map(|(clue, answer)| Some(clue_attempted(&clue, &answer))),
         id().prop_map(|treasure| Some(Kind::TreasureClaimed(v1::TreasureClaimed { treasure }))),
-        (id(), id()).prop_map(|(clue, hint)| Some(Kind::HintTaken(v1::HintTaken { clue, hint }))),
-        (id(), prop::collection::vec(any::<u8>(), 0..64)).prop_map(|(r#type, payload)| {
-            Some(Kind::Custom(v1::Custom {
-                r#type,
-                payload: payload.into(),
-            }))
-        }),
+        (id(), id()).prop_map(|(clue, hint)| Some(hint_taken(&clue, &hint))),
+        (id(), prop::collection::vec(any::<u8>(), 0..64))
+            .prop_map(|(name, payload)| Some(custom_kind(&name, &payload))),
         (id(), id()).prop_map(|(clue, text)| Some(Kind::Announced(v1::Announced { clue, text }))),
         (
             id(),
@@ -233,7 +225,7 @@ prop_compose! {
                 sequence,
                 events: events.collect(),
                 expected_revisions: expected_revisions.collect(),
-acks: Vec::new(),
+                acks: Vec::new(),
             }),
         }
     }
@@ -347,101 +339,62 @@ fn question() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![hunts, admin]
 }
 
-/// Checks that every fault names its field and its cause, in few words.
-fn check_faults(refused: &InvalidRequest) -> Result<(), TestCaseError> {
-    prop_assert!(!refused.0.is_empty());
-    for fault in &refused.0 {
-        prop_assert!(!fault.path.is_empty() && !fault.message.is_empty());
-        prop_assert!(fault.message.len() <= limits::FAULT_TEXT_BYTES_MAX + 3);
+/// Checks that a refusal has faults, and that each names its field and its cause in few words.
+fn checked<T>(taken: Result<T, InvalidRequest>) -> Result<Option<T>, TestCaseError> {
+    if let Err(refused) = &taken {
+        prop_assert!(!refused.0.is_empty());
+        for fault in &refused.0 {
+            prop_assert!(!fault.path.is_empty() && !fault.message.is_empty());
+            prop_assert!(fault.message.len() <= limits::FAULT_TEXT_BYTES_MAX + 3);
+        }
+    }
+    Ok(taken.ok())
+}
+
+/// Returns a replica whose time lies among the small times that [`time`] generates.
+fn replica() -> Replica {
+    Replica::new(LATEST_LEVEL, 1_500, &["a", "b", "c"])
+}
+
+fn append(replica: &mut Replica, request: v1::AppendRequest) -> Result<(), TestCaseError> {
+    if let Some(batch) = request.batch
+        && let Some(named) = checked(batch_command(batch))?
+    {
+        replica.apply([&named.command]);
     }
     Ok(())
 }
 
-/// A replica with the log so far.
-struct Replica {
-    machine: Machine,
-    next_index: u64,
-}
-
-impl Replica {
-    fn new() -> Self {
-        let mut replica = Self {
-            machine: Machine::new(PartitionId(0), Limits::default()),
-            next_index: 0,
-        };
-        replica.apply(&encode_raise_level(LATEST_LEVEL));
-        for session in ["a", "b", "c"] {
-            let request = v1::OpenSessionRequest {
-                partition: 0,
-                session: session.to_owned(),
-                nonce: Bytes::from_static(b"8 bytes."),
-                epoch: 0,
-            };
-            let command = open_session_command(&request).expect("sound");
-            replica.apply(&command);
+/// Overwrites some bytes of a message.
+fn damaged(mut bytes: Vec<u8>, edits: Vec<(Index, u8)>) -> Bytes {
+    for (place, byte) in edits {
+        if !bytes.is_empty() {
+            let place = place.index(bytes.len());
+            bytes[place] = byte;
         }
-        replica
     }
-
-    /// Applies an entry that holds only this command. This must succeed, since a failure would
-    /// stop every replica.
-    fn apply(&mut self, command: &huntlog_machine::EncodedCommand) {
-        let mut entry = EntryBuilder::new(1_000 + self.next_index, None);
-        entry.push(command);
-        let id = LogId {
-            term: 1,
-            node_id: NodeId(1),
-            index: self.next_index,
-        };
-        self.next_index += 1;
-        let applied = self.machine.apply(id, &entry.finish());
-        assert!(applied.is_ok(), "{:?}", applied.err());
-    }
-
-    fn append(&mut self, request: v1::AppendRequest) -> Result<(), TestCaseError> {
-        let Some(batch) = request.batch else {
-            return Ok(());
-        };
-        match batch_command(batch) {
-            Ok(named) => self.apply(&named.command),
-            Err(refused) => check_faults(&refused)?,
-        }
-        Ok(())
-    }
+    bytes.into()
 }
 
 /// Decodes the bytes as every kind of message, and processes each that decodes.
 fn take_as_anything(bytes: &Bytes) -> Result<(), TestCaseError> {
     if let Ok(request) = v1::AppendRequest::decode(bytes.clone()) {
-        Replica::new().append(request)?;
+        append(&mut replica(), request)?;
     }
-    if let Ok(request) = v1::OpenSessionRequest::decode(bytes.clone()) {
-        match open_session_command(&request) {
-            Ok(command) => Replica::new().apply(&command),
-            Err(refused) => check_faults(&refused)?,
-        }
+    if let Ok(request) = v1::OpenSessionRequest::decode(bytes.clone())
+        && let Some(command) = checked(open_session_command(&request))?
+    {
+        replica().apply([&command]);
     }
     if let Ok(request) = v1::ReadRequest::decode(bytes.clone()) {
         let _ = consistency_from_proto(request.consistency);
-        if let Err(refused) = filter_from_proto(request.filter) {
-            check_faults(&refused)?;
-        }
+        checked(filter_from_proto(request.filter))?;
     }
-    if let Ok(request) = v1::SubscribeRequest::decode(bytes.clone())
-        && let Err(refused) = filter_from_proto(request.filter)
-    {
-        check_faults(&refused)?;
+    if let Ok(request) = v1::SubscribeRequest::decode(bytes.clone()) {
+        checked(filter_from_proto(request.filter))?;
     }
     take_as_a_question(bytes)?;
     take_as_an_operators(bytes)
-}
-
-/// Checks that a refusal gives its reasons.
-fn checked<T>(taken: Result<T, InvalidRequest>) -> Result<Option<T>, TestCaseError> {
-    match taken {
-        Ok(taken) => Ok(Some(taken)),
-        Err(refused) => check_faults(&refused).map(|()| None),
-    }
 }
 
 fn take_as_a_question(bytes: &Bytes) -> Result<(), TestCaseError> {
@@ -461,14 +414,8 @@ fn take_as_a_question(bytes: &Bytes) -> Result<(), TestCaseError> {
         }
     }
     if let Ok(request) = v1::GetPlayerRequest::decode(bytes.clone()) {
-        for refused in [
-            hunt_id(&request.hunt),
-            player_id(&request.hunt, &request.player),
-        ] {
-            if let Err(refused) = refused {
-                check_faults(&refused)?;
-            }
-        }
+        checked(hunt_id(&request.hunt))?;
+        checked(player_id(&request.hunt, &request.player))?;
     }
     Ok(())
 }
@@ -513,9 +460,9 @@ proptest! {
     /// it.
     #[test]
     fn any_requests_are_refused_or_applied(requests in prop::collection::vec(request(), 1..6)) {
-        let mut replica = Replica::new();
+        let mut replica = replica();
         for request in requests {
-            replica.append(request)?;
+            append(&mut replica, request)?;
         }
         // The resulting state can be converted, too.
         let view = replica.machine.view();
@@ -529,14 +476,7 @@ proptest! {
         question in question(),
         edits in prop::collection::vec((any::<Index>(), any::<u8>()), 0..4),
     ) {
-        let mut bytes = question;
-        for (place, byte) in edits {
-            if !bytes.is_empty() {
-                let place = place.index(bytes.len());
-                bytes[place] = byte;
-            }
-        }
-        take_as_anything(&bytes.into())?;
+        take_as_anything(&damaged(question, edits))?;
     }
 
     #[test]
@@ -544,11 +484,6 @@ proptest! {
         request in request(),
         edits in prop::collection::vec((any::<Index>(), any::<u8>()), 1..6),
     ) {
-        let mut bytes = request.encode_to_vec();
-        for (place, byte) in edits {
-            let place = place.index(bytes.len());
-            bytes[place] = byte;
-        }
-        take_as_anything(&bytes.into())?;
+        take_as_anything(&damaged(request.encode_to_vec(), edits))?;
     }
 }

@@ -24,6 +24,8 @@ mod ruling;
 mod session;
 #[cfg(test)]
 mod sizes;
+#[cfg(test)]
+mod testing;
 mod views;
 mod work;
 

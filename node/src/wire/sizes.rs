@@ -1,17 +1,14 @@
 //! I11: tests of the largest legal requests and the largest answers against their bounds.
 
-use bytes::Bytes;
 use huntlog_machine::committed::events;
-use huntlog_machine::{
-    Applied, EntryBuilder, LATEST_LEVEL, Limits, LogId, Machine, TreasureStats,
-    encode_open_session, encode_raise_level,
-};
+use huntlog_machine::{LATEST_LEVEL, Machine, TreasureStats};
 use huntlog_proto::encoded::Page;
 use huntlog_proto::v1;
-use huntlog_raft::{NodeId, PartitionId};
+use huntlog_raft::PartitionId;
 use proptest::prelude::*;
 use prost::Message as _;
 
+use super::testing::{Replica, batch_of, event_in, hunt_created};
 use super::{
     InvalidRequest, clue_stats_to_proto, encode_committed, fill_page, hunt_to_proto,
     settled_batch_command, summary_to_proto,
@@ -24,53 +21,24 @@ fn id(number: usize, bytes: usize) -> String {
 }
 
 fn batch(events: Vec<v1::Event>) -> v1::Batch {
-    v1::Batch {
-        session: id(0, limits::ID_BYTES_MAX),
-        epoch: 1,
-        sequence: 1,
-        events,
-        expected_revisions: Vec::new(),
-        acks: Vec::new(),
-    }
+    batch_of(&id(0, limits::ID_BYTES_MAX), 1, events)
 }
 
-fn created(hunt: String, definition: v1::HuntDefinition) -> v1::Event {
-    let definition = Some(definition);
-    v1::Event {
-        hunt,
-        kind: Some(v1::event::Kind::HuntCreated(v1::HuntCreated { definition })),
-        ..v1::Event::default()
-    }
-}
-
-fn apply(machine: &mut Machine, index: u64, entry: &Bytes) -> Applied {
-    let (term, node_id) = (1, 1);
-    let log_id = LogId {
-        term,
-        node_id: NodeId(node_id),
-        index,
-    };
-    machine.apply(log_id, entry).expect("the entry is whole")
+fn created(hunt: &str, definition: v1::HuntDefinition) -> v1::Event {
+    event_in(hunt, "", hunt_created(definition))
 }
 
 /// Applies this batch alone. Returns the machine, and the events as a reader gets them.
 fn play(batch: v1::Batch) -> Result<(Machine, Page), InvalidRequest> {
-    let mut machine = Machine::new(PartitionId(0), Limits::default());
-    let mut opening = EntryBuilder::new(1, None);
-    opening.push(&encode_raise_level(LATEST_LEVEL));
-    opening.push(&encode_open_session(&batch.session, b"12345678"));
-    apply(&mut machine, 1, &opening.finish());
-    let named = settled_batch_command(batch, machine.view())?;
-    let mut entry = EntryBuilder::new(2, None);
-    entry.push(&named.command);
-    let entry = entry.finish();
-    let applied = apply(&mut machine, 2, &entry);
+    let mut replica = Replica::new(LATEST_LEVEL, 1, &[&batch.session]);
+    let named = settled_batch_command(batch, replica.machine.view())?;
+    let (entry, applied) = replica.apply([&named.command]);
     let mut page = Page::default();
     for event in events(&entry, &applied.record).expect("whole") {
         encode_committed(PartitionId(0), 2, &event.expect("whole"), &mut page.events)
             .expect("whole");
     }
-    Ok((machine, page))
+    Ok((replica.machine, page))
 }
 
 /// The shape of a definition's clues and treasures.
@@ -166,7 +134,7 @@ proptest! {
     #[test]
     fn the_largest_hunts_are_refused_or_answered_whole(shape in shape(), over in 0..3_usize) {
         let clues = (shape.clues_max() + over).saturating_sub(1).max(1);
-        let request = batch(vec![created(id(0, limits::ID_BYTES_MAX), shape.definition(clues))]);
+        let request = batch(vec![created(&id(0, limits::ID_BYTES_MAX), shape.definition(clues))]);
         let (machine, page) = match play(request) {
             Ok(played) => played,
             Err(refused) => {
@@ -195,7 +163,7 @@ fn pages_of_hunts_are_bounded_and_lead_on() {
         treasures: 0,
     };
     let hunts = 0..limits::PAGE_ITEMS_MAX;
-    let created = hunts.map(|hunt| created(id(hunt, limits::ID_BYTES_MAX), shape.definition(1)));
+    let created = hunts.map(|hunt| created(&id(hunt, limits::ID_BYTES_MAX), shape.definition(1)));
     let (machine, _) = play(batch(created.collect())).expect("it is legal");
     let view = machine.view();
     let (mut listed, mut pages, mut page_token) = (0, 0, String::new());

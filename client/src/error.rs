@@ -268,7 +268,7 @@ pub enum AppendError {
     /// ([`Producer::last_sequence`](crate::Producer::last_sequence)), or read the log back.
     #[error("unknown whether applied: {cause}; read the log back before you submit it again")]
     Unknown {
-        /// The cause of the missing answer.
+        /// The cause of the missing response.
         cause: Cause,
     },
 }
@@ -305,23 +305,23 @@ pub enum CallError {
     /// A node or this client refused the call, and trying again cannot help.
     #[error("{0}")]
     Refused(Arc<Refusal>),
-    /// No node answered in time.
+    /// No node responded in time.
     #[error("no response within {} ms over {attempts} attempts: {last}", .timeout.as_millis())]
     Unavailable {
         /// The time limit of the call.
         timeout: Duration,
         /// The number of attempts.
         attempts: u32,
-        /// The refusal of the last attempt. If that attempt went unanswered, the message also
+        /// The refusal of the last attempt. If that attempt got no response, the message also
         /// quotes the refusal of an earlier attempt, if any.
         last: Arc<Refusal>,
     },
-    /// A node's answer breaks the contract.
+    /// A node's response breaks the contract.
     #[error("{node} broke the protocol: {fault}")]
     Protocol {
         /// The node's address.
         node: String,
-        /// The fault of the answer.
+        /// The fault of the response.
         fault: String,
     },
     /// This client already has a producer for that session. A closed producer still counts

@@ -13,7 +13,7 @@ macro_rules! calls {
             $(#[$doc])*
             ///
             /// # Errors
-            /// Refused, or no answer in time.
+            /// Refused, or no response in time.
             pub async fn $name(&self, request: v1::$request) -> Result<v1::$response, CallError> {
                 $(let mut request = request;
                 self.fill_consistency(&mut request.$consistency);)?
@@ -46,7 +46,7 @@ impl Client {
     /// without an id gets one, so that its retries take effect once.
     ///
     /// # Errors
-    /// Refused, or no answer in time.
+    /// Refused, or no response in time.
     pub async fn control_group(
         &self,
         mut request: v1::ControlGroupRequest,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The maximum number of unanswered batches of one session. The cluster refuses more.
+/// The maximum number of in-flight batches of one session. The cluster refuses more.
 pub const IN_FLIGHT_BATCHES_PER_SESSION: usize = 32;
 
 /// The maximum number of events in one batch.
@@ -33,11 +33,11 @@ pub const DEFINITION_BYTES: usize = 3 << 19;
 /// The maximum number of clues in a hunt.
 pub const HUNT_CLUES: usize = 4_096;
 
-/// The maximum size of the unanswered batches on one connection, in bytes. A node allows
-/// more (8 MiB), so it never refuses a batch because of this client's unanswered bytes.
+/// The maximum size of the in-flight batches on one connection, in bytes. A node allows
+/// more (8 MiB), so it never refuses a batch because of this client's in-flight bytes.
 pub const IN_FLIGHT_BYTES_PER_CONNECTION: usize = 6 << 20;
 
-/// The maximum number of unanswered batches on a stream that several partitions share. A node reads
+/// The maximum number of in-flight batches on a stream that several partitions share. A node reads
 /// no more than this from a stream, so above this limit one partition would block the others.
 pub const IN_FLIGHT_BATCHES_PER_SHARED_STREAM: usize = 4_096;
 
@@ -98,7 +98,7 @@ pub const STREAM_DOUBT: Duration = Duration::from_millis(200);
 pub const STREAM_DOUBT_AGAIN: (Duration, u32) = (Duration::from_millis(40), 8);
 
 /// The minimum interval between a connection's leader queries in a cluster with several partitions.
-/// In such a cluster the queries are only a fallback for the leader watch, and each answer
+/// In such a cluster the queries are only a fallback for the leader watch, and each response
 /// describes every partition.
 pub const FALLBACK_QUERY_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -25,7 +25,7 @@ pub struct ClientOptions {
     /// over sooner, after [`limits::STREAM_DOUBT`], if the other nodes report a different leader.
     ///
     /// On a slow network, a live node gets longer. With 16 KiB or more in flight, appends wait as
-    /// long as it answers pings. Other calls double this time after an attempt that has lasted
+    /// long as it responds to pings. Other calls double this time after an attempt that has lasted
     /// longer than [`limits::CONNECTION_SILENCE`].
     pub answer_timeout: Duration,
     /// The maximum total size of unacknowledged events, in bytes. At this limit, appending waits.

@@ -41,7 +41,7 @@ impl Client {
     /// as one batch that expects [`expect_state_revision`](crate::event::expect_state_revision).
     ///
     /// # Errors
-    /// NOT_FOUND, OUT_OF_RANGE, a change with faults, or no answer in time.
+    /// NOT_FOUND, OUT_OF_RANGE, a change with faults, or no response in time.
     pub async fn what_if(
         &self,
         mut request: v1::WhatIfRequest,
@@ -56,7 +56,7 @@ impl Client {
     }
 }
 
-/// Refuses the answer of a release before 0.6.0 to a request with a moment: it is the present.
+/// Refuses the response of a release before 0.6.0 to a request with a moment: it is the present.
 pub(crate) fn check_moment_honoured(
     at: Option<v1::Moment>,
     as_of: Option<v1::AsOf>,

@@ -1,16 +1,8 @@
 //! The mapping of hunts to partitions. A client computes it as the nodes do. Only its list of pools
 //! can be stale, and that list only grows.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use huntlog_ids::{Layout, Pool};
-use huntlog_proto::v1::{self, ErrorReason, Filter};
-use tonic::Code;
-
-use crate::cluster::Cluster;
-use crate::error::Refusal;
-use crate::status::own_refusal;
+use huntlog_proto::v1::{self, Filter};
 
 /// Returns the partition of a hunt, existing or not, in a cluster with this many `partitions`.
 /// It does not know pools; [`Layout::partition_of`] does.
@@ -55,37 +47,4 @@ pub(crate) fn pool_of(pool: &v1::Pool) -> Pool {
         first: pool.first_partition,
         count: pool.partition_count,
     }
-}
-
-/// Returns the partition that all `hunts` share. If they span several, the refusal names each
-/// partition with one of its hunts, and ends with `advice`.
-pub(crate) async fn common_partition(
-    cluster: &Cluster,
-    mut hunts: Vec<&String>,
-    advice: &str,
-) -> Result<u32, Arc<Refusal>> {
-    let mut found = BTreeMap::new();
-    // Most batches have one hunt, which is then located once.
-    hunts.dedup();
-    for hunt in hunts {
-        let partition = cluster.locate(hunt).await;
-        found.entry(partition).or_insert(hunt);
-    }
-    if found.len() <= 1 {
-        return Ok(found.into_keys().next().unwrap_or_default());
-    }
-    let (numbers, places): (Vec<_>, Vec<_>) = found
-        .iter()
-        .map(|(at, hunt)| {
-            (
-                at.to_string(),
-                format!("hunt {hunt:?} is in partition {at}"),
-            )
-        })
-        .unzip();
-    let message = format!("{}; {advice}", places.join(", "));
-    Err(Arc::new(Refusal {
-        metadata: [("partitions".to_owned(), numbers.join(","))].into(),
-        ..own_refusal(Code::InvalidArgument, ErrorReason::SpansPartitions, message)
-    }))
 }

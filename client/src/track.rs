@@ -68,7 +68,7 @@ impl Client {
     /// # Errors
     /// NOT_FOUND for an unknown pool or hunt. INVALID unless there are 1 to
     /// [`limits::TRACK_SHARDS`] shards, if a shard's id would be too long or belongs to another
-    /// hunt, or if the track exists with another number of shards. No answer in time.
+    /// hunt, or if the track exists with another number of shards. No response in time.
     pub async fn create_track(
         &self,
         pool: &str,
@@ -120,7 +120,7 @@ impl Client {
     ///
     /// # Errors
     /// NOT_FOUND for an unknown pool or track; INVALID if another hunt has the id of the first
-    /// shard; no answer in time.
+    /// shard; no response in time.
     pub async fn track(&self, pool: &str, hunt: &str) -> Result<Track, CallError> {
         let found = self.find_track(pool, hunt).await?;
         found.ok_or_else(|| not_found(format!(

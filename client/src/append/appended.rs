@@ -29,7 +29,7 @@ pub struct Appended {
     pub outcomes: Option<Vec<v1::EventOutcome>>,
     /// The number of times the batch was sent.
     pub attempts: u32,
-    /// The time at which the answered attempt was sent.
+    /// The time at which the attempt that got this response was sent.
     pub sent_at: Instant,
 }
 
@@ -102,8 +102,8 @@ pub(super) enum Callers {
 }
 
 impl Callers {
-    /// Answers the callers, except those that have gone away.
-    pub(super) fn answer(self, result: Result<Appended, AppendError>) {
+    /// Resolves the callers, except those that have gone away.
+    pub(super) fn respond(self, result: Result<Appended, AppendError>) {
         match (self, result) {
             (Self::Batch(caller), result) => drop(caller.send(result)),
             (Self::Events(callers), Ok(batch)) => {

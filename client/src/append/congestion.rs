@@ -89,8 +89,8 @@ impl CongestionWindow {
         let mut state = self.state();
         state.round_trip = round_trip;
         state.round_trip_min = state.round_trip_min.min(round_trip);
-        // While less than half of the window is used, answers do not show whether the
-        // cluster has room for more (RFC 7661), and a slow answer does not mean that the
+        // While less than half of the window is used, responses do not show whether the
+        // cluster has room for more (RFC 7661), and a slow response does not mean that the
         // cluster is full.
         if ((others + 1) as f64) < state.batches / 2.0 {
             return;
@@ -170,7 +170,7 @@ mod tests {
             window.acknowledged(100, SHORT);
         }
         assert_eq!(window.limit(), 256);
-        // One slow answer does not mean that the cluster is full.
+        // One slow response does not mean that the cluster is full.
         window.acknowledged(0, LONG);
         full_round_trip(&window, SHORT);
         assert_eq!(window.limit(), 512);

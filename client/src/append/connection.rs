@@ -1,5 +1,5 @@
 //! One connection's task: it owns its sessions, feeds their batches into the append
-//! streams, and hands the answers back. All state is this task's own; producers talk to
+//! streams, and hands the responses back. All state is this task's own; producers talk to
 //! it over a channel.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -136,7 +136,7 @@ impl Connection {
     }
 
     /// Collects commands while more keep arriving. Yields first, so that callers that were just
-    /// answered can submit their next events: batches that are sent together share a log entry.
+    /// resolved can submit their next events: batches that are sent together share a log entry.
     async fn gather(&mut self, commands: &mut mpsc::UnboundedReceiver<Command>) {
         for _ in 0..GATHERINGS_MAX {
             tokio::task::yield_now().await;
@@ -232,13 +232,13 @@ impl Connection {
 
     fn on_pool_event(&mut self, event: PoolEvent) {
         match event {
-            PoolEvent::Responses(link, answers) => {
-                for answer in answers {
-                    match answer {
-                        Ok(answer) if self.streams.is_routed_over(answer.partition, link) => {
-                            self.on_answer(answer)
+            PoolEvent::Responses(link, responses) => {
+                for response in responses {
+                    match response {
+                        Ok(response) if self.streams.is_routed_over(response.partition, link) => {
+                            self.on_response(response)
                         }
-                        // Ignore the answer: the partition has abandoned this stream, and resends
+                        // Ignore the response: the partition has abandoned this stream, and resends
                         // its batches.
                         Ok(_) => {}
                         Err(why) => {
@@ -273,10 +273,10 @@ impl Connection {
         self.on_pool_event(event);
     }
 
-    fn on_answer(&mut self, mut answer: v1::AppendStreamResponse) {
+    fn on_response(&mut self, mut response: v1::AppendStreamResponse) {
         let mut claims = self
             .by_name
-            .get(answer.session.as_str())
+            .get(response.session.as_str())
             .into_iter()
             .flatten();
         if planted!(AnswerCreditedByName) {
@@ -284,17 +284,17 @@ impl Connection {
                 .clone()
                 .flat_map(|claim| self.sessions.range(claim.sessions()));
             if let Some(first) = named.find_map(|(id, it)| Some((id.partition, it.awaited()?))) {
-                (answer.partition, (answer.epoch, answer.sequence)) = first;
+                (response.partition, (response.epoch, response.sequence)) = first;
             }
         }
-        let partition = answer.partition;
+        let partition = response.partition;
         let id = claims
             .find(|claim| claim.covers(partition))
             .map(|claim| claim.session(partition));
         let Some((id, session)) = id.and_then(|id| Some((id, self.sessions.get_mut(&id)?))) else {
             return;
         };
-        let result = match answer.result {
+        let result = match response.result {
             Some(v1::append_stream_response::Result::Appended(appended)) => Ok(appended),
             Some(v1::append_stream_response::Result::Failure(failure)) => {
                 let refusal = self.cluster.excuse_lag(refusal_of_failure(failure));
@@ -304,7 +304,7 @@ impl Connection {
             None => return self.lose_route(partition, "a response has no result"),
         };
         let refused_as = result.as_ref().err().map(handling);
-        let (sent, advice) = session.answered(answer.epoch, answer.sequence, result);
+        let (sent, advice) = session.answered(response.epoch, response.sequence, result);
         self.streams.answered(partition, sent, refused_as);
         match advice {
             Advice::Continue => {}
@@ -392,7 +392,7 @@ impl Connection {
             self.streams.enqueue(id);
         }
         // Only ever move the timer earlier. Firing too soon just causes an extra check, which
-        // is cheaper than resetting the timer on every answer.
+        // is cheaper than resetting the timer on every response.
         if let Some(wanted) = session.next_timer()
             && session.timer.is_none_or(|set| wanted < set)
         {

@@ -4,11 +4,11 @@
 //! Producer ─ Command ─▶ Connection, a task ──────────────▶ AppendStream ─▶ node
 //!                        └ OpenSession, by name and partition     │
 //!                           └ Sequencer: numbers, retries         │
-//! Ticket ◀── Callers ──── the session that is answered ◀──────────┘
+//! Ticket ◀── Callers ──── the session of each response ◀──────────┘
 //! ```
 //!
 //! A producer encodes its events and hands them to the task of one connection. That task
-//! alone owns the sessions, sends the batches, and reads the nodes' answers. It has one
+//! alone owns the sessions, sends the batches, and reads the nodes' responses. It has one
 //! stream to each node that leads any of its partitions.
 
 mod appended;

@@ -21,11 +21,10 @@ use crate::cluster::Cluster;
 use crate::error::{AppendError, CallError, Cause, InvalidBatch};
 use crate::limits;
 use crate::options::SessionOptions;
-use crate::routing::common_partition;
 use crate::status::own_refusal;
 
 /// A session opened by this client. Appends are sent in the order submitted, numbered,
-/// pipelined, and retried until they are answered or their deadline passes; each is applied
+/// pipelined, and retried until they get a response or their deadline passes; each is applied
 /// at most once.
 ///
 /// Each partition has its own session of a name, with its own order, epoch and sequences. A
@@ -134,7 +133,7 @@ impl Producer {
     ///
     /// # Errors
     /// UNKNOWN_PARTITION; FENCED if the session is yet to be opened there, and is fenced
-    /// elsewhere; INVALID if this producer is pinned to another partition; no answer in time.
+    /// elsewhere; INVALID if this producer is pinned to another partition; no response in time.
     pub async fn at(&self, partition: u32) -> Result<Self, CallError> {
         // An unknown partition passes this check, so that the node refuses it with its own error.
         if let Some(pin) = self
@@ -327,15 +326,15 @@ impl Producer {
         let body = checked_body(events, expected, acks)?;
         if planted!(UnknownSentElsewhere) && self.home.is_none() {
             let ticket = self.send_batch(partition, body.clone(), count, numbering);
-            let (answer, next) = (
+            let (response, next) = (
                 ticket.await?.await,
                 (partition + 1) % self.shared.cluster.total(),
             );
-            return match answer {
+            return match response {
                 Err(AppendError::Unknown { .. }) => {
                     self.send_batch(next, body, count, numbering).await
                 }
-                answer => Ok(Ticket::resolved(answer)),
+                response => Ok(Ticket::resolved(response)),
             };
         }
         self.send_batch(partition, body, count, numbering).await
@@ -349,7 +348,7 @@ impl Producer {
 
     async fn route(&self, hunts: Vec<&String>) -> Result<u32, AppendError> {
         let advice = "nothing was sent: send one batch for each partition";
-        let common = common_partition(&self.shared.cluster, hunts, advice).await;
+        let common = self.shared.cluster.common_partition(hunts, advice).await;
         common.map_err(|refusal| AppendError::NotApplied {
             cause: Cause::Refused(refusal),
         })
@@ -431,7 +430,7 @@ impl Producer {
             }
             // Once a flush has returned, the tickets are resolved and the name can be released.
             drop(producer);
-            callers.answer(result);
+            callers.respond(result);
             drop(turn);
         });
         Ok(())

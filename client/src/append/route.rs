@@ -13,7 +13,7 @@ use crate::limits;
 /// The number of a link within its connection. It is never used again.
 pub(super) type LinkId = u64;
 
-/// The batches that are sent and not answered.
+/// The batches in flight.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     pub(super) batches: usize,
@@ -26,10 +26,10 @@ pub(super) struct Link {
     /// The node's congestion window, shared by all connections of this client.
     pub(super) window: Arc<CongestionWindow>,
     pub(super) in_flight: InFlight,
-    /// Whether any answer has arrived on the stream.
+    /// Whether any response has arrived on the stream.
     pub(super) useful: bool,
     /// Whether a route has abandoned batches on the stream. No route joins such a link, because it
-    /// could mistake late answers to those batches for answers to its retries.
+    /// could mistake late responses to those batches for responses to its retries.
     pub(super) retired: bool,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Route {
     pub(super) link: Option<LinkId>,
     pub(super) in_flight: InFlight,
     /// Whether the route is draining: nothing more is sent over its link, and once everything is
-    /// answered, a node is chosen anew.
+    /// resolved, a node is chosen anew.
     pub(super) leaving: bool,
     /// Whether a leader other than the link's node has been reported.
     pub(super) deposed: bool,
@@ -57,7 +57,7 @@ pub(super) struct Route {
     pub(super) backoff: Backoff,
     /// The number of leader hints followed since the last acknowledged batch.
     pub(super) hops: u32,
-    /// The deadline for the partition's next answer. After it, the client suspects that the node
+    /// The deadline for the partition's next response. After it, the client suspects that the node
     /// has failed.
     pub(super) trusted_until: Moment,
     /// The number of queries in a row that found no leader.

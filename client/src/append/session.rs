@@ -1,5 +1,5 @@
 //! One session of a connection: the events that gather into its next batch, its
-//! sequencer, and the callers to be answered.
+//! sequencer, and the callers to be resolved.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub(crate) enum Work {
         payload: Payload,
         numbering: Numbering,
     },
-    /// A flush, which is answered once everything before it is resolved.
+    /// A flush, which is resolved once everything before it is resolved.
     Flush(oneshot::Sender<()>),
     /// The news that the producer is fenced in some partition.
     Fence,
@@ -164,7 +164,7 @@ impl OpenSession {
         self.sequencer.wants_opening() && self.opening.is_none() && is_needed && !self.is_done()
     }
 
-    /// Opens the session, or opens it again. The answer has to be passed to
+    /// Opens the session, or opens it again. The response has to be passed to
     /// [`Self::opened`].
     pub(super) fn open(&mut self) -> impl Future<Output = Opened> + use<> {
         let nonce = self.nonce.get_or_insert_with(|| {
@@ -200,7 +200,7 @@ impl OpenSession {
         }
     }
 
-    /// Handles the answer to `OpenSession`. After a transient failure, [`Self::wants_opening`]
+    /// Handles the response to `OpenSession`. After a transient failure, [`Self::wants_opening`]
     /// decides on another attempt.
     pub(super) fn opened(&mut self, result: Opened) {
         self.opening = None;
@@ -241,7 +241,7 @@ impl OpenSession {
                 self.seal(now);
                 self.flushes.push(done);
             }
-            // A first opening notices the fence by itself, and answers the waiting callers.
+            // A first opening notices the fence by itself, and resolves the waiting callers.
             Work::Fence if self.first_opening.is_none() => {}
             Work::Fence => self.sequencer.die(Cause::Fenced),
             Work::Close => self.closing = true,
@@ -300,7 +300,7 @@ impl OpenSession {
     fn submit(&mut self, payload: Payload, numbering: Numbering, now: Moment) {
         let deadline = now + self.timeout;
         if let Err((payload, error)) = self.sequencer.submit(payload, numbering, deadline) {
-            payload.callers.answer(Err(error));
+            payload.callers.respond(Err(error));
         }
     }
 
@@ -334,7 +334,7 @@ impl OpenSession {
         Some((request, out.payload.events))
     }
 
-    /// Handles the answer to a batch. Also returns the matching in-flight batch, if any.
+    /// Handles the response to a batch. Also returns the matching in-flight batch, if any.
     pub(super) fn answered(
         &mut self,
         epoch: u64,
@@ -360,7 +360,7 @@ impl OpenSession {
         self.sequencer.stream_refused(refusal);
     }
 
-    /// Records that the stream is lost, and with it the answers to the batches in flight.
+    /// Records that the stream is lost, and with it the responses to the batches in flight.
     pub(super) fn stream_lost(&mut self) {
         if self.sequencer.pending() > 0 {
             self.sent.clear();
@@ -369,7 +369,7 @@ impl OpenSession {
         }
     }
 
-    /// Does the work that is due. Returns true when an answer is so late that the stream
+    /// Does the work that is due. Returns true when a response is so late that the stream
     /// has to be abandoned. While the stream `is_loaded`, only a batch's deadline makes it late.
     pub(super) fn tick(&mut self, is_loaded: bool) -> bool {
         let now = self.cluster.now();
@@ -381,7 +381,7 @@ impl OpenSession {
         is_stuck
     }
 
-    /// Answers the callers of resolved batches. Returns false when the cluster's answer
+    /// Resolves the callers of resolved batches. Returns false when the cluster's response
     /// breaks the contract: it lacks the outcome of an event.
     fn deliver(&mut self) -> bool {
         let mut is_whole = true;
@@ -392,7 +392,7 @@ impl OpenSession {
             && let Some(gathering) = self.gathering.take()
         {
             let error = AppendError::NotApplied { cause };
-            Callers::Events(gathering.callers).answer(Err(error));
+            Callers::Events(gathering.callers).respond(Err(error));
         }
         if self.is_empty() {
             for flush in self.flushes.drain(..) {
@@ -404,16 +404,16 @@ impl OpenSession {
 
     fn deliver_one(&self, done: Resolution<Payload, v1::AppendResponse>) -> bool {
         let mut is_whole = true;
-        let result = done.result.map(|answer| {
-            is_whole = answer.outcomes_dropped || answer.outcomes.len() == done.payload.events;
-            let are_kept = is_whole && !answer.outcomes_dropped;
+        let result = done.result.map(|response| {
+            is_whole = response.outcomes_dropped || response.outcomes.len() == done.payload.events;
+            let are_kept = is_whole && !response.outcomes_dropped;
             Appended {
                 partition: self.partition,
-                sequence: answer.sequence,
-                duplicate: answer.duplicate,
-                log_index: answer.log_index,
-                committed_at: answer.committed_at,
-                outcomes: are_kept.then_some(answer.outcomes),
+                sequence: response.sequence,
+                duplicate: response.duplicate,
+                log_index: response.log_index,
+                committed_at: response.committed_at,
+                outcomes: are_kept.then_some(response.outcomes),
                 attempts: done.attempts,
                 sent_at: self
                     .cluster
@@ -421,7 +421,7 @@ impl OpenSession {
                     .into_std(),
             }
         });
-        done.payload.callers.answer(result);
+        done.payload.callers.respond(result);
         drop(done.payload.permit);
         is_whole
     }

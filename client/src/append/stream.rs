@@ -26,7 +26,7 @@ pub(super) enum StreamEvent {
     Ready,
     /// The leader to which the node forwards the partition that the stream was opened for.
     Leader(u32, String),
-    /// The answers that have arrived. If the last item is an error, it says why the stream has
+    /// The responses that have arrived. If the last item is an error, it says why the stream has
     /// ended.
     Responses(Responses),
 }
@@ -41,10 +41,10 @@ pub(super) enum Broken {
 
 pub(super) type Responses = Vec<Result<v1::AppendStreamResponse, String>>;
 
-/// The maximum number of answers read at once. Answers are delivered in groups because callers
-/// that are answered together submit their next events together, and those events then share a
+/// The maximum number of responses read at once. Responses are delivered in groups because callers
+/// that are resolved together submit their next events together, and those events then share a
 /// log entry.
-const ANSWERS_AT_ONCE: usize = 256;
+const RESPONSES_AT_ONCE: usize = 256;
 
 pub(super) struct AppendStream {
     pub(super) address: Arc<str>,
@@ -133,9 +133,12 @@ async fn call(
     let leader = response.metadata().get(LEADER_HEADER);
     let leader = leader.and_then(|leader| leader.to_str().ok());
     let leader = leader.map(|leader| Ok(StreamEvent::Leader(partition, leader.to_owned())));
-    let answers = response.into_inner().map_err(chain);
-    let answers = answers.ready_chunks(ANSWERS_AT_ONCE);
-    Ok(stream::iter(leader).chain(answers.map(|answers| Ok(StreamEvent::Responses(answers)))))
+    let responses = response.into_inner().map_err(chain);
+    let responses = responses.ready_chunks(RESPONSES_AT_ONCE);
+    Ok(
+        stream::iter(leader)
+            .chain(responses.map(|responses| Ok(StreamEvent::Responses(responses)))),
+    )
 }
 
 fn broken(error: impl std::error::Error + 'static) -> Broken {

@@ -23,7 +23,7 @@ use crate::status::{Handling, handling};
 /// An event of the streams, as far as it concerns the sessions.
 pub(super) enum PoolEvent {
     Responses(LinkId, Responses),
-    /// The batches in flight in these partitions will get no answers. Includes the refusal if the
+    /// The batches in flight in these partitions will get no responses. Includes the refusal if the
     /// node does not admit this client.
     Lost(Vec<u32>, Option<Arc<Refusal>>),
     /// Any other event. There may now be room to send more.
@@ -43,7 +43,7 @@ pub(super) struct StreamPool {
     paces: BTreeMap<String, Pace>,
     leader_reports: watch::Receiver<()>,
     /// The pending query for a partition's leader, made when its node is suspected. There is one
-    /// at a time, since its answers report the leaders of all partitions.
+    /// at a time, since its responses report the leaders of all partitions.
     question: Option<BoxFuture<'static, (u32, Option<Arc<str>>)>>,
     /// The earliest time for the next query.
     ask_at: Moment,
@@ -135,15 +135,16 @@ impl StreamPool {
         Some((route, link))
     }
 
-    /// Returns whether `partition` waits for the answers of `link`.
+    /// Returns whether `partition` waits for the responses of `link`.
     pub(super) fn is_routed_over(&self, partition: u32, link: LinkId) -> bool {
         self.routes
             .get(&partition)
             .is_some_and(|route| route.link == Some(link))
     }
 
-    /// Returns whether so much is in flight on a partition's link that a late answer may mean only a
-    /// slow network. Resending would then add to the load. The keepalive still finds a hung node.
+    /// Returns whether so much is in flight on a partition's link that a late response may mean
+    /// only a slow network. Resending would then add to the load. The keepalive still finds a hung
+    /// node.
     pub(super) fn is_loaded(&self, partition: u32) -> bool {
         let link = self.routes.get(&partition).and_then(|route| route.link);
         link.is_some_and(|id| self.links[&id].in_flight.bytes >= PROGRESS_BYTES)
@@ -239,7 +240,7 @@ impl StreamPool {
             (id, event) = next_event(&mut self.links, self.last_heard) => {
                 self.last_heard = id;
                 match event {
-                    Ok(StreamEvent::Responses(answers)) => PoolEvent::Responses(id, answers),
+                    Ok(StreamEvent::Responses(responses)) => PoolEvent::Responses(id, responses),
                     Ok(StreamEvent::Leader(partition, leader)) => self.follow_hint(partition, &leader),
                     Ok(StreamEvent::Ready) => PoolEvent::Other,
                     Err(Broken::Refused(it)) => PoolEvent::Lost(self.lose_link(id, &it.message), Some(it)),
@@ -278,8 +279,8 @@ impl StreamPool {
         link.stream.send(request);
     }
 
-    /// Records an answer, which shows that the partition is alive on its node. `sent` is the batch
-    /// that was answered; its result adjusts the congestion window.
+    /// Records a response, which shows that the partition is alive on its node. `sent` is the batch
+    /// that it belongs to; its result adjusts the congestion window.
     pub(super) fn answered(
         &mut self,
         partition: u32,
@@ -399,7 +400,7 @@ impl StreamPool {
     }
 
     /// Abandons one partition's batches in flight. The node may still serve other partitions well,
-    /// so they wait for their answers, and then continue on a new stream.
+    /// so they wait for their responses, and then continue on a new stream.
     pub(super) fn lose_route(&mut self, partition: u32, why: &str) -> PoolEvent {
         let Some(id) = self.routes.get(&partition).and_then(|route| route.link) else {
             return PoolEvent::Other;
@@ -421,7 +422,7 @@ impl StreamPool {
     }
 
     /// Handles the result of the query for a leader. If another node leads, leaves the silent
-    /// node, so that the partition's unanswered batches are sent again to the leader.
+    /// node, so that the partition's in-flight batches are sent again to the leader.
     fn leader_named(&mut self, partition: u32, leader: Option<Arc<str>>) -> PoolEvent {
         self.question = None;
         let now = self.cluster.now();

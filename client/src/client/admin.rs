@@ -7,32 +7,32 @@ use crate::cluster::{MEMBERS_PARTITION, Repeat};
 use crate::error::CallError;
 
 impl Client {
-    /// Returns the answering node's view of itself and its cluster. To ask one particular
+    /// Returns the responding node's view of itself and its cluster. To ask one particular
     /// node, use a client with that endpoint alone and with
     /// [`follow_leader`](crate::ClientOptions::follow_leader) off.
     ///
     /// # Errors
-    /// No answer in time.
+    /// No response in time.
     pub async fn status(&self) -> Result<v1::GetStatusResponse, CallError> {
         let request = v1::GetStatusRequest {};
         self.ask(Repeat::Idempotent, request, rpc!(admin.get_status))
             .await
     }
 
-    /// Returns the health, the metrics and the configuration of the node that answers.
+    /// Returns the health, the metrics and the configuration of the node that responds.
     ///
     /// # Errors
-    /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
+    /// No response in time, or UNIMPLEMENTED from a release before 0.3.0.
     pub async fn diagnostics(&self) -> Result<v1::GetDiagnosticsResponse, CallError> {
         let request = v1::GetDiagnosticsRequest {};
         self.ask(Repeat::Idempotent, request, rpc!(debug.get_diagnostics))
             .await
     }
 
-    /// Returns one page of the answering node's recent log lines.
+    /// Returns one page of the responding node's recent log lines.
     ///
     /// # Errors
-    /// No answer in time, or UNIMPLEMENTED from a release before 0.3.0.
+    /// No response in time, or UNIMPLEMENTED from a release before 0.3.0.
     pub async fn log_lines(
         &self,
         request: v1::ListLogLinesRequest,
@@ -41,28 +41,28 @@ impl Client {
             .await
     }
 
-    /// Returns the last `count` lines of the answering node's audit log, oldest first.
+    /// Returns the last `count` lines of the responding node's audit log, oldest first.
     ///
     /// # Errors
-    /// Refused, or no answer in time.
+    /// Refused, or no response in time.
     pub async fn audit_lines(&self, count: u32) -> Result<v1::ListAuditLinesResponse, CallError> {
         let message = v1::ListAuditLinesRequest { page_size: count };
         self.ask(Repeat::Idempotent, message, rpc!(debug.list_audit_lines))
             .await
     }
 
-    /// Makes the answering node read its certificates and its access file again. The answer
+    /// Makes the responding node read its certificates and its access file again. The response
     /// lists the faults of these files.
     ///
     /// # Errors
-    /// Refused, or no answer in time.
+    /// Refused, or no response in time.
     pub async fn reload_node(&self) -> Result<v1::ReloadNodeResponse, CallError> {
         let request = v1::ReloadNodeRequest {};
         self.ask(Repeat::Idempotent, request, rpc!(admin.reload_node))
             .await
     }
 
-    /// Returns a description of the answering node's host.
+    /// Returns a description of the responding node's host.
     pub async fn describe_host(&self) -> Result<v1::DescribeHostResponse, CallError> {
         let request = v1::DescribeHostRequest {};
         self.ask(Repeat::Idempotent, request, rpc!(debug.describe_host))
@@ -72,7 +72,7 @@ impl Client {
     /// Returns one page of the sessions of [the client's partition](Self::partition).
     ///
     /// # Errors
-    /// No answer in time, or a page size out of range.
+    /// No response in time, or a page size out of range.
     pub async fn sessions(
         &self,
         mut request: v1::ListSessionsRequest,
@@ -87,7 +87,7 @@ impl Client {
     /// `to_node_id` is 0.
     ///
     /// # Errors
-    /// Refused, or no answer in time. If `to_node_id` is 0, an attempt that may have had an
+    /// Refused, or no response in time. If `to_node_id` is 0, an attempt that may have had an
     /// effect is not repeated.
     pub async fn transfer_leader(
         &self,
@@ -111,7 +111,7 @@ impl Client {
     /// which the client then asks.
     ///
     /// # Errors
-    /// Refused, or no answer in time.
+    /// Refused, or no response in time.
     pub async fn init_cluster(
         &self,
         members: Vec<v1::NodeAddress>,
@@ -124,7 +124,7 @@ impl Client {
     /// Returns the members, as the leader knows them.
     ///
     /// # Errors
-    /// No answer in time.
+    /// No response in time.
     pub async fn members(&self) -> Result<v1::ListMembersResponse, CallError> {
         let message = v1::ListMembersRequest {
             partition: MEMBERS_PARTITION,
@@ -138,7 +138,7 @@ impl Client {
     /// `force`, the leader refuses if it finds no node at the client address.
     ///
     /// # Errors
-    /// Refused; no answer in time; or the change is in the log but may not be complete
+    /// Refused; no response in time; or the change is in the log but may not be complete
     /// ([`ErrorReason::ChangeUnfinished`](crate::proto::ErrorReason::ChangeUnfinished)).
     pub async fn add_member(
         &self,
@@ -216,7 +216,7 @@ impl Client {
     /// [`Self::remove_member`] that is still waiting begins the removal anew, so drop it first.
     ///
     /// # Errors
-    /// Refused; no answer in time; or UNIMPLEMENTED from a release before 0.11.0.
+    /// Refused; no response in time; or UNIMPLEMENTED from a release before 0.11.0.
     pub async fn cancel_removal(
         &self,
         node_id: u64,
@@ -227,12 +227,12 @@ impl Client {
             .await
     }
 
-    /// Takes the answering node out of service, or puts it back if `undo` is true.
+    /// Takes the responding node out of service, or puts it back if `undo` is true.
     /// Idempotent. To choose the node, use a client with that endpoint alone and with
     /// [`follow_leader`](crate::ClientOptions::follow_leader) off.
     ///
     /// # Errors
-    /// Refused, or no answer in time.
+    /// Refused, or no response in time.
     pub async fn drain_node(&self, undo: bool) -> Result<v1::DrainNodeResponse, CallError> {
         let message = v1::DrainNodeRequest { undo };
         self.ask(Repeat::Idempotent, message, rpc!(admin.drain_node))
@@ -243,7 +243,7 @@ impl Client {
     /// until all members support it. Cannot be undone. Idempotent.
     ///
     /// # Errors
-    /// Refused, naming the members that do not answer or do not support the level; or no answer
+    /// Refused, naming the members that do not respond or do not support the level; or no response
     /// in time.
     pub async fn finalize_upgrade(&self) -> Result<v1::FinalizeUpgradeResponse, CallError> {
         let message = v1::FinalizeUpgradeRequest {
@@ -259,7 +259,7 @@ impl Client {
     /// Idempotent.
     ///
     /// # Errors
-    /// Refused, or no answer in time.
+    /// Refused, or no response in time.
     pub async fn accept_time(
         &self,
         until: prost_types::Timestamp,
@@ -272,10 +272,10 @@ impl Client {
             .await
     }
 
-    /// Takes a snapshot on the answering node.
+    /// Takes a snapshot on the responding node.
     ///
     /// # Errors
-    /// Refused, or no answer; an attempt that may have had an effect is not
+    /// Refused, or no response; an attempt that may have had an effect is not
     /// repeated.
     pub async fn take_snapshot(&self) -> Result<v1::TakeSnapshotResponse, CallError> {
         let timeout = self.cluster.options.timeout;

@@ -28,7 +28,7 @@ impl Client {
     ///
     /// # Errors
     /// HISTORY_FORKED if a restore has cut a partition before the cursor's offset; WRONG_CLUSTER
-    /// if the cursor belongs to an unrelated cluster; no answer in time.
+    /// if the cursor belongs to an unrelated cluster; no response in time.
     pub async fn check_cursor(&self, cursor: &VectorCursor) -> Result<(), CallError> {
         let named = cursor.cluster_id().filter(|_| !planted!(CursorIdIgnored));
         let Some(named) = named else { return Ok(()) };
@@ -80,8 +80,8 @@ impl Client {
                 let request = attempt.request(v1::GetStatusRequest {});
                 tokio::time::timeout(limit, ask(attempt, request))
             });
-            let answers = join_all(asked).await.into_iter().flatten().flatten();
-            refusals.extend(answers.map(Response::into_inner));
+            let responses = join_all(asked).await.into_iter().flatten().flatten();
+            refusals.extend(responses.map(Response::into_inner));
         }
         // A pool that the restore has left out has no cut.
         let lost = offsets.find_map(|(id, offset)| {
@@ -94,10 +94,10 @@ impl Client {
         lost.map_or(Ok(()), |it| Err(CallError::Refused(it.clone().into())))
     }
 
-    /// Opens a stream of the answering node's log, for a backup.
+    /// Opens a stream of the responding node's log, for a backup.
     ///
     /// # Errors
-    /// Refused, or no answer in time.
+    /// Refused, or no response in time.
     pub async fn read_log(&self, mut request: v1::ReadLogRequest) -> Result<LogStream, CallError> {
         self.fill_consistency(&mut request.consistency);
         let timeout = self.timeout();
@@ -122,7 +122,7 @@ impl Client {
     /// Records that a backup has just succeeded, or forgets the last one.
     ///
     /// # Errors
-    /// Refused, or no answer in time.
+    /// Refused, or no response in time.
     pub async fn record_backup(&self, forget: bool) -> Result<v1::RecordBackupResponse, CallError> {
         let message = v1::RecordBackupRequest { forget };
         self.at(MEMBERS_PARTITION)

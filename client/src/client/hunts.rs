@@ -12,7 +12,7 @@ impl Client {
     /// [`Self::scoreboard`], the client replaces the partition in the request with the hunt's.
     ///
     /// # Errors
-    /// NOT_FOUND, or no answer in time.
+    /// NOT_FOUND, or no response in time.
     pub async fn hunt(
         &self,
         mut request: v1::GetHuntRequest,
@@ -20,17 +20,17 @@ impl Client {
         request.partition = self.likely_partition(&request.hunt).await?;
         self.fill_consistency(&mut request.consistency);
         let at = request.at;
-        let answer = self
+        let response = self
             .at(request.partition)
             .ask(Repeat::Idempotent, request, rpc!(hunts.get_hunt))
             .await?;
-        check_moment_honoured(at, answer.as_of).map(|()| answer)
+        check_moment_honoured(at, response.as_of).map(|()| response)
     }
 
     /// Returns one page of the hunts: of all partitions, unless the client is from [`Self::at`].
     ///
     /// # Errors
-    /// No answer in time, or a page size out of range.
+    /// No response in time, or a page size out of range.
     pub async fn hunts(
         &self,
         mut request: v1::ListHuntsRequest,
@@ -47,7 +47,7 @@ impl Client {
     /// Returns one player of a hunt.
     ///
     /// # Errors
-    /// NOT_FOUND, or no answer in time.
+    /// NOT_FOUND, or no response in time.
     pub async fn player(
         &self,
         mut request: v1::GetPlayerRequest,
@@ -55,17 +55,17 @@ impl Client {
         request.partition = self.likely_partition(&request.hunt).await?;
         self.fill_consistency(&mut request.consistency);
         let at = request.at;
-        let answer = self
+        let response = self
             .at(request.partition)
             .ask(Repeat::Idempotent, request, rpc!(hunts.get_player))
             .await?;
-        check_moment_honoured(at, answer.as_of).map(|()| answer)
+        check_moment_honoured(at, response.as_of).map(|()| response)
     }
 
     /// Returns one page of a hunt's players, ordered by id.
     ///
     /// # Errors
-    /// NOT_FOUND, or no answer in time.
+    /// NOT_FOUND, or no response in time.
     pub async fn players(
         &self,
         mut request: v1::ListPlayersRequest,
@@ -79,7 +79,7 @@ impl Client {
     /// Returns one page of a hunt's scoreboard.
     ///
     /// # Errors
-    /// NOT_FOUND, a page size out of range, or no answer in time.
+    /// NOT_FOUND, a page size out of range, or no response in time.
     pub async fn scoreboard(
         &self,
         mut request: v1::GetScoreboardRequest,
@@ -87,10 +87,10 @@ impl Client {
         request.partition = self.likely_partition(&request.hunt).await?;
         self.fill_consistency(&mut request.consistency);
         let at = request.at;
-        let answer = self
+        let response = self
             .at(request.partition)
             .ask(Repeat::Idempotent, request, rpc!(hunts.get_scoreboard))
             .await?;
-        check_moment_honoured(at, answer.as_of).map(|()| answer)
+        check_moment_honoured(at, response.as_of).map(|()| response)
     }
 }

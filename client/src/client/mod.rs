@@ -33,7 +33,7 @@ pub struct Client {
 
 impl Client {
     /// Creates a client of the cluster that has nodes at `endpoints`, each given as
-    /// `host:port`. The client connects on first use, to any node that answers, and learns
+    /// `host:port`. The client connects on first use, to any node that responds, and learns
     /// the leader and the other members from that node. Must be called within a tokio
     /// runtime.
     ///
@@ -69,7 +69,7 @@ impl Client {
         }
     }
 
-    /// Returns a client whose reads are stale, unless their requests say otherwise: a node answers
+    /// Returns a client whose reads are stale, unless their requests say otherwise: a node responds
     /// from its own copy, which can be out of date, and needs no quorum. Both clients share their
     /// connections.
     #[must_use]
@@ -106,7 +106,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Refused, or no answer in time.
+    /// Refused, or no response in time.
     pub async fn partitions(&self) -> Result<u32, CallError> {
         self.cluster.partitions(self.timeout()).await
     }
@@ -142,7 +142,7 @@ impl Client {
     /// Asks a node for the partition of a hunt. Unlike [`Self::locate`], this checks the id.
     ///
     /// # Errors
-    /// INVALID, or no answer in time.
+    /// INVALID, or no response in time.
     pub async fn locate_hunt(&self, hunt: String) -> Result<v1::LocateHuntResponse, CallError> {
         let request = v1::LocateHuntRequest { hunt };
         self.ask(Repeat::Idempotent, request, rpc!(hunts.locate_hunt))
@@ -227,8 +227,8 @@ impl Client {
     ///
     /// # Errors
     /// INVALID if the cursor lacks an original partition, or has more parts than the cluster has
-    /// partitions; no answer in time, which [`StartAll::End`] needs from every partition; those of
-    /// [`Self::check_cursor`].
+    /// partitions; no response in time, which [`StartAll::End`] needs from every partition; those
+    /// of [`Self::check_cursor`].
     pub async fn subscribe_all(
         &self,
         from: StartAll,
@@ -275,7 +275,7 @@ impl Client {
         self.cluster.options.timeout
     }
 
-    /// Sends `message` until a node answers it, within the client's time-out.
+    /// Sends `message` until a node responds, within the client's time-out.
     pub(crate) async fn ask<Q, A, F>(
         &self,
         repeat: Repeat,

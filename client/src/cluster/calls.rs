@@ -1,4 +1,4 @@
-//! Calls that are retried until they are answered.
+//! Calls that are retried until they get a response.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Cluster {
         }
     }
 
-    /// Repeats a call until its answer is final or `timeout` has passed. Each attempt goes
+    /// Repeats a call until its response is final or `timeout` has passed. Each attempt goes
     /// to the leader of `partition` if it is known, and otherwise to the next node.
     pub(crate) async fn call<T, F>(
         &self,
@@ -124,7 +124,7 @@ impl Cluster {
     }
 }
 
-/// Returns the last attempt's refusal. If that attempt got no answer or ran out of time,
+/// Returns the last attempt's refusal. If that attempt got no response or ran out of time,
 /// appends the more informative refusal of an earlier attempt (`before`) to the message.
 fn with_earlier(before: Option<&Refusal>, mut refusal: Refusal) -> Refusal {
     let says_little = !refusal.has_reason() || refusal.reason == ErrorReason::Deadline;

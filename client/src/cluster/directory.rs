@@ -18,7 +18,7 @@ struct Node {
     strikes: u32,
     /// The time until which the node is avoided, if another can be tried.
     suspect_until: Duration,
-    /// Whether the node belongs to another cluster, according to its last answer.
+    /// Whether the node belongs to another cluster, according to its last response.
     foreign: bool,
 }
 

@@ -1,15 +1,18 @@
 //! The partitions of hunts.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_ids::{Pool, pool_named_by};
-use huntlog_proto::v1::LocateHuntRequest;
+use huntlog_proto::v1::{ErrorReason, LocateHuntRequest};
+use tonic::Code;
 
 use super::{Cluster, MEMBERS_PARTITION, Repeat};
-use crate::error::CallError;
+use crate::error::{CallError, Refusal};
 use crate::routing::partition_of;
+use crate::status::own_refusal;
 
 /// The longest wait for a node to locate a hunt. Any node can, without a leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,6 +58,39 @@ impl Cluster {
         // After a failed lookup this is a guess. The request that follows reports the invalid id
         // or the outage in the usual way, and a wrong partition refuses it as NOT_HERE.
         guess
+    }
+
+    /// Returns the partition that all `hunts` share. If they span several, the refusal names each
+    /// partition with one of its hunts, and ends with `advice`.
+    pub(crate) async fn common_partition(
+        &self,
+        mut hunts: Vec<&String>,
+        advice: &str,
+    ) -> Result<u32, Arc<Refusal>> {
+        let mut found = BTreeMap::new();
+        // Most batches have one hunt, which is then located once.
+        hunts.dedup();
+        for hunt in hunts {
+            let partition = self.locate(hunt).await;
+            found.entry(partition).or_insert(hunt);
+        }
+        if found.len() <= 1 {
+            return Ok(found.into_keys().next().unwrap_or_default());
+        }
+        let (numbers, places): (Vec<_>, Vec<_>) = found
+            .iter()
+            .map(|(at, hunt)| {
+                (
+                    at.to_string(),
+                    format!("hunt {hunt:?} is in partition {at}"),
+                )
+            })
+            .unzip();
+        let message = format!("{}; {advice}", places.join(", "));
+        Err(Arc::new(Refusal {
+            metadata: [("partitions".to_owned(), numbers.join(","))].into(),
+            ..own_refusal(Code::InvalidArgument, ErrorReason::SpansPartitions, message)
+        }))
     }
 
     /// A result outside `candidates` is ignored: it and this client differ in the pools they know.

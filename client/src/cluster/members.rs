@@ -41,7 +41,7 @@ impl Cluster {
         }
     }
 
-    /// Asks one node for the members. If it does not answer, the next call asks another.
+    /// Asks one node for the members. If it does not respond, the next call asks another.
     async fn ask_for_members(&self) -> bool {
         let limit = self.options.connect_timeout;
         let partition = if self.is_watching() {
@@ -54,7 +54,7 @@ impl Cluster {
         // leads.
         self.pass_over(NO_PARTITION, &address);
         match tokio::time::timeout(limit, self.status_of(&address, limit)).await {
-            Ok(Ok(answer)) => match self.learn_members(&address, answer) {
+            Ok(Ok(response)) => match self.learn_members(&address, response) {
                 Ok(true) => return true,
                 // The node is not in touch with a leader, so what it knows may be out of
                 // date.
@@ -83,7 +83,7 @@ impl Cluster {
 
     /// Asks a node for its cluster's id. This is the client's first request; later ones
     /// carry the id, so that no other cluster accepts them. The request is not repeated
-    /// once a node has answered it, even if that node belongs to no cluster yet.
+    /// once a node has responded to it, even if that node belongs to no cluster yet.
     pub(crate) async fn introduce(
         &self,
         address: &Arc<str>,
@@ -93,11 +93,11 @@ impl Cluster {
             return Ok(());
         }
         let ask = async || {
-            let answer = self.status_of(address, timeout).await?;
+            let response = self.status_of(address, timeout).await?;
             // The client adopts the first cluster id that a node reports. An error here means
             // that this node reports a different id. It is safe to ignore, because the next
             // request to this node is refused for the same reason.
-            let _ = self.learn_members(address, answer);
+            let _ = self.learn_members(address, response);
             Ok(())
         };
         self.introduced.get_or_try_init(ask).await.map(drop)
@@ -175,8 +175,8 @@ impl Cluster {
     }
 
     /// Asks all nodes at once who leads, and returns the leader of the newest term reported, or
-    /// `None` if no node knows a leader in that term. Answers from a majority of the voters are
-    /// enough: a majority elected the latest leader, so at least one answer has that leader's
+    /// `None` if no node knows a leader in that term. Responses from a majority of the voters are
+    /// enough: a majority elected the latest leader, so at least one response has that leader's
     /// term (Raft, section 5.2).
     ///
     /// `doubted` is the node that the client suspects. It is returned only if it confirms that
@@ -193,12 +193,12 @@ impl Cluster {
             let view = status.partitions.into_iter().find(of)?;
             Some((Arc::clone(address), view))
         });
-        let asked = asked.map(|answer| tokio::time::timeout(limit, answer));
+        let asked = asked.map(|response| tokio::time::timeout(limit, response));
         let mut asked: FuturesUnordered<_> = asked.collect();
         let mut views = Vec::new();
-        while let Some(answer) = asked.next().await {
-            views.extend(answer.ok().flatten());
-            if most_voters_answered(&views) {
+        while let Some(response) = asked.next().await {
+            views.extend(response.ok().flatten());
+            if most_voters_responded(&views) {
                 break;
             }
         }
@@ -243,9 +243,9 @@ fn partition_count(status: &GetStatusResponse) -> Option<u32> {
     }
 }
 
-/// Returns whether a majority of the voters have answered. The list of voters is taken from any
-/// answer with the newest term.
-pub(super) fn most_voters_answered(views: &[(Arc<str>, PartitionStatus)]) -> bool {
+/// Returns whether a majority of the voters have responded. The list of voters is taken from any
+/// response with the newest term.
+pub(super) fn most_voters_responded(views: &[(Arc<str>, PartitionStatus)]) -> bool {
     let newest = views.iter().map(|(_, view)| view.term).max();
     let mut of_newest = views.iter().filter(|(_, view)| Some(view.term) == newest);
     of_newest.any(|(_, view)| {
@@ -253,7 +253,7 @@ pub(super) fn most_voters_answered(views: &[(Arc<str>, PartitionStatus)]) -> boo
         let voters: Vec<_> = voters
             .filter_map(|voter| parse_address(&voter.client_address).ok())
             .collect();
-        let has_answered = |voter: &&Arc<str>| views.iter().any(|(address, _)| address == *voter);
-        voters.iter().filter(has_answered).count() > voters.len() / 2
+        let has_responded = |voter: &&Arc<str>| views.iter().any(|(address, _)| address == *voter);
+        voters.iter().filter(has_responded).count() > voters.len() / 2
     })
 }

@@ -38,9 +38,9 @@ const NO_PARTITION: u32 = u32::MAX;
 pub(crate) struct Cluster {
     pub(crate) options: ClientOptions,
     started: Instant,
-    /// The cluster's id, adopted from the first answer that contains an id.
+    /// The cluster's id, adopted from the first response that contains an id.
     id: OnceLock<String>,
-    /// Set once a node has answered the client's first request, which asks for the
+    /// Set once a node has responded to the client's first request, which asks for the
     /// cluster's id.
     introduced: OnceCell<()>,
     directory: Mutex<Directory>,

@@ -1,4 +1,4 @@
-//! Conclusions from a node's answer: which cluster the node belongs to, where the leader
+//! Conclusions from a node's response: which cluster the node belongs to, where the leader
 //! is, and whether to ask the node again.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(crate) const LEADER_HEADER: &str = "huntlog-leader";
 pub(crate) const LEADER_KEY: &str = "leader_address";
 
 impl Cluster {
-    /// Refuses an answer from a node that belongs to another cluster.
+    /// Refuses a response from a node that belongs to another cluster.
     pub(super) fn check_id(&self, address: &str, named: &str) -> Result<(), Box<Refusal>> {
         if named.is_empty() {
             return Ok(());
@@ -48,7 +48,7 @@ impl Cluster {
         }))
     }
 
-    /// Refuses an answer whose headers name another cluster.
+    /// Refuses a response whose headers name another cluster.
     pub(crate) fn check_headers(
         &self,
         address: &str,
@@ -79,7 +79,7 @@ impl Cluster {
 
     /// Returns whether this refusal is final: all known nodes belong to another cluster, or TLS has
     /// never worked and has failed after as many `attempts` as there are nodes. A client that has
-    /// had an answer before keeps retrying, because its certificate may be renewed.
+    /// had a response before keeps retrying, because its certificate may be renewed.
     pub(crate) fn is_final(&self, refusal: &Refusal, attempts: u32) -> bool {
         if refusal.reason == Reason::TlsRefused {
             return !self.is_introduced() && attempts as usize >= self.addresses().len();

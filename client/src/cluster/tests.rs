@@ -4,7 +4,7 @@ use huntlog_proto::v1::{GetStatusResponse, Member, PartitionStatus, Role};
 use tonic::{Code, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use super::members::most_voters_answered;
+use super::members::most_voters_responded;
 use super::*;
 use crate::error::{CallError, Disposition};
 
@@ -149,13 +149,13 @@ fn most_voters_have_answered_whoever_else_is_known() {
     };
     let (old, new) = (["a:1", "b:1", "c:1"], ["c:1", "d:1", "e:1"]);
     let mut views = Vec::new();
-    assert!(!most_voters_answered(&views));
+    assert!(!most_voters_responded(&views));
     for departed in ["a:1", "b:1"] {
         views.push((departed.into(), view(3, &old)));
     }
-    assert!(most_voters_answered(&views), "as far as those two know");
+    assert!(most_voters_responded(&views), "as far as those two know");
     views.push(("d:1".into(), view(4, &new)));
-    assert!(!most_voters_answered(&views), "one of three");
+    assert!(!most_voters_responded(&views), "one of three");
     views.push(("e:1".into(), view(3, &old)));
-    assert!(most_voters_answered(&views));
+    assert!(most_voters_responded(&views));
 }

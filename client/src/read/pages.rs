@@ -13,7 +13,6 @@ use crate::backoff::Backoff;
 use crate::cluster::{Attempt, Channels, Cluster};
 use crate::error::{CallError, Refusal};
 use crate::limits;
-use crate::routing::common_partition;
 use crate::status::{is_transient, transport_refusal};
 
 #[derive(Debug)]
@@ -105,7 +104,9 @@ impl<M> Pages<M> {
         let total = cluster.total();
         if !self.pinned {
             let advice = "offsets belong to one partition: read each partition separately, or subscribe to all";
-            let common = common_partition(cluster, hunts.iter().collect(), advice).await;
+            let common = cluster
+                .common_partition(hunts.iter().collect(), advice)
+                .await;
             self.partition = common.map_err(CallError::Refused)?;
         }
         self.located_among = total;

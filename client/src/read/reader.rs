@@ -39,7 +39,7 @@ impl Reader {
     ///
     /// # Errors
     /// OUT_OF_RANGE if the read begins before the retained history or beyond the end of the
-    /// log; no answer from any node within the client's time-out; an answer that breaks the
+    /// log; no response from any node within the client's time-out; a response that breaks the
     /// contract. An error ends the read.
     pub async fn next(&mut self) -> Result<Option<CommittedEvent>, CallError> {
         loop {

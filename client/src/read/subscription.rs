@@ -56,7 +56,7 @@ impl Subscription {
     ///
     /// # Errors
     /// OUT_OF_RANGE if the subscription begins before the retained history or beyond the
-    /// end of the log; an answer that breaks the contract; no answer from any node within
+    /// end of the log; a response that breaks the contract; no response from any node within
     /// the client's time-out. After a time-out, the next call continues the subscription.
     pub async fn next(&mut self) -> Result<CommittedEvent, CallError> {
         loop {

@@ -186,8 +186,8 @@ impl Worker {
     /// Dropping the future cancels the handlers. Their keys then wait for the end of the lease.
     ///
     /// # Errors
-    /// GROUP_UNKNOWN; WORKER_FENCED; a refusal of the options or of the caller's rights; no answer
-    /// in time at the start.
+    /// GROUP_UNKNOWN; WORKER_FENCED; a refusal of the options or of the caller's rights; no
+    /// response in time at the start.
     pub async fn run<F>(
         self,
         handler: impl Fn(Delivery) -> F + Send + Sync + 'static,

@@ -107,11 +107,11 @@ impl WorkerStream {
         self.last_renewal + (lease / 5).min(limits::RENEWAL_INTERVAL_MAX)
     }
 
-    /// Returns the time at which the node is given up, while it owes an answer. A node that hangs
+    /// Returns the time at which the node is given up, while it owes a response. A node that hangs
     /// keeps its connections, and another has to be found well before the lease ends.
     pub(super) fn given_up_at(&self, lease: Duration) -> Option<Instant> {
         let (_, asked) = self.renewals.front()?;
-        // The answer can queue behind large deliveries.
+        // The response can queue behind large deliveries.
         let since = self.activity.progress_since(*asked);
         Some(match self.is_attached {
             true => self.last_heard.max(since) + (lease / 4).min(limits::RENEWAL_INTERVAL_MAX),

@@ -8,7 +8,7 @@ use unicode_normalization::UnicodeNormalization as _;
 use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 use crate::id::is_ignorable;
-use crate::level::{FIRST_LEVEL, LEVEL_RANKS, LEVEL_RESULT_LIMITS};
+use crate::level::{FIRST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_RANKS};
 use crate::limits::FOLDED_ANSWER_BYTES_MAX;
 use crate::unicode_17;
 
@@ -60,7 +60,7 @@ impl AnswerRule {
     pub(crate) fn level(self) -> u32 {
         match self {
             Self::UpperCase => FIRST_LEVEL,
-            Self::CaseFolding => LEVEL_RESULT_LIMITS,
+            Self::CaseFolding => LEVEL_CASE_FOLDING,
             Self::Exact => LEVEL_RANKS,
         }
     }

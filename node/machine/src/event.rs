@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::level::{FIRST_LEVEL, LEVEL_RANKS, LEVEL_RULINGS, LEVELS};
+use crate::level::{FIRST_LEVEL, LEVEL_CORRECTIONS, LEVEL_RULINGS, LEVELS};
 use crate::{HuntDefinition, Ruling, Timestamp};
 
 /// The events of one append, logged as a whole. (session, sequence) identifies the batch
@@ -293,7 +293,7 @@ impl EventType {
     pub fn level(self) -> u32 {
         match self {
             Self::Announced => LEVELS,
-            _ if self > Self::ClueReleased => LEVEL_RANKS,
+            _ if self > Self::ClueReleased => LEVEL_CORRECTIONS,
             _ if self > Self::Announced => LEVEL_RULINGS,
             _ => FIRST_LEVEL,
         }

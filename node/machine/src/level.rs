@@ -5,22 +5,9 @@
 //! whatever release it runs. Until a level is in force, the log is applied exactly as the
 //! releases before that level applied it.
 //!
-//! | level | since release | adds |
-//! |---|---|---|
-//! | 1 | 0.1.0 | everything not listed below |
-//! | 2 | 0.2.0 | the command that raises the level; event types numbered 15 (`Announced`) and above; digests that cover the level in force; snapshot format version 2 |
-//! | 3 | 0.3.0 | size limits on an entry's results; comparing answers by case folding; a batch that level 2 would encode differently carries its level 2 hash, so that retries match across the upgrade |
-//! | 4 | 0.4.0 | the command that sets the number of partitions; after it, the refusal of batches that name a hunt of another partition |
-//! | 5 | 0.5.0 | consumer groups, and batches that acknowledge their deliveries; the indexes of topics and of each hunt's changes |
-//! | 6 | 0.6.0 | rulings (event types 16 to 25); lockouts, hidden players, the freeze, unlocking by time and by count; state revisions; records that repeat their entry's changes |
-//! | 7 | 0.7.0 | in groups: stopping workers, unavailable keys, releasing in bulk, the count and the acknowledgement of lost events, the count of rejected effects and the policy for them |
-//! | 8 | 0.8.0 | rulings (event types 26 to 30); negative points and exact answers; disqualifying after the finish; the effect of a deduction that is cut short; in new hunts, the rules for ties, ranks and limited places |
-//! | 9 | 0.9.0 | the fork of a restored log, after which epochs and fences count from its floor; the time of the last backup |
-//! | 10 | 0.10.0 | pools, and the reservation of their names; outside the state machine, the placement table in memberships, and copied entries in segments |
-//! | 11 | 0.11.0 | outside the state machine, each member's retention and successor in the placement table |
-//!
 //! Any change to the decisions, records or digests of apply needs a new level: the next
-//! number, a row here, and a release in [`RELEASES`].
+//! number, a release in [`RELEASES`], and a row in `docs/internals/formats.md`, which lists
+//! all that each level adds.
 
 use std::fmt;
 
@@ -38,34 +25,47 @@ pub const LATEST_LEVEL: u32 = 11;
 
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 
-/// The level that came with release 0.2.0, the first release that knows feature levels.
+/// Adds the command that raises the level, announcements, and snapshot version 2.
 pub(crate) const LEVELS: u32 = 2;
 
-/// The level that came with release 0.3.0.
+/// Adds size limits on texts, definitions and an entry's results.
 pub const LEVEL_RESULT_LIMITS: u32 = 3;
 
-/// The level that came with release 0.4.0.
+/// Adds the comparison of answers by case folding.
+pub const LEVEL_CASE_FOLDING: u32 = 3;
+
+/// Adds the leader's checks of ids and texts. A batch that they change carries the hash of its
+/// level 2 encoding, so that retries match across the upgrade.
+pub const LEVEL_INPUT_CHECKS: u32 = 3;
+
+/// Adds the command that sets the number of partitions.
 pub const LEVEL_PARTITIONS: u32 = 4;
 
-/// The level that came with release 0.5.0.
+/// Adds consumer groups, and the indexes of topics and of each hunt's changes.
 pub const LEVEL_GROUPS: u32 = 5;
 
-/// The level that came with release 0.6.0.
+/// Adds the first rulings, lockouts, unlocking by time and by count, and state revisions.
 pub const LEVEL_RULINGS: u32 = 6;
 
-/// The level that came with release 0.7.0.
+/// Adds stopping workers, unavailable keys, and the handling of lost events and rejected effects.
 pub const LEVEL_GROUP_CONTROLS: u32 = 7;
 
-/// The level that came with release 0.8.0.
+/// Adds the rules for ties, ranks and limited places, negative points, and exact answers.
 pub const LEVEL_RANKS: u32 = 8;
 
-/// The level that came with release 0.9.0.
+/// Adds the rulings that reinstate a player, or correct progress, treasures, times or definitions.
+pub const LEVEL_CORRECTIONS: u32 = 8;
+
+/// Adds the fork that ends a restored log, and the time of the last backup.
 pub const LEVEL_FORKS: u32 = 9;
 
-/// The level that came with release 0.10.0.
+/// Adds pools, and the reservation of their names.
 pub const LEVEL_POOLS: u32 = 10;
 
-/// The level that came with release 0.11.0.
+/// Adds the placement table, and the entries that a dormant replica copies to a later segment.
+pub const LEVEL_PLACEMENT: u32 = 10;
+
+/// Adds each member's retention and successor to the placement table.
 pub const LEVEL_MOVE_HISTORY: u32 = 11;
 
 /// Returns the first release that reads `level`; `None` when this release does not know

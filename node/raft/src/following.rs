@@ -137,7 +137,8 @@ impl Following {
     }
 
     /// Whether a transfer from a working leader is arriving, and may have delayed its heartbeats.
-    /// That excuses them for the quorum timeout at most, since the transfer may be another group's.
+    /// That excuses them for the quorum timeout at most, since the transfer may be another Raft
+    /// group's.
     pub(crate) fn is_behind_transfer(&self) -> bool {
         let accepted = self.state.lock().accepted;
         accepted.is_some_and(|beat| {

@@ -1,4 +1,4 @@
-//! Tests against faults that openraft has or had. Each runs one real group, and plays its
+//! Tests against faults that openraft has or had. Each runs one real Raft group, and plays its
 //! peers with constructed requests.
 
 use std::io;
@@ -83,7 +83,7 @@ impl ApplyObserver for Checkpoint {
 }
 
 struct Node {
-    group: RaftGroup,
+    raft: RaftGroup,
     machine: Arc<RwLock<Machine>>,
     storage: Storage,
     /// Passed after each sync of the log, before anybody learns of it.
@@ -141,7 +141,7 @@ impl Node {
             levels: LevelRange::SUPPORTED,
         };
         let machine = Arc::new(RwLock::new(rules.empty(PARTITION)));
-        let group = RaftGroup::start(RaftGroupParts {
+        let raft = RaftGroup::start(RaftGroupParts {
             partition: PARTITION,
             node_id: OWN,
             cluster_name: "test".to_owned(),
@@ -158,7 +158,7 @@ impl Node {
             observer: restore.clone(),
         });
         Self {
-            group: group.await.expect("it starts"),
+            raft: raft.await.expect("it starts"),
             machine,
             storage,
             sync,
@@ -169,7 +169,7 @@ impl Node {
 
     /// Sends `request` on a task of its own.
     fn append(&self, request: peer::AppendEntriesRequest) -> impl Future<Output = ()> + use<> {
-        let (raft, header) = (self.group.peer_raft().clone(), peer::Header::default());
+        let (raft, header) = (self.raft.peer_raft().clone(), peer::Header::default());
         let sent = tokio::spawn(async move { raft.take_beat(&header, None, request).await });
         async {
             sent.await.expect("no panic").expect("a response");
@@ -203,7 +203,7 @@ impl Node {
             part: Some(Part::Chunk(chunk)),
         });
         let parts = stream::iter(parts.collect::<Vec<_>>().await.into_iter().map(Ok));
-        let installed = self.group.peer_raft().install_snapshot(start, parts);
+        let installed = self.raft.peer_raft().install_snapshot(start, parts);
         installed.await.map(drop)
     }
 
@@ -211,7 +211,7 @@ impl Node {
         &self,
         request: peer::AppendEntriesRequest,
     ) -> Result<peer::AppendEntriesResponse, tonic::Status> {
-        let raft = self.group.peer_raft();
+        let raft = self.raft.peer_raft();
         raft.take_beat(&Default::default(), None, request).await
     }
 
@@ -230,25 +230,25 @@ impl Node {
             leadership_transfer,
             ..Default::default()
         };
-        let response = self.group.peer_raft().vote(request).await;
+        let response = self.raft.peer_raft().vote(request).await;
         response.expect("a response").granted
     }
 
     /// Makes this node the only voter, and waits until it leads.
     async fn lead(&self) {
         let alone = [(OWN, MemberNode::default())];
-        self.group
+        self.raft
             .initialize(alone.into())
             .await
             .expect("initialized");
-        let mut watch = self.group.watch();
+        let mut watch = self.raft.watch();
         let leads = watch.wait_for(|state| state.leads().then_some(()));
         leads.await.expect("it runs");
     }
 
     async fn change(&self, change: MembersChange) -> Result<(), crate::ProposeError> {
-        let based_on = self.group.state().members().log_id;
-        self.group.change_members(change, based_on).await
+        let based_on = self.raft.state().members().log_id;
+        self.raft.change_members(change, based_on).await
     }
 
     fn applied(&self) -> Option<u64> {
@@ -343,13 +343,13 @@ async fn a_group_goes_on_after_its_disk_has_hung_for_long() {
 async fn leadership_is_not_handed_to_a_node_that_no_longer_votes() {
     let node = Node::start().await;
     node.lead().await;
-    let group = &node.group;
-    assert!(!group.transfer_leader(LEADER).await.expect("it runs"));
+    let raft = &node.raft;
+    assert!(!raft.transfer_leader(LEADER).await.expect("it runs"));
 
-    let (proposal, answer) = oneshot::channel();
+    let (proposal, response) = oneshot::channel();
     let entry = huntlog_machine::EntryBuilder::new(1, None).finish();
-    group.propose(entry, proposal).await;
-    answer.await.expect("an answer").expect("it still leads");
+    raft.propose(entry, proposal).await;
+    response.await.expect("an answer").expect("it still leads");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -390,7 +390,7 @@ async fn heartbeats_and_appends_wake_no_watcher() {
     let node = Node::start().await;
     node.append(entries(0..=0, Some(0))).await;
     sleep(MOMENT).await;
-    let mut watch = node.group.watch();
+    let mut watch = node.raft.watch();
     watch.changed().await.expect("it has a new leader");
     node.append(entries(1..=5, Some(5))).await;
     node.append(request(1, Some(5), None)).await;
@@ -406,14 +406,14 @@ async fn a_dormant_or_drained_replica_starts_no_election() {
     let alone = Payload::Membership(alone.expect("the voter is a node"));
     node.append_one(0, alone, Some(0)).await;
     for (is_dormant, elects) in [(true, true), (false, false)] {
-        node.group.set_elects(elects);
-        node.group.pace_timers(is_dormant);
+        node.raft.set_elects(elects);
+        node.raft.pace_timers(is_dormant);
         sleep(3 * MOMENT).await;
-        assert_eq!(node.group.state().vote.term, 1);
+        assert_eq!(node.raft.state().vote.term, 1);
     }
-    node.group.set_elects(true);
-    node.group.pace_timers(false);
-    let mut watch = node.group.watch();
+    node.raft.set_elects(true);
+    node.raft.pace_timers(false);
+    let mut watch = node.raft.watch();
     let leads = watch.wait_for(|state| state.leads().then_some(()));
     timeout(PATIENCE, leads)
         .await
@@ -475,11 +475,11 @@ async fn a_membership_change_waits_for_the_leaders_first_commit() {
     node.append_one(0, alone, Some(0)).await;
     // Let syncs pass one by one, until the node leads without having synced its first entry.
     let mut held = node.sync.hold();
-    node.group.pace_timers(false);
+    node.raft.pace_timers(false);
     loop {
         node.sync.reached.notified().await;
         sleep(MOMENT).await;
-        if node.group.state().leads() && node.group.progress().last_log_index == Some(1) {
+        if node.raft.state().leads() && node.raft.progress().last_log_index == Some(1) {
             break;
         }
         held = node.sync.hold();
@@ -502,7 +502,7 @@ async fn a_snapshot_whose_chunks_do_not_arrive_is_no_progress() {
         ..Default::default()
     };
     let (chunks, parts) = futures::channel::mpsc::unbounded();
-    let raft = node.group.peer_raft();
+    let raft = node.raft.peer_raft();
     let mut transfer = std::pin::pin!(raft.install_snapshot(start, parts));
     for has_chunk in [false, true] {
         assert!(timeout(MOMENT, &mut transfer).await.is_err());

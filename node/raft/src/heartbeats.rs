@@ -1,6 +1,6 @@
-//! The heartbeats of all groups to one peer, on one stream.
+//! The heartbeats of all Raft groups to one peer, on one stream.
 //!
-//! Only the transport is shared. Each heartbeat is its group's own AppendEntries, and an answer
+//! Only the transport is shared. Each heartbeat is its group's own AppendEntries, and a response
 //! counts for that request alone, so leases and read indexes remain per group.
 
 use std::collections::BTreeMap;
@@ -26,12 +26,12 @@ pub(crate) struct BeatStream {
     waiting: Arc<Mutex<Waiting>>,
 }
 
-/// The heartbeats that wait for their answers.
+/// The heartbeats that wait for their responses.
 #[derive(Default)]
 struct Waiting {
     last_sequence: u64,
-    /// The newest heartbeat of each partition, with its sequence. A group sends one heartbeat at a
-    /// time, so any older one has been abandoned.
+    /// The newest heartbeat of each partition, with its sequence. A Raft group sends one heartbeat
+    /// at a time, so any older one has been abandoned.
     newest: BTreeMap<u32, (u64, oneshot::Sender<HeartbeatResult>)>,
     /// The error that has ended the stream.
     ended: Option<Status>,
@@ -49,7 +49,7 @@ impl BeatStream {
         let waiting = Arc::<Mutex<Waiting>>::default();
         let shared = waiting.clone();
         tokio::spawn(async move {
-            let Err(status) = take_answers(client, requests, &shared).await;
+            let Err(status) = take_responses(client, requests, &shared).await;
             shared.lock().fail_all(status);
         });
         Self { beats, waiting }
@@ -59,24 +59,24 @@ impl BeatStream {
         self.waiting.lock().ended.is_none()
     }
 
-    /// Sends one group's heartbeat, and waits for its answer. The group sends no other meanwhile, so
-    /// it is repeated at `interval`. The copies renew the lease while a queue delays the answer, and
-    /// let TCP notice a lost packet without waiting for its retransmission timer.
+    /// Sends one Raft group's heartbeat, and waits for its response. The group sends no other
+    /// meanwhile, so it is repeated at `interval`. The copies renew the lease while a queue delays
+    /// the response, and let TCP notice a lost packet without waiting for its retransmission timer.
     pub(crate) async fn send_beat(
         &self,
         mut request: peer::AppendEntriesRequest,
         interval: Duration,
     ) -> HeartbeatResult {
-        let (sequence, mut answer) = self.waiting.lock().register_beat(request.partition)?;
+        let (sequence, mut response) = self.waiting.lock().register_beat(request.partition)?;
         loop {
             let beat = peer::Beat {
                 sequence,
                 request: Some(request.clone()),
             };
-            // If the stream has ended, `answer` reports why.
+            // If the stream has ended, `response` reports why.
             let _ = self.beats.send(beat).await;
-            if let Ok(answer) = tokio::time::timeout(interval, &mut answer).await {
-                return answer
+            if let Ok(response) = tokio::time::timeout(interval, &mut response).await {
+                return response
                     .unwrap_or_else(|_| Err(Status::aborted("a newer heartbeat is in flight")));
             }
             let interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
@@ -93,13 +93,13 @@ impl Waiting {
         if let Some(status) = &self.ended {
             return Err(status.clone());
         }
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         self.last_sequence += 1;
         self.newest.insert(partition, (self.last_sequence, sender));
-        Ok((self.last_sequence, answer))
+        Ok((self.last_sequence, response))
     }
 
-    fn credit_answer(&mut self, answer: peer::BeatAnswer) {
+    fn credit_response(&mut self, answer: peer::BeatAnswer) {
         use peer::append_entries_response::Result::Matched;
         let matched = answer
             .response
@@ -111,7 +111,7 @@ impl Waiting {
         });
         for (_, (_, sender)) in answered {
             let refused = || Status::aborted("the partition has not accepted the heartbeat");
-            // The group may have stopped waiting.
+            // The Raft group may have stopped waiting.
             let _ = sender.send(answer.response.clone().ok_or_else(refused));
         }
     }
@@ -124,9 +124,9 @@ impl Waiting {
     }
 }
 
-/// Sends `requests` and delivers each answer to its waiting sender, until the stream breaks. If the
-/// peer dies, the connection's keepalive breaks the stream.
-async fn take_answers(
+/// Sends `requests` and delivers each response to its waiting sender, until the stream breaks. If
+/// the peer dies, the connection's keepalive breaks the stream.
+async fn take_responses(
     mut client: PeerServiceClient<Channel>,
     requests: impl Stream<Item = peer::BeatsRequest> + Send + 'static,
     waiting: &Mutex<Waiting>,
@@ -135,15 +135,15 @@ async fn take_answers(
     while let Some(response) = responses.message().await? {
         let mut waiting = waiting.lock();
         for answer in response.answers {
-            waiting.credit_answer(answer);
+            waiting.credit_response(answer);
         }
     }
     Err(Status::unavailable("the stream of heartbeats has ended"))
 }
 
-/// Gathers the heartbeats of one round, or their answers, into one message. To let the other groups
-/// add theirs, it yields to their tasks. Waiting for a timer instead would delay read indexes,
-/// which depend on heartbeats.
+/// Gathers the heartbeats of one round, or their responses, into one message. To let the other Raft
+/// groups add theirs, it yields to their tasks. Waiting for a timer instead would delay read
+/// indexes, which depend on heartbeats.
 pub fn coalesce_heartbeats<T>(items: impl Stream<Item = T>) -> impl Stream<Item = Vec<T>> {
     stream::unfold(Box::pin(items.fuse()), |mut items| async move {
         let mut gathered = vec![items.next().await?];
@@ -169,11 +169,11 @@ mod tests {
         let (old, _) = waiting.register_beat(0).expect("it is open");
         let (new, mut first) = waiting.register_beat(0).expect("it is open");
         let (_, mut second) = waiting.register_beat(1).expect("it is open");
-        waiting.credit_answer(answer(0, old));
-        waiting.credit_answer(answer(1, new));
+        waiting.credit_response(answer(0, old));
+        waiting.credit_response(answer(1, new));
         assert!(first.try_recv().is_err() && second.try_recv().is_err());
 
-        waiting.credit_answer(answer(0, new));
+        waiting.credit_response(answer(0, new));
         waiting.fail_all(Status::unavailable("broken"));
         assert!(matches!(first.try_recv(), Ok(Ok(_))));
         assert!(matches!(second.try_recv(), Ok(Err(_))));

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::limits;
 
-/// A node's budgets for the data that leaders send it. All its groups share them.
+/// A node's budgets for the data that leaders send it. All its Raft groups share them.
 #[derive(Debug, Clone)]
 pub(crate) struct InboundBudget {
     /// Permits for the bytes of entries.
@@ -50,7 +50,7 @@ impl Default for InboundBudget {
     }
 }
 
-/// The byte budget of one stream's unanswered requests.
+/// The byte budget of one stream's requests in flight.
 ///
 /// openraft limits only the number of requests, and each can be as large as the largest
 /// entry. With a disk slower than the network, hundreds of MiB would wait in memory.
@@ -59,7 +59,7 @@ pub(super) struct InFlight {
     room_bytes: u32,
     room: Arc<Semaphore>,
     node_room: Arc<Semaphore>,
-    /// The permits of each unanswered request, oldest first: one from the stream's budget and one
+    /// The permits of each in-flight request, oldest first: one from the stream's budget and one
     /// from the node's.
     taken: Arc<Mutex<VecDeque<[OwnedSemaphorePermit; 2]>>>,
 }
@@ -76,7 +76,7 @@ impl InFlight {
     }
 
     /// Waits until the budget has `bytes` free, and reserves them. A request larger than the
-    /// whole budget waits until no other is in flight. Returns `None` once [`InFlightAnswers`]
+    /// whole budget waits until no other is in flight. Returns `None` once [`InFlightResponses`]
     /// is dropped.
     pub(super) async fn reserve_bytes(&self, bytes: usize) -> Option<()> {
         let bytes = u32::try_from(bytes)
@@ -93,30 +93,30 @@ impl InFlight {
         (!self.room.is_closed()).then(|| taken.push_back([own, shared]))
     }
 
-    /// Returns the handle for the stream's response side. Requests are answered in order, and
-    /// each answer releases its request's bytes.
-    pub(super) fn answers(self) -> InFlightAnswers {
-        InFlightAnswers(self)
+    /// Returns the handle for the stream's response side. Requests get responses in order, and
+    /// each response releases its request's bytes.
+    pub(super) fn responses(self) -> InFlightResponses {
+        InFlightResponses(self)
     }
 }
 
 /// The handle through which a stream's response side releases budget. Once it is dropped, no
 /// more requests are admitted.
 #[derive(Debug)]
-pub(super) struct InFlightAnswers(InFlight);
+pub(super) struct InFlightResponses(InFlight);
 
-impl InFlightAnswers {
-    /// Releases the bytes of the oldest request, which has been answered.
+impl InFlightResponses {
+    /// Releases the bytes of the oldest request, which has its response.
     pub(super) fn answered(&self) {
         self.0.taken.lock().pop_front();
     }
 }
 
-impl Drop for InFlightAnswers {
+impl Drop for InFlightResponses {
     fn drop(&mut self) {
         self.0.room.close();
-        // Release the permits now: the request side can outlive the response side, and other groups
-        // need the node's budget.
+        // Release the permits now: the request side can outlive the response side, and other Raft
+        // groups need the node's budget.
         self.0.taken.lock().clear();
     }
 }
@@ -130,27 +130,27 @@ mod tests {
     #[test]
     fn requests_wait_until_those_before_them_are_answered() {
         let requests = InFlight::new(100, InboundBudget::default().bytes);
-        let answers = requests.clone().answers();
+        let responses = requests.clone().responses();
         let takes = |bytes| requests.reserve_bytes(bytes).now_or_never();
         assert_eq!(takes(60), Some(Some(())));
         assert_eq!(takes(0), Some(Some(())));
         assert_eq!(takes(40), Some(Some(())));
         assert_eq!(takes(1), None);
-        answers.answered();
+        responses.answered();
         assert_eq!(takes(61), None);
         assert_eq!(takes(60), Some(Some(())));
-        // This answers the zero-byte request, so it frees nothing.
-        answers.answered();
+        // This is the response to the zero-byte request, so it frees nothing.
+        responses.answered();
         assert_eq!(takes(1), None);
     }
 
     #[test]
     fn one_that_is_larger_than_the_room_goes_alone() {
         let requests = InFlight::new(100, InboundBudget::default().bytes);
-        let answers = requests.clone().answers();
+        let responses = requests.clone().responses();
         assert_eq!(requests.reserve_bytes(1).now_or_never(), Some(Some(())));
         assert_eq!(requests.reserve_bytes(1_000).now_or_never(), None);
-        answers.answered();
+        responses.answered();
         assert_eq!(requests.reserve_bytes(1_000).now_or_never(), Some(Some(())));
         assert_eq!(requests.reserve_bytes(1).now_or_never(), None);
     }
@@ -158,11 +158,11 @@ mod tests {
     #[test]
     fn nobody_waits_for_answers_that_do_not_come() {
         let requests = InFlight::new(100, InboundBudget::default().bytes);
-        let answers = requests.clone().answers();
+        let responses = requests.clone().responses();
         assert_eq!(requests.reserve_bytes(100).now_or_never(), Some(Some(())));
         let mut waiting = Box::pin(requests.reserve_bytes(1));
         assert_eq!((&mut waiting).now_or_never(), None);
-        drop(answers);
+        drop(responses);
         assert_eq!(waiting.now_or_never(), Some(None));
     }
 
@@ -178,8 +178,8 @@ mod tests {
             Some(Some(())),
             "a heartbeat never waits"
         );
-        drop(second.clone().answers());
-        drop(first.clone().answers());
+        drop(second.clone().responses());
+        drop(first.clone().responses());
         assert_eq!(waiting.now_or_never(), Some(None));
         assert_eq!(node.available_permits(), 150);
     }

@@ -51,9 +51,9 @@ pub fn peer_port_window_bytes(partitions: u32) -> (u32, u32) {
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay after which a second connection attempt starts alongside a slow first one.
 pub const PEER_CONNECT_AGAIN: Duration = Duration::from_millis(200);
-/// Timeout for a peer to answer a vote request or a heartbeat. Within this time a vote counts even
-/// if it arrives after the shortest election timeout.
-pub const PEER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for a peer to respond to a vote request or a heartbeat. Within this time a vote counts
+/// even if it arrives after the shortest election timeout.
+pub const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The silence after which a peer is pinged: a replication stream has no deadline of its
 /// own.
 pub const PEER_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,10 +77,10 @@ pub const COMMIT_NOTICE_DELAY_MAX: Duration = Duration::from_millis(3);
 pub const CORKED_BYTES_MAX: usize = 16 * KIB;
 /// The most times that such a connection lets other tasks run before it flushes.
 pub const CORKED_YIELDS_MAX: u32 = 4;
-/// The most heartbeats, or answers to them, in one message.
+/// The most heartbeats, or responses to them, in one message.
 pub const BEATS_PER_MESSAGE_MAX: usize = huntlog_ids::PARTITIONS_MAX as usize;
-/// The most unanswered heartbeats from one peer. Each waits for at most [`PEER_ANSWER_TIMEOUT`].
-pub const BEATS_UNANSWERED_MAX: usize = 16 * BEATS_PER_MESSAGE_MAX;
+/// The most in-flight heartbeats from one peer. Each waits for at most [`PEER_RESPONSE_TIMEOUT`].
+pub const BEATS_IN_FLIGHT_MAX: usize = 16 * BEATS_PER_MESSAGE_MAX;
 /// The most log ids in a conflict's hint.
 pub const CONFLICT_HINT_IDS_MAX: usize = 64;
 /// The highest term or log index that is accepted from a peer. No cluster lives long enough

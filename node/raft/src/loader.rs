@@ -13,8 +13,8 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::blocking::spawn_blocking;
+use crate::machine_rules::MachineRules;
 use crate::snapshot::SnapshotFile;
-use crate::state_machine::MachineRules;
 
 /// The owner of a machine's state in memory.
 pub struct Loader {

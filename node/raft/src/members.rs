@@ -1,4 +1,4 @@
-//! The members of a group, and the changes from one membership to the next.
+//! The members of a Raft group, and the changes from one membership to the next.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use huntlog_machine::LogId;
 use super::types::{MemberNode, StoredMembership, plain_log_id, retired_ids};
 use huntlog_ids::NodeId;
 
-/// The members of a group at one log id.
+/// The members of a Raft group at one log id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Members {
     /// The log id of the membership; `None` before the first one.

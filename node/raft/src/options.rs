@@ -30,7 +30,7 @@ impl RaftTimings {
     /// Returns the time without a response from a quorum after which a leader no longer holds off
     /// elections. It is long enough for an election to finish between two leases.
     pub(crate) fn quorum_timeout(self) -> Duration {
-        limits::PEER_ANSWER_TIMEOUT.max(4 * self.lease())
+        limits::PEER_RESPONSE_TIMEOUT.max(4 * self.lease())
     }
 
     /// Returns the time without progress after which replication counts as stalled.
@@ -39,7 +39,7 @@ impl RaftTimings {
     }
 }
 
-/// Returns openraft's validated options for a group of the cluster `cluster_name`.
+/// Returns openraft's validated options for a Raft group of the cluster `cluster_name`.
 ///
 /// # Errors
 /// When the timers do not fit together.
@@ -55,7 +55,8 @@ pub(crate) fn raft_options(
         // candidacies. Followers also watch the connection that carried the last heartbeat: if
         // it closes, the leader has probably died.
         heartbeat_min_interval: Some(0),
-        // `RaftGroup::pace_timers` sends the heartbeats of all groups at once, and enables elections.
+        // `RaftGroup::pace_timers` sends the heartbeats of all Raft groups at once, and enables
+        // elections.
         enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,

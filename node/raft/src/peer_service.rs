@@ -37,8 +37,8 @@ pub struct PeerRaft {
     partition: PartitionId,
     peers: Arc<Peers>,
     pub(crate) following: Arc<Following>,
-    /// A single permit, which limits this group to one incoming snapshot: queued, in transfer, or
-    /// being installed.
+    /// A single permit, which limits this Raft group to one incoming snapshot: queued, in transfer,
+    /// or being installed.
     installs: Arc<Semaphore>,
     /// The connection on which the leader was last heard; `None` before the first contact.
     /// Other tasks watch it to learn when it closes.
@@ -93,8 +93,8 @@ impl PeerRaft {
         self.raft.metrics().borrow_watched().vote
     }
 
-    /// Whether a slow transfer is arriving from `leader`, or this group's snapshot advances or waits
-    /// for one that does.
+    /// Whether a slow transfer is arriving from `leader`, or this Raft group's snapshot advances or
+    /// waits for one that does.
     pub(crate) fn is_receiving(&self, leader: NodeId) -> bool {
         self.installs.available_permits() == 0 && self.peers.inbound.snapshot_advances()
             || self.peers.slow_transfers.is_arriving(leader)
@@ -130,7 +130,8 @@ impl PeerRaft {
         Ok(())
     }
 
-    /// Answers a heartbeat whose sender has `header`. `connection` is as in [`Self::append_stream`].
+    /// Responds to a heartbeat whose sender has `header`. `connection` is as in
+    /// [`Self::append_stream`].
     ///
     /// # Errors
     /// INVALID_ARGUMENT for a message that does not parse or breaks Raft's rules, ABORTED if the
@@ -169,7 +170,7 @@ impl PeerRaft {
         })
     }
 
-    /// Answers a stream of AppendEntries requests, in order, until one does not match the log.
+    /// Responds to a stream of AppendEntries requests, in order, until one does not match the log.
     /// `connection` is a channel that closes when the underlying network connection ends.
     pub fn append_stream(
         &self,
@@ -226,11 +227,11 @@ impl PeerRaft {
             })
             .take_while(|request| std::future::ready(request.is_some()))
             .filter_map(std::future::ready);
-        let answers = in_flight.answers();
+        let responses = in_flight.responses();
         self.raft
             .stream_append(requests)
             .map(move |result| {
-                answers.answered();
+                responses.answered();
                 match result {
                     Ok(result) => Ok(append_result_to_proto(result)),
                     Err(fatal) => Err(stopped(&fatal)),
@@ -239,7 +240,7 @@ impl PeerRaft {
             .boxed()
     }
 
-    /// Answers a candidate's vote request.
+    /// Responds to a candidate's vote request.
     ///
     /// # Errors
     /// As [`Self::take_beat`].
@@ -256,7 +257,7 @@ impl PeerRaft {
         Ok(vote_response_to_proto(&response))
     }
 
-    /// Answers a pre-vote request, with which a node asks whether it could win an election.
+    /// Responds to a pre-vote request, with which a node asks whether it could win an election.
     ///
     /// # Errors
     /// As [`Self::take_beat`].
@@ -283,8 +284,9 @@ impl PeerRaft {
         })?;
         let (meta, vote) = snapshot_from_proto(start.meta, start.vote).map_err(invalid)?;
         self.check_term(&vote)?;
-        // Snapshots of different groups wait their turn, and flow control pauses their senders. If
-        // they were refused instead, this node would sit idle while the senders back off.
+        // Snapshots of different Raft groups wait their turn, and flow control pauses their
+        // senders. If they were refused instead, this node would sit idle while the senders back
+        // off.
         let turn = self.peers.inbound.installs.clone().acquire_owned().await;
         let mut reception =
             SnapshotReception::start(&self.snapshots, self.partition, start.size_bytes)?;
@@ -366,7 +368,7 @@ impl PeerRaft {
     }
 
     /// Returns the read index, if this node leads: the log id that a replica has to apply
-    /// before it answers a linearizable read. A quorum first confirms that this node still
+    /// before it responds to a linearizable read. A quorum first confirms that this node still
     /// leads, by acknowledging requests that were sent after this call began.
     ///
     /// # Errors

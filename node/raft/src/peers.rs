@@ -79,7 +79,7 @@ pub struct Peers {
 /// The address, the expected peer and the purpose of a connection.
 type Destination = (String, Option<NodeId>, Purpose);
 
-/// The reason why a peer does not answer.
+/// The reason why a peer does not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lost {
     /// The peer is unreachable, busy or starting.
@@ -211,9 +211,9 @@ impl Peers {
         Ok(stream)
     }
 
-    /// Logs a change in a peer's state: it becomes unreachable, refuses this node, or answers
+    /// Logs a change in a peer's state: it becomes unreachable, refuses this node, or responds
     /// again. Repeated failures of the same kind are not logged.
-    pub(crate) fn note_answer(&self, peer: NodeId, node: &MemberNode, failed: Option<&Status>) {
+    pub(crate) fn note_response(&self, peer: NodeId, node: &MemberNode, failed: Option<&Status>) {
         let address = &node.peer_address;
         let mut lost = self.lost.lock();
         let Some(status) = failed else {

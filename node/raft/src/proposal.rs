@@ -1,4 +1,4 @@
-//! Proposed entries, and their answers.
+//! Proposed entries, and their responses.
 
 use openraft::errors::{ClientWriteError, Fatal};
 use openraft::raft::ClientWriteResult;
@@ -14,26 +14,26 @@ pub trait Proposal: Send + 'static {
     /// Called once a quorum has the entry on disk.
     fn committed(&mut self) {}
     /// Called once the entry is applied, or once this node can no longer learn its outcome.
-    fn ended(self, answer: Result<EntryResults, ProposalError>);
+    fn ended(self, response: Result<EntryResults, ProposalError>);
 }
 
 impl Proposal for oneshot::Sender<Result<EntryResults, ProposalError>> {
-    fn ended(self, answer: Result<EntryResults, ProposalError>) {
+    fn ended(self, response: Result<EntryResults, ProposalError>) {
         // The receiver may have gone away.
-        let _ = self.send(answer);
+        let _ = self.send(response);
     }
 }
 
-/// An applied entry's answer.
+/// An applied entry's response.
 #[derive(Debug, Clone)]
 pub struct EntryResults {
     /// The entry's log index.
     pub log_index: u64,
-    /// The machine's answer.
+    /// The machine's response.
     pub applied: Applied,
 }
 
-/// The reason why a proposed entry has no answer.
+/// The reason why a proposed entry has no response.
 #[derive(Debug, Clone)]
 pub enum ProposalError {
     /// The entry was not appended, because this node does not lead. Names the leader, if it
@@ -46,7 +46,7 @@ pub enum ProposalError {
     Stopped(Stopped),
 }
 
-/// The error of a group whose Raft has stopped on this node.
+/// The error of a Raft group whose Raft has stopped on this node.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("this node's Raft has stopped: {0}")]
 pub struct Stopped(pub(super) String);

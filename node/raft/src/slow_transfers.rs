@@ -24,9 +24,9 @@ pub(crate) fn from_sender<T>(sender: NodeId, messages: T) -> tonic::Request<T> {
     request
 }
 
-/// The last time that part of a slow message arrived from each peer. The groups share it, because
-/// their messages queue behind each other. Messages that arrive quickly do not count, so on a fast
-/// link one group's traffic says nothing about another's.
+/// The last time that part of a slow message arrived from each peer. The Raft groups share it,
+/// because their messages queue behind each other. Messages that arrive quickly do not count, so on
+/// a fast link one group's traffic says nothing about another's.
 #[derive(Debug, Clone, Default)]
 pub struct SlowTransfers(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
 
@@ -59,7 +59,7 @@ impl SlowTransfers {
     /// Returns the last time, if it is recent, that part of a slow message arrived from `sender`.
     pub(crate) fn last_from(&self, sender: NodeId) -> Option<Instant> {
         let last = self.0.lock().get(&sender).copied();
-        last.filter(|at| at.elapsed() < limits::PEER_ANSWER_TIMEOUT)
+        last.filter(|at| at.elapsed() < limits::PEER_RESPONSE_TIMEOUT)
     }
 
     /// Whether a slow message is arriving from `sender`.

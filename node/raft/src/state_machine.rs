@@ -13,9 +13,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _};
 use huntlog_ids::{NodeId, PartitionId};
-use huntlog_machine::{
-    Applied, ApplyError, LevelRange, Limits, LogId, Machine, RestoreError, View, release_of,
-};
+use huntlog_machine::{Applied, ApplyError, LogId, Machine, View, release_of};
 use huntlog_storage::{PartitionLog, SnapshotInfo, SnapshotStore, Storage};
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -24,6 +22,7 @@ use tokio::sync::watch;
 
 use super::loader::Loader;
 use super::log_store::LogStore;
+use super::machine_rules::MachineRules;
 use super::snapshot::{Snapshot, SnapshotFile, SnapshotLevel, encode_meta};
 use super::snapshot_source::{KeptSnapshot, SnapshotSource};
 use super::types::{
@@ -31,7 +30,7 @@ use super::types::{
     TypeConfig, plain_log_id, raft_log_id,
 };
 
-/// openraft's handle of a running group.
+/// openraft's handle of a running Raft group.
 pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// An entry that has just been applied.
@@ -78,52 +77,6 @@ pub trait ApplyObserver: Send + Sync + 'static {
     fn snapshot_built(&self, log_id: &LogId, size_bytes: u64, took: std::time::Duration);
     /// Called when a snapshot could not be written. The previous snapshot remains.
     fn snapshot_failed(&self, error: &io::Error);
-}
-
-/// The rules that the machines of a partition are created with. `limits` decide outcomes,
-/// so they must be the same on every node and at every replay. The other rules only decide
-/// at which entries the machine stops.
-#[derive(Debug, Clone)]
-pub struct MachineRules {
-    /// The limits of the replicated state, fixed for each version of the log.
-    pub limits: Limits,
-    /// Digests that differ are ignored in the entries up to and including this log index;
-    /// 0 to ignore none.
-    pub ignore_digests_through: u64,
-    /// The feature levels that this node reads. It stops at an entry that raises the level
-    /// above them.
-    pub levels: LevelRange,
-}
-
-impl MachineRules {
-    /// Creates a machine that has applied nothing.
-    pub fn empty(&self, partition: PartitionId) -> Machine {
-        self.prepare(Machine::new(partition, self.limits.clone()))
-    }
-
-    fn prepare(&self, mut machine: Machine) -> Machine {
-        machine.ignore_digests_through(self.ignore_digests_through);
-        machine.accept_levels(self.levels);
-        machine
-    }
-
-    /// Restores a machine from a snapshot.
-    ///
-    /// # Errors
-    /// When the snapshot cannot be read, is not one, or has a level that this node does not
-    /// read.
-    pub fn restore(&self, snapshot: &mut impl io::Read) -> Result<Machine, RestoreError> {
-        let machine = Machine::restore(snapshot, self.limits.clone())?;
-        let level = machine.view().level();
-        if !self.levels.contains(level) {
-            return Err(RestoreError::LevelUnknown {
-                level,
-                release: release_of(level).unwrap_or_default().to_owned(),
-                supported: self.levels,
-            });
-        }
-        Ok(self.prepare(machine))
-    }
 }
 
 /// One partition's replicated state.
@@ -472,6 +425,7 @@ impl Builder {
 mod tests {
     use std::time::Duration;
 
+    use huntlog_machine::{LevelRange, Limits};
     use huntlog_storage::{Options, Storage};
 
     use super::*;

@@ -102,7 +102,7 @@ impl fmt::Display for EntryData {
     }
 }
 
-/// The machine's answer to an applied entry; `None` for Raft's own entries.
+/// The machine's response to an applied entry; `None` for Raft's own entries.
 #[derive(Debug, Clone)]
 pub(crate) struct Response(pub Option<huntlog_machine::Applied>);
 
@@ -128,15 +128,15 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// The receiver of openraft's answer to an entry.
+/// The receiver of openraft's response to an entry.
 pub(crate) trait Waiting<T>: Send {
     /// Called once the entry is committed.
     fn committed(&mut self);
-    /// Called with the answer; `None` if openraft stops without answering.
+    /// Called with the response; `None` if openraft stops without responding.
     fn completed(self: Box<Self>, result: Option<T>);
 }
 
-/// A responder that calls its receiver on the task that produces the answer, so that no
+/// A responder that calls its receiver on the task that produces the response, so that no
 /// other task has to be woken.
 pub(crate) struct Responder<T>(Option<Box<dyn Waiting<T>>>);
 

@@ -1,9 +1,9 @@
 //! The admission of a batch, its conversion to a command, and that of the command's result to the
-//! answer.
+//! response.
 
 use std::sync::Arc;
 
-use huntlog_machine::{BatchResult, CommandResult, LEVEL_RESULT_LIMITS, Refusal};
+use huntlog_machine::{BatchResult, CommandResult, LEVEL_INPUT_CHECKS, Refusal};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
@@ -35,7 +35,7 @@ pub(super) fn begin_trace(
     trace.forwarded = forwarded;
     if let Some(batch) = &request.batch {
         // Truncate an overlong session id. The batch is refused, but the id still appears in
-        // the answer and in log messages.
+        // the response and in log messages.
         let end = batch.session.floor_char_boundary(limits::ID_BYTES_MAX);
         batch.session[..end].clone_into(&mut trace.session);
         trace.sequence = batch.sequence;
@@ -120,7 +120,7 @@ pub(super) fn batch_to_propose(
         batch.events.len().min(limits::BATCH_EVENTS_MAX),
         bytes,
     )?;
-    let command = match partition.level() < LEVEL_RESULT_LIMITS || is_settled(&batch) {
+    let command = match partition.level() < LEVEL_INPUT_CHECKS || is_settled(&batch) {
         true => batch_command(batch),
         false => {
             // Clone the view and unlock the machine: apply must not wait while a large
@@ -144,7 +144,7 @@ pub(super) async fn committed(
     }
 }
 
-/// Converts the proposer's answer. If the proposer ended without answering, the outcome is
+/// Converts the proposer's response. If the proposer ended without responding, the outcome is
 /// unknown.
 pub(super) fn received_result(
     received: Result<WriteResult, oneshot::error::RecvError>,
@@ -154,8 +154,8 @@ pub(super) fn received_result(
         .map_err(ApiError::from)
 }
 
-/// Builds the answer to a batch that the state machine has applied or refused.
-pub(super) fn batch_answer(
+/// Builds the response to a batch that the state machine has applied or refused.
+pub(super) fn batch_response(
     context: &NodeContext,
     partition: PartitionId,
     session: String,
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use crate::limits;
 
-    /// I10: a command that was proposed and not answered in time may still be applied.
+    /// I10: a command that was proposed and got no response in time may still be applied.
     #[tokio::test(start_paused = true)]
     async fn a_passed_deadline_is_told_as_such() {
         let call = Call::new(&MetadataMap::new(), Caller::local());

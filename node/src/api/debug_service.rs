@@ -1,4 +1,4 @@
-//! `DebugService`: a node's answers about itself.
+//! `DebugService`: a node's responses about itself.
 
 use std::sync::Arc;
 use std::time::SystemTime;

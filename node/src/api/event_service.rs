@@ -10,7 +10,7 @@ use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::append::{
-    admit_append, batch_answer, batch_to_propose, begin_trace, committed, count_overload,
+    admit_append, batch_response, batch_to_propose, begin_trace, committed, count_overload,
 };
 use super::append_stream::AppendStream;
 use super::forward_read::client;
@@ -124,9 +124,9 @@ impl EventService for EventApi {
         };
         let send = async |channel, request| client(channel).append(request).await;
         let hop = Hop::to_leader(context.peers(), &admitted.partition, leader);
-        let answer = hop.forward(&call, request, send).await;
-        trace.note_answer(answer.is_ok());
-        answer
+        let response = hop.forward(&call, request, send).await;
+        trace.note_answer(response.is_ok());
+        response
     }
 
     type AppendStreamStream = AppendStream;
@@ -239,7 +239,7 @@ async fn append_here(
     let named = batch_to_propose(context, partition, &call.caller, batch, trace.bytes)?;
     let receiver = partition.submit_traced(named.command, Some(trace))?;
     let committed = committed(receiver, call).await?;
-    batch_answer(
+    batch_response(
         context,
         partition.id(),
         named.session,

@@ -129,22 +129,19 @@ async fn subscribe(
     client(channel).subscribe(request).await
 }
 
-async fn open<Q, F>(
+async fn open<Q>(
     hop: &Hop,
     call: &Call,
     message: Q,
-    send: impl FnOnce(Channel, Request<Q>) -> F,
-) -> Result<Upstream, ApiError>
-where
-    F: Future<Output = Result<Response<Streaming<Page>>, Status>>,
-{
-    let pages = hop.send(call, message, |channel, mut request| {
+    send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<Streaming<Page>>, Status>,
+) -> Result<Upstream, ApiError> {
+    let pages = hop.send(call, message, async |channel, mut request| {
         // Otherwise the holder would send a page for each frozen event that the filter matches,
         // and the time of that page would give the event away.
         if visibility_here(hop, call).is_some_and(|it| it.is_public()) {
             add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
         }
-        send(channel, request)
+        send(channel, request).await
     });
     Ok(pages.await?.peekable())
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures::future::join_all;
 use huntlog_ids::Layout;
 use huntlog_machine::committed::Filter;
-use huntlog_machine::groups::{ConsumerGroup, Control, GroupChange, GroupCommand, Key, KeyOrder};
-use huntlog_machine::{CommandResult, LEVEL_GROUPS, LEVEL_POOLS, View, encode_group_command};
+use huntlog_machine::groups::{Control, GroupChange, GroupCommand, Key, KeyOrder};
+use huntlog_machine::{CommandResult, LEVEL_POOLS, encode_group_command};
 use huntlog_proto::encoded::group_service_server::GroupService;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
 use huntlog_raft::PartitionId;
@@ -14,8 +14,8 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::append::committed;
-use super::group_queries::client;
-use super::reading::read_view;
+use super::group_queries::{self, client, group_at, group_view};
+use super::reading::{read_view, respond};
 use super::work_stream::{WorkStream, start_work};
 use crate::consumer::{
     Coordinators, earliest_anywhere, may_have_events, measure_stats, offset_at_time,
@@ -28,7 +28,7 @@ use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position};
 
 /// The `GroupService` of a node.
 pub(crate) struct GroupApi {
-    pub(super) context: Arc<NodeContext>,
+    context: Arc<NodeContext>,
     coordinators: Arc<Coordinators>,
 }
 
@@ -80,8 +80,8 @@ impl GroupApi {
                         .await
                         .map(Response::new)
                 };
-                let answer = hop.forward(&call, asked.clone(), send).await;
-                answer.map(Response::into_inner)
+                let response = hop.forward(&call, asked.clone(), send).await;
+                response.map(Response::into_inner)
             };
             let mut ids = order.partitions.clone();
             let mut results = join_all(ids.iter().map(|id| one(*id))).await;
@@ -131,7 +131,7 @@ impl GroupApi {
         let views = order
             .partitions
             .iter()
-            .map(|id| self.view(PartitionId(*id), None, call));
+            .map(|id| group_view(&self.context, PartitionId(*id), None, call));
         for read in join_all(views).await {
             if let Err(ApiError::NotHosted { partition, .. }) = read
                 && !call.forwarded
@@ -154,9 +154,8 @@ impl GroupApi {
         order: &GroupOrder,
         call: &Call,
     ) -> Result<(), ApiError> {
-        let (view, group) = self
-            .group_at(partition.id(), &order.group, None, call)
-            .await?;
+        let (view, group) =
+            group_at(&self.context, partition.id(), &order.group, None, call).await?;
         let end = view.end_offset();
         if let GroupRequest::Control {
             control: Control::Replay(chosen) | Control::Discard(chosen),
@@ -225,7 +224,7 @@ impl GroupApi {
             } => {
                 let offset = self.look_up(partition, to, call).await?;
                 if dry_run {
-                    let (view, state) = self.group_at(id, &group, None, call).await?;
+                    let (view, state) = group_at(&self.context, id, &group, None, call).await?;
                     let state = state.rewound(offset.unwrap_or(u64::MAX).min(view.end_offset()));
                     let stats = measure_stats(&self.context, partition, &view, &state).await?;
                     return Ok(v1::PartitionChange {
@@ -278,54 +277,13 @@ impl GroupApi {
             Position::Beginning | Position::End => earliest_anywhere(partition).await?,
         }))
     }
-
-    /// Returns a view of a partition that is at the level of groups.
-    pub(super) async fn view(
-        &self,
-        id: PartitionId,
-        consistency: Option<v1::Consistency>,
-        call: &Call,
-    ) -> Result<(View, v1::AsOf), ApiError> {
-        let (view, as_of) = read_view(&self.context, id, consistency, call).await?;
-        match view.level() {
-            have @ ..LEVEL_GROUPS => Err(crate::partition::WriteError::FeatureLevel {
-                have,
-                need: LEVEL_GROUPS,
-            }
-            .into()),
-            _ => Ok((view, as_of)),
-        }
-    }
-
-    pub(super) async fn group_at(
-        &self,
-        id: PartitionId,
-        name: &str,
-        consistency: Option<v1::Consistency>,
-        call: &Call,
-    ) -> Result<(View, Arc<ConsumerGroup>), ApiError> {
-        wire::group_name(name)?;
-        let (view, _) = self.view(id, consistency, call).await?;
-        let group = view
-            .group(name)
-            .cloned()
-            .ok_or_else(|| ApiError::unknown_group(name))?;
-        call.caller.check_group(&group.policy, "group")?;
-        Ok((view, group))
-    }
-}
-
-fn answer<A>(result: Result<A, ApiError>) -> Result<Response<A>, Status> {
-    result
-        .map(Response::new)
-        .map_err(|error| error.into_status(Operation::Read))
 }
 
 /// Declares the handlers. Those that change a group differ only in their messages.
 macro_rules! group_service {
     (
         changes { $($change:ident($asked:ident, $check:ident) -> $changed:ident;)* }
-        queries { $($query:ident($question:ident, $handler:ident) -> $answer:ident;)* }
+        queries { $($query:ident($question:ident) -> $response:ident;)* }
     ) => {
         #[tonic::async_trait]
         impl GroupService for GroupApi {
@@ -337,11 +295,11 @@ macro_rules! group_service {
                 Ok(Response::new(v1::$changed { partitions: changes.await? }))
             })*
 
-            $(async fn $query(&self, request: Request<v1::$question>) -> Result<Response<v1::$answer>, Status> {
+            $(async fn $query(&self, request: Request<v1::$question>) -> Result<Response<v1::$response>, Status> {
                 let call = Call::of(&request);
-                let served = self.$handler(request.get_ref().clone(), call.clone()).await;
+                let served = group_queries::$query(&self.context, request.get_ref().clone(), call.clone()).await;
                 let ask = async |channel, request| client(channel).$query(request).await;
-                answer(self.context.or_relay(served, &call, request.into_inner(), ask).await)
+                respond(self.context.or_relay(served, &call, request.into_inner(), ask).await)
             })*
 
             type WorkStream = WorkStream;
@@ -365,9 +323,9 @@ group_service! {
         control_group(ControlGroupRequest, control_order) -> ControlGroupResponse;
     }
     queries {
-        get_group(GetGroupRequest, group) -> GetGroupResponse;
-        list_groups(ListGroupsRequest, groups) -> ListGroupsResponse;
-        list_keys(ListKeysRequest, keys) -> ListKeysResponse;
-        list_parked(ListParkedRequest, parked) -> ListParkedResponse;
+        get_group(GetGroupRequest) -> GetGroupResponse;
+        list_groups(ListGroupsRequest) -> ListGroupsResponse;
+        list_keys(ListKeysRequest) -> ListKeysResponse;
+        list_parked(ListParkedRequest) -> ListParkedResponse;
     }
 }

@@ -11,7 +11,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::telemetry::{Health, HealthState};
 
-/// The gRPC health service. It answers for each of the node's services, and for the empty
+/// The gRPC health service. It responds for each of the node's services, and for the empty
 /// service name, which means the whole node.
 #[derive(Debug)]
 pub(crate) struct HealthApi {
@@ -21,7 +21,7 @@ pub(crate) struct HealthApi {
 }
 
 impl HealthApi {
-    /// Creates a service that answers for `services` from `health`, until `stop`.
+    /// Creates a service that responds for `services` from `health`, until `stop`.
     pub(crate) fn new(
         health: Health,
         services: &'static [&'static str],
@@ -87,10 +87,10 @@ impl HealthService for HealthApi {
                 .chain(stream::pending())
                 .boxed()
         };
-        let answers = statuses
+        let responses = statuses
             .map(|status| Ok(response(status)))
             .take_until(self.stop.clone().cancelled_owned().boxed());
-        Ok(Response::new(answers.boxed()))
+        Ok(Response::new(responses.boxed()))
     }
 }
 
@@ -121,8 +121,8 @@ mod tests {
             .expect("known")
             .into_inner();
         let mut next = async || {
-            let answer = watched.next().await?;
-            Some(answer.expect("no error").status())
+            let response = watched.next().await?;
+            Some(response.expect("no error").status())
         };
         assert_eq!(next().await, Some(ServingStatus::NotServing));
         // No update is sent when only the reason changes and the status stays the same.
@@ -131,8 +131,8 @@ mod tests {
         health.resolve(Condition::NoLeader, Some(PartitionId(0)));
         assert_eq!(next().await, Some(ServingStatus::Serving));
         for service in ["", "a.Service"] {
-            let answer = api.check(of(service)).await.expect("known").into_inner();
-            assert_eq!(answer.status(), ServingStatus::Serving);
+            let response = api.check(of(service)).await.expect("known").into_inner();
+            assert_eq!(response.status(), ServingStatus::Serving);
         }
         stop.cancel();
         assert_eq!(next().await, None);
@@ -145,8 +145,8 @@ mod tests {
         let refused = api.check(of("b.Service")).await.expect_err("unknown");
         assert_eq!(refused.code(), Code::NotFound);
         let mut watched = api.watch(of("b.Service")).await.expect("open").into_inner();
-        let answer = watched.next().await.expect("one").expect("no error");
-        assert_eq!(answer.status(), ServingStatus::ServiceUnknown);
+        let response = watched.next().await.expect("one").expect("no error");
+        assert_eq!(response.status(), ServingStatus::ServiceUnknown);
         assert!(watched.next().now_or_never().is_none(), "it stays open");
         stop.cancel();
         assert!(watched.next().await.is_none());

@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::hunt_list::{client, list_hunts};
 use super::past::{self, Queried, Seen};
+use super::reading::respond;
 use super::scoreboard_history::{HistoryStream, start_history};
 use crate::limits;
 use crate::routing::{Call, NodeContext};
@@ -68,11 +69,11 @@ impl HuntApi {
             call,
         )
         .await?;
-        let mut answer = hunt_to_proto(&hunt);
+        let mut response = hunt_to_proto(&hunt);
         let visibility = Visibility::of(&call.caller.identity).or_public(request.public_view);
-        visibility.redact_hunt(&hunt, &mut answer);
+        visibility.redact_hunt(&hunt, &mut response);
         Ok(v1::GetHuntResponse {
-            hunt: Some(answer),
+            hunt: Some(response),
             as_of: Some(as_of),
         })
     }
@@ -187,20 +188,13 @@ impl HuntApi {
     }
 }
 
-/// Converts a result to a response or a status.
-fn answer<A>(result: Result<A, ApiError>) -> Result<Response<A>, Status> {
-    result
-        .map(Response::new)
-        .map_err(|error| error.into_status(Operation::Read))
-}
-
 /// Serves a request with a method of [`HuntApi`], or repeats `$rpc` on a node that has the history.
 macro_rules! serve_or_forward {
     ($api:ident.$method:ident, $request:ident, $rpc:ident) => {{
         let call = Call::of(&$request);
         let served = $api.$method($request.get_ref(), &call).await;
         let ask = async |channel, request| client(channel).$rpc(request).await;
-        answer(
+        respond(
             $api.context
                 .or_relay(served, &call, $request.into_inner(), ask)
                 .await,
@@ -218,13 +212,13 @@ impl HuntService for HuntApi {
         let request = request.into_inner();
         let served = self.hunt(&request, &call).await;
         let ask = async |channel, request| {
-            let mut answer = client(channel).get_hunt(request).await?;
-            if let Some(hunt) = &mut answer.get_mut().hunt {
+            let mut response = client(channel).get_hunt(request).await?;
+            if let Some(hunt) = &mut response.get_mut().hunt {
                 Visibility::of(&call.caller.identity).redact_definition(&mut hunt.definition);
             }
-            Ok(answer)
+            Ok(response)
         };
-        answer(self.context.or_relay(served, &call, request, ask).await)
+        respond(self.context.or_relay(served, &call, request, ask).await)
     }
 
     type GetScoreboardHistoryStream = HistoryStream;
@@ -234,7 +228,7 @@ impl HuntService for HuntApi {
         request: Request<v1::GetScoreboardHistoryRequest>,
     ) -> Result<Response<HistoryStream>, Status> {
         let call = Call::of(&request);
-        answer(self.history(request.into_inner(), &call).await)
+        respond(self.history(request.into_inner(), &call).await)
     }
 
     async fn what_if(
@@ -249,14 +243,14 @@ impl HuntService for HuntApi {
         request: Request<v1::ListHuntsRequest>,
     ) -> Result<Response<v1::ListHuntsResponse>, Status> {
         let call = Call::of(&request);
-        answer(list_hunts(&self.context, request.into_inner(), call).await)
+        respond(list_hunts(&self.context, request.into_inner(), call).await)
     }
 
     async fn locate_hunt(
         &self,
         request: Request<v1::LocateHuntRequest>,
     ) -> Result<Response<v1::LocateHuntResponse>, Status> {
-        answer(self.location(&request.get_ref().hunt, &Call::of(&request)))
+        respond(self.location(&request.get_ref().hunt, &Call::of(&request)))
     }
 
     async fn get_player(

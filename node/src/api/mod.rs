@@ -1,6 +1,6 @@
 //! The handlers of the public gRPC services.
 //!
-//! Any node takes any request. It forwards a write to the leader, at most once. It answers a read
+//! Any node takes any request. It forwards a write to the leader, at most once. It serves a read
 //! itself, or relays it if it has no replica. A node with a replica forwards a read if only another
 //! one still has the events.
 

@@ -64,7 +64,7 @@ pub(super) async fn see(
             })
         };
         return question
-            .answer(Work::Fold, past, call, see)
+            .run_for_call(Work::Fold, past, call, see)
             .await
             .map(|(_, seen)| seen);
     }
@@ -104,7 +104,7 @@ pub(super) fn as_of_fold(
     }
 }
 
-/// Answers a `WhatIf`.
+/// Responds to a `WhatIf`.
 pub(super) async fn what_if(
     context: &NodeContext,
     partition: PartitionId,
@@ -154,9 +154,9 @@ pub(super) async fn what_if(
         ))
     };
     question
-        .answer(Work::WhatIf, past, call, judge)
+        .run_for_call(Work::WhatIf, past, call, judge)
         .await
-        .map(|(_, answer)| answer)
+        .map(|(_, response)| response)
 }
 
 /// A question about the past that this node has admitted.
@@ -194,7 +194,7 @@ impl Question {
             });
         }
         let (view, as_of) = read_view(context, id, consistency, call).await?;
-        // The question may be passed on, and an earlier release would answer with the present.
+        // The question may be passed on, and an earlier release would respond with the present.
         partition.check_level(LEVEL_RULINGS)?;
         check_not_pooled(&view, hunt)?;
         let hunt = find_hunt(&view, hunt).ok_or_else(|| ApiError::HuntUnknown(hunt.to_owned()))?;
@@ -222,7 +222,7 @@ impl Question {
     }
 
     /// Runs `fold` within the call's deadline. Finds another node if this one lacks the history.
-    pub(super) async fn answer<T: Send + 'static>(
+    pub(super) async fn response<T: Send + 'static>(
         &self,
         work: Work,
         past: Past<LogArchive>,

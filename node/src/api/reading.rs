@@ -9,6 +9,7 @@ use huntlog_proto::encoded::PageHead;
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use tokio::time::timeout_at;
+use tonic::{Response, Status};
 
 use super::forward_read::{holder, relay_read, relay_subscription};
 use super::open_stream::OpenStream;
@@ -16,11 +17,18 @@ use super::page_sender::PageSender;
 use crate::admission::{PageStream, page_queue};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
 use crate::routing::{Call, NodeContext, not_hosted};
-use crate::status::ApiError;
+use crate::status::{ApiError, Operation};
 use crate::wire::{
     FieldFault, InvalidRequest, ReadLevel, consistency_from_proto, filter_from_proto,
     settle_filter, timestamp_of_ms,
 };
+
+/// Converts the result of a read to a response or a status.
+pub(super) fn respond<A>(result: Result<A, ApiError>) -> Result<Response<A>, Status> {
+    result
+        .map(Response::new)
+        .map_err(|error| error.into_status(Operation::Read))
+}
 
 /// Waits until this node's state is recent enough for a read of `level`. Returns how much
 /// of the log the node has applied by then.
@@ -64,7 +72,7 @@ async fn wait_for_mark(
 }
 
 /// Returns a state that is recent enough for a query. It is an immutable view, so that
-/// a long answer does not hold up apply.
+/// a long response does not hold up apply.
 pub(super) async fn read_view(
     context: &NodeContext,
     partition: PartitionId,
@@ -88,7 +96,7 @@ pub(super) async fn read_view(
     Ok((view, as_of))
 }
 
-/// Returns how old a stale answer can be; `None` for linearizable reads.
+/// Returns how old a stale response can be; `None` for linearizable reads.
 fn staleness(partition: &Partition, level: ReadLevel) -> Option<v1::Staleness> {
     if level == ReadLevel::Linearizable {
         return None;

@@ -63,7 +63,7 @@ pub(super) async fn start_history(
     })?;
     let present = question.as_of;
     let (mut past, mut builder) = question
-        .answer(Work::Fold, past, call, move |past| {
+        .run_for_call(Work::Fold, past, call, move |past| {
             FrameBuilder::begin(past, asked, present)
         })
         .await?;

@@ -44,8 +44,8 @@ impl Cluster {
             hunt: hunt.to_owned(),
             ..v1::GetHuntRequest::default()
         };
-        let answer = self.hunts().get_hunt(request).await.expect("answered");
-        let hunt = answer.into_inner().hunt.expect("found");
+        let response = self.hunts().get_hunt(request).await.expect("answered");
+        let hunt = response.into_inner().hunt.expect("found");
         hunt.definition.expect("it has one")
     }
 }
@@ -139,18 +139,18 @@ async fn what_is_taken_without_limits_below_level_3_is_answered_at_it() {
     assert_eq!(refused.code(), Code::InvalidArgument);
 
     let mut hunts = cluster.hunts();
-    let answer = hunts.get_player(v1::GetPlayerRequest {
+    let response = hunts.get_player(v1::GetPlayerRequest {
         hunt: "h".to_owned(),
         player: "\u{200b}ada".to_owned(),
         ..v1::GetPlayerRequest::default()
     });
-    let player = answer.await.expect("answered").into_inner().player;
+    let player = response.await.expect("answered").into_inner().player;
     let player = player.expect("found");
     let name = (player.display_name.len(), player.display_name_cut);
     assert_eq!(name, (limits::TEXT_BYTES_MAX, true));
 }
 
-/// I11: the answers that one client leaves unread are limited, and do not delay other
+/// I11: the responses that one client leaves unread are limited, and do not delay other
 /// clients.
 #[tokio::test]
 async fn answers_that_are_not_taken_are_bounded() {
@@ -171,8 +171,8 @@ async fn answers_that_are_not_taken_are_bounded() {
         grpc.ready().await.expect("connected");
         let to = "/huntlog.v1.HuntService/GetHunt".parse().expect("a path");
         let request = tonic::Request::new(request.encode_to_vec());
-        let answer = grpc.server_streaming(request, to, Raw).await;
-        answer.expect("it begins").into_inner()
+        let response = grpc.server_streaming(request, to, Raw).await;
+        response.expect("it begins").into_inner()
     };
     let mut unsent = Vec::new();
     for _ in 0..=limits::UNSENT_BYTES_PER_CONNECTION_MAX / (34 * hashes) {
@@ -182,10 +182,10 @@ async fn answers_that_are_not_taken_are_bounded() {
     let refused = last.message().await.expect_err("there is no room");
     assert_eq!(refused.code(), Code::ResourceExhausted);
     assert_eq!(info(&refused).reason, "OVERLOADED");
-    let answered = cluster.definition_of("large").await;
-    assert_eq!(answered.clues[0].answer_hashes.len(), hashes);
+    let response = cluster.definition_of("large").await;
+    assert_eq!(response.clues[0].answer_hashes.len(), hashes);
 
-    // Only closing the connection frees the memory of its answers.
+    // Only closing the connection frees the memory of its responses.
     tokio::time::pause();
     tokio::time::advance(limits::READER_STALL_MAX).await;
     tokio::time::resume();

@@ -3,7 +3,7 @@
 //! The check is made before the node becomes a member, because a member's addresses are
 //! permanent: to correct one, the node has to be removed and added under a new id.
 //!
-//! If another node answers, the address is wrong. If no node answers, the address is probably
+//! If another node responds, the address is wrong. If no node responds, the address is probably
 //! wrong, but it may be reachable only from the clients' network. An operator can therefore
 //! override the check in that case.
 
@@ -20,7 +20,7 @@ pub(super) enum ClientPort {
     Itself,
     /// Another node, described in words.
     Another(String),
-    /// No answer, with the cause.
+    /// No response, with the cause.
     Silent(String),
 }
 
@@ -34,7 +34,7 @@ pub(super) async fn ask_client_port(peers: &Peers, address: &str, uuid: &str) ->
     let mut client = AdminServiceClient::new(channel);
     let asked = client.get_status(GetStatusRequest {});
     match tokio::time::timeout(limits::HELLO_TIMEOUT, asked).await {
-        Ok(Ok(answer)) => match answer.into_inner() {
+        Ok(Ok(response)) => match response.into_inner() {
             status if status.node_uuid == uuid => ClientPort::Itself,
             status => ClientPort::Another(format!(
                 "node {} of cluster `{}`, with data directory {}",
@@ -42,14 +42,14 @@ pub(super) async fn ask_client_port(peers: &Peers, address: &str, uuid: &str) ->
             )),
         },
         // With separate certificates for peers, this node can lack an identity at client ports.
-        // TLS has then at least proved that a node of that host name answers.
+        // TLS has then at least proved that a node of that host name responds.
         Ok(Err(status)) if status.code() == tonic::Code::Unauthenticated => ClientPort::Itself,
         Ok(Err(status)) => ClientPort::Silent(status.message().to_owned()),
         Err(_) => ClientPort::Silent("no response".to_owned()),
     }
 }
 
-/// Formats the warning about a client address where no node answers.
+/// Formats the warning about a client address where no node responds.
 pub(super) fn nobody_at(id: NodeId, address: &str, why: &str) -> String {
     format!(
         "no node responds at {address}, the client address of node {id} ({why}): if that address is wrong, clients cannot connect; remove the node and add it with the right one, under an id never used before"

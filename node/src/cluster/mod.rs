@@ -2,7 +2,7 @@
 //! that the cluster knows.
 //!
 //! A cluster is formed once, from the initial members of the configuration or from an
-//! operator's list, when all of them have answered and none belongs to a cluster. Later its
+//! operator's list, when all of them have responded and none belongs to a cluster. Later its
 //! leader adds and removes members. A node is identified by its data directory: the uuid is
 //! minted with the directory, and peers check each other's uuids. A directory that was
 //! emptied, copied or restored from an old copy is refused.

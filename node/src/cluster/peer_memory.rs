@@ -99,16 +99,16 @@ fn leader_id(term: u64, node_id: NodeId) -> Option<peer::LeaderId> {
 
 /// Notes the progress of the members of `partition`, periodically and on every change.
 pub async fn remember_peers(partition: Arc<Partition>, memory: Arc<PeerMemory>) {
-    let mut group = partition.raft().watch();
+    let mut raft = partition.raft().watch();
     let mut rounds = partition.replica().rounds(NOTE_INTERVAL);
     loop {
         let noted = partition.raft().progress().vote;
         memory.note(&partition);
         // A follower notes only the vote, so it polls only until the vote is on disk.
-        let state = group.state();
+        let state = raft.state();
         let progresses = state.leads() || noted != state.vote;
         tokio::select! {
-            changed = group.changed() => if changed.is_err() { return },
+            changed = raft.changed() => if changed.is_err() { return },
             _ = rounds.tick(), if progresses => {}
         }
     }

@@ -287,23 +287,23 @@ impl MemberChanger {
                 .map(tonic::Response::into_inner)
                 .map_err(|status| status.message().to_owned())
         };
-        let answers = (1..state.partitions().count()).map(async |id| {
-            let answer = tokio::time::timeout(2 * limits::HELLO_TIMEOUT, ask(id)).await;
-            let answer = answer.unwrap_or_else(|_| Err("no response".to_owned()));
-            answer.map_err(|cause| format!("partition {id}: {cause}"))
+        let responses = (1..state.partitions().count()).map(async |id| {
+            let response = tokio::time::timeout(2 * limits::HELLO_TIMEOUT, ask(id)).await;
+            let response = response.unwrap_or_else(|_| Err("no response".to_owned()));
+            response.map_err(|cause| format!("partition {id}: {cause}"))
         });
-        let answers = join_all(answers).await;
+        let responses = join_all(responses).await;
         let refusal = [PoolRefusal::HasHunts, PoolRefusal::Full]
             .into_iter()
             .find(|refusal| {
-                answers
+                responses
                     .iter()
                     .flatten()
-                    .any(|answer| answer.refusal == *refusal as u32)
+                    .any(|response| response.refusal == *refusal as u32)
             });
         match refusal {
             Some(refusal) => Ok(Err(refusal)),
-            None => answers
+            None => responses
                 .into_iter()
                 .find_map(Result::err)
                 .map_or(Ok(Ok(())), Err),
@@ -321,8 +321,11 @@ impl MemberChanger {
                 false => partitions.get(id).is_ok_and(|it| it.is_founded()),
             });
         let others = self.state().without_silent(members);
-        let knows = |answer: peer::HelloResponse| {
-            answer.histories.iter().any(|it| it.partition == pool.first)
+        let knows = |response: peer::HelloResponse| {
+            response
+                .histories
+                .iter()
+                .any(|it| it.partition == pool.first)
         };
         are_founded
             && self
@@ -330,7 +333,7 @@ impl MemberChanger {
                 .greet_all(&others)
                 .await
                 .into_iter()
-                .all(|(_, answer)| answer.ok().is_none_or(knows))
+                .all(|(_, response)| response.ok().is_none_or(knows))
     }
 
     /// Forgets the founders of the partitions that have their first membership. Returns whether that
@@ -356,7 +359,7 @@ impl MemberChanger {
     }
 }
 
-/// Answers a request to reserve a pool's name in `partition`, which this node leads.
+/// Responds to a request to reserve a pool's name in `partition`, which this node leads.
 ///
 /// # Errors
 /// The cause, in words, if the outcome is unknown.

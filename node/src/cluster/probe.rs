@@ -29,7 +29,7 @@ impl<'a> Recipient<'a> {
 /// Asks the node at `address` for its identity.
 ///
 /// # Errors
-/// When the node does not answer in time.
+/// When the node does not respond in time.
 pub(super) async fn probe_peer(
     own: &LocalIdentity,
     peers: &Peers,
@@ -59,28 +59,28 @@ pub(super) async fn probe_peer(
     Ok(response.into_inner())
 }
 
-/// Returns the feature levels that the answering node's release reads.
-pub(super) fn reported_levels(answer: &peer::HelloResponse) -> LevelRange {
-    match answer.feature_level_max {
+/// Returns the feature levels that the responding node's release reads.
+pub(super) fn reported_levels(response: &peer::HelloResponse) -> LevelRange {
+    match response.feature_level_max {
         0 => LevelRange::UNTOLD,
         max => LevelRange {
-            min: answer.feature_level_min.max(FIRST_LEVEL),
+            min: response.feature_level_min.max(FIRST_LEVEL),
             max,
         },
     }
 }
 
-/// Whether the answering node serves `partition`. A node whose replica is quarantined or dormant
-/// still answers hellos.
-pub(super) fn runs_partition(answer: &peer::HelloResponse, partition: PartitionId) -> bool {
-    answer.partition_count <= 1 && answer.pools.is_empty()
-        || answer.levels.iter().any(|it| it.partition == partition.0)
+/// Whether the responding node serves `partition`. A node whose replica is quarantined or dormant
+/// still responds to hellos.
+pub(super) fn runs_partition(response: &peer::HelloResponse, partition: PartitionId) -> bool {
+    response.partition_count <= 1 && response.pools.is_empty()
+        || response.levels.iter().any(|it| it.partition == partition.0)
 }
 
-/// Asks the member `id` for its identity, and accepts no other node's answer.
+/// Asks the member `id` for its identity, and accepts no other node's response.
 ///
 /// # Errors
-/// The cause, in words: another node's identity, or why there is no answer.
+/// The cause, in words: another node's identity, or why there is no response.
 pub(super) async fn probe_member(
     own: &LocalIdentity,
     peers: &Peers,
@@ -88,16 +88,16 @@ pub(super) async fn probe_member(
     node: &MemberNode,
 ) -> Result<peer::HelloResponse, String> {
     match probe_peer(own, peers, &node.peer_address, Recipient::member(id, node)).await {
-        Ok(answer)
-            if answer.cluster_id == own.cluster_id
-                && answer.node_id == id.0
-                && answer.node_uuid == node.uuid =>
+        Ok(response)
+            if response.cluster_id == own.cluster_id
+                && response.node_id == id.0
+                && response.node_uuid == node.uuid =>
         {
-            Ok(answer)
+            Ok(response)
         }
-        Ok(answer) => Err(format!(
+        Ok(response) => Err(format!(
             "node {} ({}) of cluster `{}` responds at that address",
-            answer.node_id, answer.node_uuid, answer.cluster_id
+            response.node_id, response.node_uuid, response.cluster_id
         )),
         Err(status) => Err(status.message().to_owned()),
     }

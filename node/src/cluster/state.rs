@@ -51,7 +51,7 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// Creates the state of a node that runs `partitions`. The node answers hello and adoption
+    /// Creates the state of a node that runs `partitions`. The node responds to hello and adoption
     /// requests even before the partitions have started.
     pub fn new(
         identity: Arc<NodeIdentity>,

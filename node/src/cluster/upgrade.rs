@@ -2,7 +2,7 @@
 //! first leader of a new cluster.
 //!
 //! The leader asks every member, learners included, which levels its release supports. It
-//! proposes a level only if all members answer and support it, because a node stops at an entry
+//! proposes a level only if all members respond and support it, because a node stops at an entry
 //! with an unsupported level.
 
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ pub struct Raised {
     pub behind: Vec<NodeId>,
 }
 
-/// Members that do not answer, with the cause.
+/// Members that do not respond, with the cause.
 type Silent = Vec<(NodeId, String)>;
 
 /// A member's release, and the levels it reads.
@@ -47,7 +47,7 @@ impl MemberChanger {
     /// supports. It is put in force only if all the other members support it too.
     ///
     /// # Errors
-    /// When a member does not answer, or does not support the level; then nothing was changed.
+    /// When a member does not respond, or does not support the level; then nothing was changed.
     /// [`MemberError::Unfinished`] when the outcome is unknown.
     pub async fn finalize(&self, partition: &Arc<Partition>) -> Result<Raised, MemberError> {
         // Hold the permit for membership changes, so that no node joins after the members'
@@ -74,7 +74,7 @@ impl MemberChanger {
                 raise(partition, need, Some(permit)).await?;
                 Change::Made
             }
-            // Members that do not answer are no error here: they are reported in `behind`.
+            // Members that do not respond are no error here: they are reported in `behind`.
             false => Change::AlreadyMade,
         };
         Ok(Raised {
@@ -85,7 +85,7 @@ impl MemberChanger {
     }
 
     /// Asks every member for its release and levels, this node included. Also returns the
-    /// members that do not answer.
+    /// members that do not respond.
     async fn ask_levels(&self, members: &Members) -> (BTreeMap<NodeId, ReportedLevels>, Silent) {
         let own = self.state().identity().local();
         let mut told = BTreeMap::from([(
@@ -96,11 +96,11 @@ impl MemberChanger {
             },
         )]);
         let mut silent = Vec::new();
-        for (id, answer) in self.state().greet_all(members).await {
-            match answer {
-                Ok(answer) => {
-                    let levels = reported_levels(&answer);
-                    let release = answer.release;
+        for (id, response) in self.state().greet_all(members).await {
+            match response {
+                Ok(response) => {
+                    let levels = reported_levels(&response);
+                    let release = response.release;
                     told.insert(id, ReportedLevels { release, levels });
                 }
                 Err(why) => silent.push((id, why)),
@@ -119,13 +119,16 @@ impl MemberChanger {
     ) -> Vec<NodeId> {
         let started = Instant::now();
         loop {
-            let answers = self.state().greet_all(members).await.into_iter();
-            let mut behind: Vec<NodeId> = answers
-                .filter(|(_, answer)| {
-                    let answer = answer.as_ref().ok();
-                    answer.is_none_or(|answer| {
-                        answer.levels.is_empty()
-                            || answer.levels.iter().any(|told| told.feature_level < level)
+            let responses = self.state().greet_all(members).await.into_iter();
+            let mut behind: Vec<NodeId> = responses
+                .filter(|(_, response)| {
+                    let response = response.as_ref().ok();
+                    response.is_none_or(|response| {
+                        response.levels.is_empty()
+                            || response
+                                .levels
+                                .iter()
+                                .any(|told| told.feature_level < level)
                     })
                 })
                 .map(|(id, _)| id)

@@ -103,7 +103,7 @@ pub(crate) async fn measure_stats(
 }
 
 /// Returns the offset below which the parked events of `group` are known to be deleted. A node that
-/// does not answer may still have them.
+/// does not respond may still have them.
 pub(crate) async fn earliest_for_parked(partition: &Partition, group: &ConsumerGroup) -> u64 {
     match group.parked_count() {
         0 => 0,

@@ -18,16 +18,16 @@ pub enum AdminError {
     /// The requested node is drained.
     #[error("node {0} is drained")]
     Drained(NodeId),
-    /// The requested node does not answer.
+    /// The requested node does not respond.
     #[error("node {0} is not reachable")]
     Silent(NodeId),
     /// No other voter can take over.
     #[error("no other voter can lead: {}", .0.join(", "))]
     NoSuccessor(Vec<String>),
-    /// Too few voters answer to elect anybody.
+    /// Too few voters respond to elect anybody.
     #[error("of {voters} voters only {answering} can be reached, too few to elect a leader")]
     NoQuorum {
-        /// The number of voters that answer, this node included.
+        /// The number of voters that respond, this node included.
         answering: usize,
         /// The number of all voters.
         voters: usize,

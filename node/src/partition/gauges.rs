@@ -12,12 +12,8 @@ use huntlog_raft::{NodeId, Progress, RaftGroup, RaftStatus};
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the replica's gauges up to date.
-pub(super) async fn follow_group(
-    group: RaftGroup,
-    replica: Arc<Replica>,
-    metrics: PartitionMetrics,
-) {
-    let mut watch = group.watch();
+pub(super) async fn follow_raft(raft: RaftGroup, replica: Arc<Replica>, metrics: PartitionMetrics) {
+    let mut watch = raft.watch();
     let mut leader = None;
     let mut last_leader = None;
     let mut peers = BTreeSet::new();
@@ -43,7 +39,7 @@ pub(super) async fn follow_group(
                 "the leader changed"
             );
         }
-        let progress = group.progress();
+        let progress = raft.progress();
         if snapshot.0 != progress.snapshot_log_index {
             snapshot = (progress.snapshot_log_index, Instant::now());
         }

@@ -1,9 +1,9 @@
 //! Whether a replica serves, and where its partition is if it does not.
 //!
 //! Every node runs Raft for every partition. With placement, a replica in which the node does not
-//! vote is dormant: it serves no client and starts no election. It keeps its log and answers its
-//! peers, so a return is an ordinary catch-up, and a voter that is still needed always votes (I26).
-//! Its state is unloaded from memory until then.
+//! vote is dormant: it serves no client and starts no election. It keeps its log and responds to
+//! its peers, so a return is an ordinary catch-up, and a voter that is still needed always votes
+//! (I26). Its state is unloaded from memory until then.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -79,7 +79,7 @@ impl Partition {
 
     /// Frees the memory of this dormant replica. Returns false if it needs a snapshot first.
     pub async fn unload(&self) -> bool {
-        let unloaded = self.group.loader().unload().await;
+        let unloaded = self.raft.loader().unload().await;
         match &unloaded {
             Ok(true) => {
                 self.replica.tail().reset(self.replica.tail().mark());
@@ -112,13 +112,13 @@ impl Partition {
     /// Returns a watch of [`Self::leader_id`].
     pub fn watch_leader(&self) -> LeaderWatch {
         LeaderWatch {
-            group: self.group.watch(),
+            raft: self.raft.watch(),
             hosting: self.watch_hosting(),
         }
     }
 
     /// Waits until a node other than `leader` leads. Then waits another
-    /// [`limits::DEPOSED_ANSWER_GRACE`], so that the old leader's last answers can arrive.
+    /// [`limits::DEPOSED_ANSWER_GRACE`], so that the old leader's last responses can arrive.
     pub fn deposed(&self, leader: NodeId) -> BoxFuture<'static, ()> {
         let mut leaders = self.watch_leader();
         Box::pin(async move {
@@ -136,7 +136,7 @@ impl Partition {
 
 /// A watch of a partition's leader, whether the replica here serves or not.
 pub struct LeaderWatch {
-    group: RaftWatch,
+    raft: RaftWatch,
     hosting: watch::Receiver<Option<Elsewhere>>,
 }
 
@@ -145,7 +145,7 @@ impl LeaderWatch {
     pub fn leader(&self) -> Option<NodeId> {
         match &*self.hosting.borrow() {
             Some(elsewhere) => elsewhere.leader.as_ref().map(|(id, _)| *id),
-            None => self.group.state().leader,
+            None => self.raft.state().leader,
         }
     }
 
@@ -153,7 +153,7 @@ impl LeaderWatch {
     pub async fn other_than(&mut self, known: Option<NodeId>) {
         while self.leader().is_none_or(|id| Some(id) == known) {
             let is_running = tokio::select! {
-                changed = self.group.changed() => changed.is_ok(),
+                changed = self.raft.changed() => changed.is_ok(),
                 changed = self.hosting.changed() => changed.is_ok(),
             };
             if !is_running {

@@ -1,6 +1,6 @@
 //! Checks that the feature level allows a command, before the command is proposed.
 
-use huntlog_machine::{FIRST_LEVEL, LEVEL_POOLS};
+use huntlog_machine::{FIRST_LEVEL, LEVEL_PLACEMENT};
 use huntlog_raft::NodeId;
 
 use super::{Partition, WriteError};
@@ -30,7 +30,7 @@ impl Partition {
         // A leader that has applied nothing of its own term may not know a level that an
         // earlier leader has put in force.
         let applied = self.replica.machine().view().last_applied();
-        let vote = self.group.state().vote;
+        let vote = self.raft.state().vote;
         let leadership = (vote.term, vote.node_id);
         match applied.is_some_and(|applied| (applied.term, applied.node_id) >= leadership) {
             true => Err(WriteError::FeatureLevel { have, need }),
@@ -53,12 +53,12 @@ impl Partition {
         }
         if elsewhere.is_some() {
             // With placement that level is at least 10, but a new partition may still report less.
-            return match need <= LEVEL_POOLS {
+            return match need <= LEVEL_PLACEMENT {
                 true => Ok(()),
                 false => Err(WriteError::FeatureLevel { have, need }),
             };
         }
-        let connection = self.group.peer_raft().leader_connection();
+        let connection = self.raft.peer_raft().leader_connection();
         let connection = connection.borrow();
         // Trust the leader's reported level only while its connection is open. Once the
         // connection closes, the leader may have restarted with another release.

@@ -66,7 +66,7 @@ pub struct Partition {
     /// Whether [`Self::is_founded`] has ever been true. Cached so that appends need not take the
     /// machine's lock.
     founded: AtomicBool,
-    group: RaftGroup,
+    raft: RaftGroup,
     replica: Arc<Replica>,
     lead: LeaderState,
     proposer: Proposer,
@@ -109,8 +109,8 @@ impl Partition {
     where
         F: Future<Output = Vec<EncodedCommand>>,
     {
-        let mut group = self.group.watch();
-        while group
+        let mut raft = self.raft.watch();
+        while raft
             .wait_for(|state| state.leads().then_some(()))
             .await
             .is_ok()
@@ -139,10 +139,10 @@ impl Partition {
 
     /// Returns the partition's Raft group.
     pub fn raft(&self) -> &RaftGroup {
-        &self.group
+        &self.raft
     }
 
-    /// Returns the group's leadership.
+    /// Returns the Raft group's leadership.
     pub fn lead(&self) -> &LeaderState {
         &self.lead
     }
@@ -223,7 +223,7 @@ impl Partition {
     /// [`AdminError::ClocksPast`], when the clocks are past `until_ms`. Also fails when this
     /// node does not lead, or stops.
     pub async fn accept_time(&self, until_ms: u64) -> Result<(u64, bool), AdminError> {
-        write::accept_time(&self.group, &self.replica, until_ms).await
+        write::accept_time(&self.raft, &self.replica, until_ms).await
     }
 
     /// Takes a snapshot of the applied state, and returns once it is on disk.
@@ -233,7 +233,7 @@ impl Partition {
     /// `limit`.
     pub async fn take_snapshot(&self, limit: Duration) -> Result<SnapshotTaken, AdminError> {
         let snapshots = self.storage.snapshots();
-        compaction::take_snapshot(&self.group, &self.replica, snapshots, limit).await
+        compaction::take_snapshot(&self.raft, &self.replica, snapshots, limit).await
     }
 
     /// Compares the digest that `node` reports with this replica's digest at the same log
@@ -289,7 +289,7 @@ impl Partition {
     /// Finds another member that keeps the events from `offset` on, when this node does
     /// not.
     pub fn history_elsewhere(&self, offset: u64) -> HistoryElsewhere {
-        let (members, peers) = (self.group.state().members(), self.peer_history.lock());
+        let (members, peers) = (self.raft.state().members(), self.peer_history.lock());
         // With placement, a dead node stays a learner of partition 0 after its replicas are rebuilt.
         let is_replaced = |id: &NodeId| {
             members.is_placed()
@@ -297,14 +297,14 @@ impl Partition {
                 && peers.is_silent(*id, Instant::now())
         };
         let mut others = members.nodes.clone();
-        others.retain(|id, _| *id != self.group.node_id() && !is_replaced(id));
+        others.retain(|id, _| *id != self.raft.node_id() && !is_replaced(id));
         peers.find_holder(offset, &others)
     }
 
     /// Waits until a quorum of voters reports digests that differ from this node's (I7).
     pub async fn quorum_disagrees(&self) -> QuorumDisagrees {
         self.mismatches
-            .by_quorum(self.id, || self.group.state().voters())
+            .by_quorum(self.id, || self.raft.state().voters())
             .await
     }
 
@@ -356,7 +356,7 @@ impl Partition {
     pub async fn stop_at_once(&self) {
         self.proposer.close();
         self.read_index.close();
-        if let Err(error) = self.group.shutdown().await {
+        if let Err(error) = self.raft.shutdown().await {
             tracing::error!(partition = self.id.0, %error, "raft did not stop cleanly");
         }
         self.proposer.refuse_queued();

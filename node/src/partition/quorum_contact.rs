@@ -12,14 +12,14 @@ use huntlog_raft::{RaftGroup, RaftTimings};
 /// acknowledgement reveals the loss.
 #[derive(Clone)]
 pub struct QuorumContact {
-    group: RaftGroup,
+    raft: RaftGroup,
     silence_max: Duration,
 }
 
 impl QuorumContact {
-    pub(super) fn new(group: RaftGroup, timings: RaftTimings) -> Self {
+    pub(super) fn new(raft: RaftGroup, timings: RaftTimings) -> Self {
         Self {
-            group,
+            raft,
             silence_max: limits::LEADER_SILENCE_MAX.max(timings.lease()),
         }
     }
@@ -31,7 +31,7 @@ impl QuorumContact {
 
     /// Returns the time since the last acknowledgement, see [`RaftGroup::quorum_contact_age`].
     pub fn age(&self) -> Option<Duration> {
-        self.group.quorum_contact_age()
+        self.raft.quorum_contact_age()
     }
 
     /// Returns whether a quorum has acknowledged this leader within [`Self::silence_max`].

@@ -270,8 +270,8 @@ impl Partitions {
         list.expect("the sender is part of this").running.clone()
     }
 
-    /// Returns the members of all groups, without the placement table. A dormant replica's members
-    /// are outdated, and do not count.
+    /// Returns the members of all Raft groups, without the placement table. A dormant replica's
+    /// members are outdated, and do not count.
     pub fn members(&self) -> BTreeMap<NodeId, MemberNode> {
         let serving = self.serving().into_values();
         serving
@@ -288,15 +288,15 @@ impl Partitions {
             .collect()
     }
 
-    /// Whether `node` is a member of any group.
+    /// Whether `node` is a member of any Raft group.
     pub fn has_member(&self, node: NodeId) -> bool {
         let all = self.all();
         all.values()
             .any(|it| !it.is_dormant() && it.raft().state().node(node).is_some())
     }
 
-    /// Whether every group is known to have committed the removal of `node`. Until then a group may
-    /// need that node's vote. With placement, partition 0 is the last to remove it.
+    /// Whether every Raft group is known to have committed the removal of `node`. Until then a
+    /// group may need that node's vote. With placement, partition 0 is the last to remove it.
     pub fn have_removed(&self, node: NodeId) -> bool {
         let all = self.all();
         let first = all

@@ -109,7 +109,7 @@ impl PartitionStartError {
 
 impl Partition {
     /// Starts the partition on the stored data: restores the newest snapshot, applies the
-    /// committed entries after it again, and joins its group.
+    /// committed entries after it again, and joins its Raft group.
     ///
     /// # Errors
     /// When the stored state cannot be restored.
@@ -152,7 +152,7 @@ impl Partition {
             observer: replica.clone(),
         });
         let started = started.await.inspect_err(|_| replica.release_budgets());
-        let group = started.map_err(|source| match replica.failure() {
+        let raft = started.map_err(|source| match replica.failure() {
             // Raft applies committed entries again when it starts, so applying can fail
             // here.
             Some(failure) => PartitionStartError::Apply {
@@ -170,21 +170,21 @@ impl Partition {
         parts.clock.note_applied(parts.id, time_ms);
 
         let proposer = Proposer::new(parts.append_budget, parts.total.clone(), metrics.clone());
-        let quorum = QuorumContact::new(group.clone(), parts.timings);
+        let quorum = QuorumContact::new(raft.clone(), parts.timings);
         let partition = Arc::new(Self {
             id: parts.id,
             count: parts.count,
             founded: AtomicBool::new(false),
             lead: LeaderState::new(
                 parts.total.clone(),
-                group.clone(),
+                raft.clone(),
                 replica.clone(),
                 proposer.clone(),
                 quorum,
                 parts.timings,
                 metrics.clone(),
             ),
-            group,
+            raft,
             replica,
             proposer,
             read_index: ReadIndex::default(),
@@ -195,7 +195,7 @@ impl Partition {
             tasks: Mutex::default(),
         });
         let retention_task = RetentionTask {
-            group: partition.group.clone(),
+            raft: partition.raft.clone(),
             replica: partition.replica.clone(),
             snapshots,
             retention: parts.retention,
@@ -219,32 +219,28 @@ impl Partition {
         retention_task: RetentionTask,
         metrics: &Metrics,
     ) {
-        let group = || self.group.clone();
+        let raft = || self.raft.clone();
         let replica = || self.replica.clone();
         let mut tasks = self.tasks.lock();
         tasks.spawn(self.proposer.clone().run(ProposerParts {
-            group: group(),
+            raft: raft(),
             replica: replica(),
             quorum: self.lead.quorum().clone(),
         }));
         let asker = Asker {
-            group: group(),
+            raft: raft(),
             peers,
             partition: self.id,
         };
         tasks.spawn(self.read_index.clone().run(move || asker.clone().ask()));
-        tasks.spawn(write::propose_ticks(group(), replica()));
+        tasks.spawn(write::propose_ticks(raft(), replica()));
         tasks.spawn(compaction::take_snapshots(
-            group(),
+            raft(),
             replica(),
             snapshot_every,
             metrics.attempts(Job::Snapshot),
         ));
         tasks.spawn(retention_task.run(metrics.attempts(Job::Retention)));
-        tasks.spawn(gauges::follow_group(
-            group(),
-            replica(),
-            self.metrics.clone(),
-        ));
+        tasks.spawn(gauges::follow_raft(raft(), replica(), self.metrics.clone()));
     }
 }

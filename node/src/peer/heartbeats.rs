@@ -6,7 +6,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use huntlog_proto::peer;
 use huntlog_raft::coalesce_heartbeats;
-use huntlog_raft::limits::{BEATS_PER_MESSAGE_MAX, BEATS_UNANSWERED_MAX, PEER_ANSWER_TIMEOUT};
+use huntlog_raft::limits::{BEATS_IN_FLIGHT_MAX, BEATS_PER_MESSAGE_MAX, PEER_RESPONSE_TIMEOUT};
 use tokio::sync::watch;
 use tonic::{Code, Request, Status, Streaming};
 
@@ -23,9 +23,9 @@ struct Sender {
 }
 
 impl PeerServer {
-    /// Sends the answer to each heartbeat as soon as its Raft group has responded, so that no group
-    /// waits for another.
-    pub(super) fn answer_beats(
+    /// Sends the response to each heartbeat as soon as its Raft group has responded, so that no
+    /// group waits for another.
+    pub(super) fn respond_to_beats(
         &self,
         request: Request<Streaming<peer::BeatsRequest>>,
     ) -> BoxStream<'static, Result<peer::BeatsResponse, Status>> {
@@ -49,11 +49,11 @@ impl PeerServer {
                 header,
             });
             Ok(stream::iter(beats)
-                .map(move |beat| Ok::<_, Status>(sender.clone().answer_beat(beat))))
+                .map(move |beat| Ok::<_, Status>(sender.clone().respond_to_beat(beat))))
         });
         let answers = answers
             .try_flatten()
-            .try_buffer_unordered(BEATS_UNANSWERED_MAX)
+            .try_buffer_unordered(BEATS_IN_FLIGHT_MAX)
             .boxed();
         let responses = coalesce_heartbeats(answers).map(|answers| {
             let answers = answers.into_iter().collect::<Result<_, _>>()?;
@@ -64,9 +64,12 @@ impl PeerServer {
 }
 
 impl Sender {
-    /// Answers one heartbeat. An error concerns the sender or this whole node, and ends the stream.
-    /// If only one partition has a problem, the answer just omits its `response`.
-    async fn answer_beat(self: Arc<Self>, beat: peer::Beat) -> Result<peer::BeatAnswer, Status> {
+    /// Responds to one heartbeat. An error concerns the sender or this whole node, and ends the
+    /// stream. If only one partition has a problem, its `BeatAnswer` just omits the `response`.
+    async fn respond_to_beat(
+        self: Arc<Self>,
+        beat: peer::Beat,
+    ) -> Result<peer::BeatAnswer, Status> {
         let request = beat.request.filter(|request| request.entries.is_empty());
         let (Some(header), Some(request)) = (&self.header, request) else {
             return Err(Status::invalid_argument(
@@ -81,7 +84,7 @@ impl Sender {
         {
             Ok(raft) => {
                 let taken = raft.take_beat(header, self.connection.clone(), request);
-                tokio::time::timeout(PEER_ANSWER_TIMEOUT, taken)
+                tokio::time::timeout(PEER_RESPONSE_TIMEOUT, taken)
                     .await
                     .ok()
                     .and_then(Result::ok)

@@ -127,7 +127,7 @@ async fn is_outsider(partitions: &Partitions, node: NodeId) -> bool {
 }
 
 /// Whether this node has all of a partition's membership changes, judged without relying on
-/// `sender`. During an election or an overload the answer is yes, until the leader has been silent
+/// `sender`. During an election or an overload the result is yes, until the leader has been silent
 /// for too long.
 async fn knows_members(partition: &Partition, sender: NodeId) -> bool {
     let state = partition.raft().state();
@@ -196,7 +196,7 @@ impl PeerService for PeerServer {
         let mut requests = Box::pin(requests.take_until(stopped));
         // The response headers are sent before the first request arrives: the leader waits
         // for them, and may have nothing to send yet.
-        let answers = futures::stream::once(async move {
+        let responses = futures::stream::once(async move {
             let Some(first) = requests.try_next().await? else {
                 return Err(Status::cancelled(
                     "the stream ended before its first request",
@@ -207,7 +207,9 @@ impl PeerService for PeerServer {
                 .await?;
             Ok(raft.append_stream(connection, first, requests))
         });
-        Ok(Response::new(Box::pin(self.counted(answers.try_flatten()))))
+        Ok(Response::new(Box::pin(
+            self.counted(responses.try_flatten()),
+        )))
     }
 
     type BeatsStream = futures::stream::BoxStream<'static, Result<peer::BeatsResponse, Status>>;
@@ -216,7 +218,7 @@ impl PeerService for PeerServer {
         &self,
         request: Request<Streaming<peer::BeatsRequest>>,
     ) -> Result<Response<Self::BeatsStream>, Status> {
-        Ok(Response::new(self.answer_beats(request)))
+        Ok(Response::new(self.respond_to_beats(request)))
     }
 
     async fn append_entries(

@@ -17,27 +17,27 @@ pub(crate) const FORWARDED_TO: &str = "huntlog-to-node-uuid";
 pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
 /// The name for which a node reads a group's events from another node.
 pub(crate) const GROUPS_READER: &str = "groups";
-/// The header that asks for only the public view in the answer to a forwarded read.
+/// The header that asks for only the public view in the response to a forwarded read.
 pub(crate) const FORWARDED_PUBLIC: &str = "huntlog-public-view";
 /// The header by which a node without the replica asks another to apply the caller's rights. Its
 /// value says whether the caller is in the sender's access file.
 pub(crate) const RELAYED: &str = "huntlog-relayed";
-/// The header with the leader's client address, in the answer to a forwarded request.
+/// The header with the leader's client address, in the response to a forwarded request.
 pub(crate) const LEADER: &str = "huntlog-leader";
 
 const GRPC_TIMEOUT: &str = "grpc-timeout";
 
-/// The maximum margin by which this node answers ahead of the caller's deadline. At the
+/// The maximum margin by which this node responds ahead of the caller's deadline. At the
 /// deadline itself the transport silently drops the handler, so the caller would not get the
 /// error's details.
-const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
-const ANSWER_MARGIN_MIN: Duration = Duration::from_millis(1);
+const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(50);
+const RESPONSE_MARGIN_MIN: Duration = Duration::from_millis(1);
 
 /// A request in progress.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub caller: Caller,
-    /// The time by which the request must be answered.
+    /// The time by which the request must have its response.
     pub deadline: Instant,
     /// Whether the caller set the deadline.
     pub deadline_named: bool,
@@ -61,7 +61,7 @@ impl Call {
             .and_then(|value| parse_timeout(value.to_str().ok()?));
         let time = named.map_or(limits::REQUEST_DEADLINE_DEFAULT, |timeout| {
             timeout
-                .saturating_sub(answer_margin(timeout))
+                .saturating_sub(response_margin(timeout))
                 .min(limits::REQUEST_DEADLINE_MAX)
         });
         Self {
@@ -90,7 +90,7 @@ pub(super) fn is_forwarded(headers: &MetadataMap) -> bool {
     headers.contains_key(FORWARDED_BY)
 }
 
-/// Adds a header to a request or an answer. A value that is not valid in a header is left
+/// Adds a header to a request or a response. A value that is not valid in a header is left
 /// out.
 pub(crate) fn add_header(headers: &mut MetadataMap, name: &'static str, value: &str) {
     if let Ok(value) = MetadataValue::try_from(value) {
@@ -98,8 +98,8 @@ pub(crate) fn add_header(headers: &mut MetadataMap, name: &'static str, value: &
     }
 }
 
-fn answer_margin(timeout: Duration) -> Duration {
-    (timeout / 10).clamp(ANSWER_MARGIN_MIN, ANSWER_MARGIN_MAX)
+fn response_margin(timeout: Duration) -> Duration {
+    (timeout / 10).clamp(RESPONSE_MARGIN_MIN, RESPONSE_MARGIN_MAX)
 }
 
 /// Parses a timeout as "gRPC over HTTP/2" defines it: at most eight digits and a unit.

@@ -76,7 +76,7 @@ impl NodeContext {
     }
 
     /// Stops accepting new work: writes are refused, subscriptions end with the offset to
-    /// resume from, and append streams end once the appends they have taken are answered.
+    /// resume from, and append streams end once the appends they have taken have responses.
     pub(crate) fn stop(&self) {
         self.service.send_replace(Service::Stopping);
         self.health

@@ -72,8 +72,8 @@ mod tests {
             let headers = request.metadata_mut();
             headers.insert(CLUSTER_ID_HEADER, cluster.parse().expect("ASCII"));
             headers.insert(FORWARDED_TO, uuid.parse().expect("ASCII"));
-            let answer = guard.call(request);
-            assert_eq!(answer.is_ok(), connections, "{cluster} {uuid}");
+            let response = guard.call(request);
+            assert_eq!(response.is_ok(), connections, "{cluster} {uuid}");
         }
         let refused = guard.call(Request::new(())).expect_err("no headers");
         let info = refused.get_details_error_info().expect("details");

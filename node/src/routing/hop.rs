@@ -98,15 +98,12 @@ impl Hop {
     }
 
     /// Sends `message`, and waits for the start of the response until the call's deadline.
-    pub(crate) async fn send<Q, A, F>(
+    pub(crate) async fn send<Q, A>(
         &self,
         call: &Call,
         message: Q,
-        send: impl FnOnce(Channel, Request<Q>) -> F,
-    ) -> Result<A, ApiError>
-    where
-        F: Future<Output = Result<Response<A>, Status>>,
-    {
+        send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<A>, Status>,
+    ) -> Result<A, ApiError> {
         let (channel, mut request) = self.request(&call.caller, message)?;
         let is_write = self.purpose != Purpose::Read;
         // A timeout would also end a read's stream, which only the client may ask for.
@@ -130,15 +127,12 @@ impl Hop {
     }
 
     /// Sends a unary write, counts it, and names the leader in the response.
-    pub(crate) async fn forward<Q, A, F>(
+    pub(crate) async fn forward<Q, A>(
         self,
         call: &Call,
         message: Q,
-        send: impl FnOnce(Channel, Request<Q>) -> F,
-    ) -> Result<Response<A>, Status>
-    where
-        F: Future<Output = Result<Response<A>, Status>>,
-    {
+        send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<A>, Status>,
+    ) -> Result<Response<A>, Status> {
         let began = Instant::now();
         let result = self.send(call, message, send).await;
         let metrics = self.partition.metrics();

@@ -139,9 +139,12 @@ async fn forwarded_until(
 async fn what_the_leader_answers_is_passed_on_and_the_leader_named() {
     let (leader, _) = ScriptedLeader::start(NodeId(2), 0, false).await;
     let time = Duration::from_secs(10);
-    let answer = forwarded(&leader, "s", time).await.expect("answered");
-    assert_eq!(answer.metadata().get(LEADER).expect("named"), "leader:7650");
-    assert_eq!(answer.into_inner().session, "s");
+    let response = forwarded(&leader, "s", time).await.expect("answered");
+    assert_eq!(
+        response.metadata().get(LEADER).expect("named"),
+        "leader:7650"
+    );
+    assert_eq!(response.into_inner().session, "s");
 
     let status = forwarded(&leader, "refused", time)
         .await

@@ -10,7 +10,7 @@ use super::hop::{Hop, Rights};
 use super::remote::RemoteNode;
 use crate::status::ApiError;
 
-/// The reason why this node has no answer.
+/// The reason why this node has no response.
 pub(crate) enum QueryError {
     Failed(ApiError),
     /// Another node keeps more of the history.
@@ -24,7 +24,7 @@ impl<E: Into<ApiError>> From<E> for QueryError {
 }
 
 impl NodeContext {
-    /// Returns the hop to a node that can answer, if `error` says that the replica here is dormant
+    /// Returns the hop to a node that can respond, if `error` says that the replica here is dormant
     /// or lacks the history. Returns any other error, and also the first for a forwarded request.
     pub(crate) fn find_holder(
         &self,
@@ -50,18 +50,15 @@ impl NodeContext {
     }
 
     /// Returns `served`, or the response to `message` of a node that has the replica or more history.
-    pub(crate) async fn or_relay<Q, A, F>(
+    pub(crate) async fn or_relay<Q, A>(
         &self,
         served: Result<A, impl Into<QueryError>>,
         call: &Call,
         message: Q,
-        send: impl FnOnce(Channel, Request<Q>) -> F,
-    ) -> Result<A, ApiError>
-    where
-        F: Future<Output = Result<Response<A>, Status>>,
-    {
+        send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<A>, Status>,
+    ) -> Result<A, ApiError> {
         let hop = match served {
-            Ok(answer) => return Ok(answer),
+            Ok(response) => return Ok(response),
             Err(error) => self.find_holder(error, call)?,
         };
         let _permit = self.budgets().reserve_relayed_query(call.deadline).await?;

@@ -12,7 +12,7 @@ use super::call::{FORWARDED_BY, FORWARDED_FOR, FORWARDED_TO, add_header};
 use crate::status::{ApiError, Operation};
 use crate::telemetry::ForwardResult;
 
-/// The cause given to the caller when a deposed leader has not answered.
+/// The cause given to the caller when a deposed leader has not responded.
 pub(crate) const DEPOSED: &str = "it did not respond, and another node is now the leader";
 
 /// Another node: the leader of a partition, or one that has its events.

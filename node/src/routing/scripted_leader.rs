@@ -19,10 +19,10 @@ use super::{ForwardGuard, RemoteNode};
 use crate::admission::PageStream;
 use crate::status::{ApiError, Operation};
 
-/// A leader that answers a number of batches of each stream, and then ends the stream or
+/// A leader that responds to a number of batches of each stream, and then ends the stream or
 /// stays silent.
 pub(crate) struct ScriptedLeader {
-    answers: usize,
+    responses: usize,
     then_silent: bool,
     streams: Arc<AtomicUsize>,
 }
@@ -68,7 +68,7 @@ impl EventService for ScriptedLeader {
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         assert!(is_forwarded(request.metadata()));
         self.streams.fetch_add(1, Ordering::Relaxed);
-        let answers = request.into_inner().take(self.answers).map(|request| {
+        let responses = request.into_inner().take(self.responses).map(|request| {
             let v1::AppendRequest { partition, batch } = request?;
             let batch = batch.unwrap_or_default();
             Ok(v1::AppendStreamResponse {
@@ -80,9 +80,9 @@ impl EventService for ScriptedLeader {
             })
         });
         Ok(Response::new(if self.then_silent {
-            answers.chain(futures::stream::pending()).boxed()
+            responses.chain(futures::stream::pending()).boxed()
         } else {
-            answers.boxed()
+            responses.boxed()
         }))
     }
 
@@ -105,12 +105,12 @@ impl ScriptedLeader {
     /// Starts the leader. Returns it with a counter of the streams it has had.
     pub(crate) async fn start(
         id: NodeId,
-        answers: usize,
+        responses: usize,
         then_silent: bool,
     ) -> (RemoteNode, Arc<AtomicUsize>) {
         let streams = Arc::new(AtomicUsize::new(0));
         let service = EventServiceServer::new(ScriptedLeader {
-            answers,
+            responses,
             then_silent,
             streams: streams.clone(),
         });
@@ -121,7 +121,7 @@ impl ScriptedLeader {
     /// Starts a leader that takes only requests meant for the node of `peers`.
     pub(crate) async fn start_guarded(id: NodeId, peers: Arc<Peers>) -> RemoteNode {
         let leader = ScriptedLeader {
-            answers: usize::MAX,
+            responses: usize::MAX,
             then_silent: false,
             streams: Arc::default(),
         };

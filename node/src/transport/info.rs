@@ -27,7 +27,7 @@ pub(crate) struct ConnectionInfo {
 
 impl ConnectionInfo {
     /// Counts an append of `bytes` as in flight. Refuses it as not applied if the connection
-    /// has too much in flight or too many unread answers. Appends that other nodes forward to
+    /// has too much in flight or too many unread responses. Appends that other nodes forward to
     /// the peer port are not counted.
     pub(crate) fn count_append(
         &self,

@@ -108,7 +108,7 @@ where
 }
 
 pin_project! {
-    /// A request being answered.
+    /// A request in progress.
     pub(crate) struct OpenCall<F> {
         #[pin]
         inner: F,
@@ -126,7 +126,7 @@ where
         let this = self.project();
         let response = ready!(this.inner.poll(context))?;
         let mut count = this.count.take().expect("a future ends once");
-        // An answer without a body carries its status in these headers.
+        // A response without a body carries its status in these headers.
         count.record_outcome(response.headers());
         // Idle clients watch the cluster too, so a watch must not prevent eviction (D29).
         if count.method.watches_cluster() {
@@ -137,7 +137,7 @@ where
 }
 
 pin_project! {
-    /// An answer's body. The request counts as open until the body is dropped.
+    /// A response's body. The request counts as open until the body is dropped.
     pub(crate) struct OpenBody<A> {
         #[pin]
         inner: A,

@@ -42,7 +42,7 @@ const NOT_HTTP1: &str =
 const NEEDS_TLS: &str =
     "this port requires TLS: give a client --tls-ca, or a node its certificates";
 /// Maximum number of bytes read from a refused connection before it is closed. Closing it
-/// with unread bytes could make the client lose the answer.
+/// with unread bytes could make the client lose the response.
 const DRAINED_BYTES_MAX: u64 = 64 * 1024;
 
 /// The protocol with which a connection begins.
@@ -88,7 +88,7 @@ async fn begin(
         .await
         .ok()??;
     let (remote, is_admin) = (connection.auth.remote, port == Port::Admin);
-    let answer = match (beginning, security.policy().certificates) {
+    let response = match (beginning, security.policy().certificates) {
         (Beginning::Tls, Some(certificates)) => {
             // Boxed, so that a plain connection does not pay for the size of a handshake.
             let accepting = Box::pin(accept_tls(
@@ -125,8 +125,8 @@ async fn begin(
         }
         (Beginning::Tls, None) => wrong_protocol(&security, port, "TLS", TLS_ALERT.into()),
         (Beginning::Http1, _) if !is_admin => {
-            let answer = http1_answer("505 HTTP Version Not Supported", NOT_HTTP1);
-            wrong_protocol(&security, port, "HTTP/1", answer)
+            let response = http1_response("505 HTTP Version Not Supported", NOT_HTTP1);
+            wrong_protocol(&security, port, "HTTP/1", response)
         }
         (Beginning::Other, _) if !is_admin => {
             wrong_protocol(&security, port, "something else", Vec::new())
@@ -138,12 +138,12 @@ async fn begin(
         _ => {
             security.record_handshake(port, remote, Some((Refused::Plain, NEEDS_TLS.to_owned())));
             match is_admin {
-                true => http1_answer("400 Bad Request", "This port requires TLS: use https://"),
+                true => http1_response("400 Bad Request", "This port requires TLS: use https://"),
                 false => go_away(NEEDS_TLS),
             }
         }
     };
-    let _ = timeout_at(deadline, tell_off(connection, &answer)).await;
+    let _ = timeout_at(deadline, tell_off(connection, &response)).await;
     None
 }
 
@@ -171,9 +171,9 @@ async fn read_beginning(connection: &mut Connection) -> Option<(Beginning, Vec<u
     }
 }
 
-/// Warns of a connection that began as `what`, and returns `answer`. The warning is
+/// Warns of a connection that began as `what`, and returns `response`. The warning is
 /// rate-limited, because a scraper pointed at the wrong port reconnects every few seconds.
-fn wrong_protocol(security: &Security, port: Port, what: &str, answer: Vec<u8>) -> Vec<u8> {
+fn wrong_protocol(security: &Security, port: Port, what: &str, response: Vec<u8>) -> Vec<u8> {
     let port = port.label();
     if security.is_line_due("beginning", port) {
         tracing::warn!(
@@ -181,10 +181,10 @@ fn wrong_protocol(security: &Security, port: Port, what: &str, answer: Vec<u8>) 
             "a connection began as {what}, which this port does not speak, and was closed"
         );
     }
-    answer
+    response
 }
 
-fn http1_answer(status: &str, line: &str) -> Vec<u8> {
+fn http1_response(status: &str, line: &str) -> Vec<u8> {
     let length = line.len() + 1;
     let headers =
         format!("Content-Type: text/plain\r\nContent-Length: {length}\r\nConnection: close");
@@ -223,9 +223,9 @@ fn beginning_of(bytes: &[u8]) -> Option<Beginning> {
     }
 }
 
-/// Sends `answer`, and closes the connection. Errors are ignored.
-async fn tell_off(mut connection: Connection, answer: &[u8]) {
-    if connection.write_all(answer).await.is_ok() && connection.shutdown().await.is_ok() {
+/// Sends `response`, and closes the connection. Errors are ignored.
+async fn tell_off(mut connection: Connection, response: &[u8]) {
+    if connection.write_all(response).await.is_ok() && connection.shutdown().await.is_ok() {
         let mut rest = connection.take(DRAINED_BYTES_MAX);
         let _ = tokio::io::copy(&mut rest, &mut tokio::io::sink()).await;
     }
@@ -299,7 +299,7 @@ mod tests {
         );
     }
 
-    /// A connection that does not begin as HTTP/2 is answered in its own protocol, and
+    /// A connection that does not begin as HTTP/2 gets a response in its own protocol, and
     /// frees its slot.
     #[tokio::test]
     async fn what_is_not_http2_is_told_so_and_makes_room() {
@@ -309,20 +309,20 @@ mod tests {
                 Box::pin(connections(acceptor, Port::Client, Security::of_sample()));
             while connections.next().await.is_some() {}
         });
-        let answer_to = async |sent: &[u8]| {
+        let response_to = async |sent: &[u8]| {
             let mut stream = TcpStream::connect(address).await.expect("it listens");
             stream.write_all(sent).await.expect("sent");
-            let mut answer = Vec::new();
+            let mut response = Vec::new();
             stream
-                .read_to_end(&mut answer)
+                .read_to_end(&mut response)
                 .await
                 .expect("closed in order");
-            answer
+            response
         };
-        let http1 = answer_to(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n").await;
+        let http1 = response_to(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n").await;
         assert!(http1.starts_with(b"HTTP/1.1 505 ") && http1.ends_with(b"admin port\n"));
-        assert_eq!(answer_to(b"\x16\x03\x01\x00\xa5").await, TLS_ALERT);
-        assert_eq!(answer_to(b"SSH-2.0").await, b"");
+        assert_eq!(response_to(b"\x16\x03\x01\x00\xa5").await, TLS_ALERT);
+        assert_eq!(response_to(b"SSH-2.0").await, b"");
         serving.abort();
     }
 

@@ -30,11 +30,11 @@ pub(crate) async fn run(
         ClusterCommand::Status => {
             let reports = survey(client, options).await?;
             status(format, &reports)?;
-            check_answered(&reports)
+            check_responded(&reports)
         }
         ClusterCommand::Partitions => {
             let reports = survey(client, options).await?;
-            check_answered(&reports)?;
+            check_responded(&reports)?;
             partitions::list(format, &reports)
         }
         ClusterCommand::Health => {
@@ -63,14 +63,14 @@ async fn accept_time(
     until: prost_types::Timestamp,
 ) -> Result<(), Failure> {
     partitions::call_each(client, format, None, &[], async |client| {
-        let answer = client.accept_time(until).await?;
-        let time = format_time_if(answer.log_time.as_ref());
-        let end = match answer.already_done {
+        let response = client.accept_time(until).await?;
+        let time = format_time_if(response.log_time.as_ref());
+        let end = match response.already_done {
             true => "; nothing had to be accepted",
             false => " now",
         };
         Ok((
-            json!({"log_time": time, "already_done": answer.already_done}),
+            json!({"log_time": time, "already_done": response.already_done}),
             format!("the log's time is {}{end}", time.unwrap_or_default()),
         ))
     })
@@ -86,20 +86,20 @@ async fn init(client: &Client, format: Format, members: Vec<NewNode>) -> Result<
             client_address: node.client_address,
         })
         .collect();
-    let answer = client.init_cluster(members).await?;
-    output::warn(&answer.warnings);
+    let response = client.init_cluster(members).await?;
+    output::warn(&response.warnings);
     match format {
         Format::Json => output::json(&json!({
-            "cluster_id": answer.cluster_id,
-            "already_formed": answer.already_formed,
-            "warnings": answer.warnings,
-            "members": answer.members.iter().map(member_json).collect::<Vec<_>>(),
+            "cluster_id": response.cluster_id,
+            "already_formed": response.already_formed,
+            "warnings": response.warnings,
+            "members": response.members.iter().map(member_json).collect::<Vec<_>>(),
         })),
         Format::Table => output::line(&format!(
             "cluster {} of {} {}",
-            answer.cluster_id,
-            output::counted(answer.members.len(), "node"),
-            if answer.already_formed {
+            response.cluster_id,
+            output::counted(response.members.len(), "node"),
+            if response.already_formed {
                 "was there already"
             } else {
                 "is formed"
@@ -153,8 +153,8 @@ fn status(format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fails unless a node has answered, and warns of those that refuse the caller.
-fn check_answered(reports: &[NodeReport]) -> Result<(), Failure> {
+/// Fails unless a node has responded, and warns of those that refuse the caller.
+fn check_responded(reports: &[NodeReport]) -> Result<(), Failure> {
     check_admitted(reports)?;
     output::warn(&Vec::from_iter(
         reports.iter().filter_map(NodeReport::refusal),

@@ -1,21 +1,18 @@
 //! Appending, reading and following events.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::nodes::choose_partitions;
-use huntlog_client::{CallError, Client, Start, StartAll, VectorCursor, proto};
-use huntlog_ids::pool_named_by;
+use huntlog_client::{Client, Start, StartAll, proto};
 use huntlog_json::time::format_time;
 use huntlog_json::{input, parse_events};
 use serde_json::json;
 
 use super::args::{EventCommand, Position};
+use super::selection::{Selection, read_partition, skip_to_earliest};
 use super::{export, partitions};
 use crate::append::{check_none_rejected, describe_effect, open, print_outcomes};
 use crate::destination::Destination;
 use crate::failure::Failure;
-use crate::flags::{FilterArguments, parse_filter};
 use crate::interrupt::interruptible;
 use crate::output::{self, Format};
 
@@ -72,126 +69,11 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the end of each partition on the node that answers.
+/// Returns the end of each partition on the node that responds.
 async fn own_end(client: &Client) -> Result<Position, Failure> {
     let ends = partitions::end_offsets(client).await?.into_iter();
     let offsets = Vec::from_iter(ends.map(Option::unwrap_or_default));
     Ok(Position::Cursor(offsets.into()))
-}
-
-/// The events to read or to follow.
-pub(super) struct Selection {
-    pub(super) filter: proto::Filter,
-    from: Option<Position>,
-    /// The partitions that can have such events, ascending.
-    pub(super) partitions: Vec<u32>,
-    /// The cluster's number of partitions.
-    count: u32,
-    /// Whether a pool that is added later can have such events too.
-    can_grow: bool,
-    /// The partition of each of the filter's hunts.
-    located: Vec<u32>,
-    /// The id that printed positions carry, if any.
-    cluster_id: Option<String>,
-}
-
-impl Selection {
-    /// Checks the arguments against the cluster's partitions.
-    pub(super) async fn resolve(
-        client: &Client,
-        arguments: FilterArguments,
-        mut from: Option<Position>,
-        mut with_cluster_id: bool,
-    ) -> Result<Self, Failure> {
-        let chosen = arguments.partition;
-        let filter = parse_filter(arguments)?;
-        let layout = client.layout().await?;
-        let count = layout.total();
-        if let Some(Position::Cursor(cursor)) = &mut from {
-            let extended =
-                VectorCursor::from(partitions::extend_to_pools(cursor.offsets(), &layout));
-            *cursor = match cursor.cluster_id() {
-                Some(id) => extended.with_cluster_id(id),
-                None => extended,
-            };
-        }
-        let awaits_pool =
-            |hunt: &String| pool_named_by(hunt).is_some_and(|name| layout.pool(name).is_none());
-        let can_grow =
-            chosen.is_none() && (filter.hunts.is_empty() || filter.hunts.iter().any(awaits_pool));
-        let located = partitions::locate_all(client, &filter.hunts).await?;
-        let homes = BTreeSet::from_iter(located.iter().copied());
-        let mut partitions = Vec::from_iter(choose_partitions(count, chosen)?);
-        partitions.retain(|partition| homes.is_empty() || homes.contains(partition));
-        let fault = match &from {
-            _ if partitions.is_empty() => format!(
-                "the events of --hunt are in {}: leave --partition out",
-                partitions::in_words(&Vec::from_iter(homes))
-            ),
-            Some(Position::Offset(1..)) if partitions.len() > 1 => {
-                "each partition has its own offsets: give --partition, one --hunt, or a cursor such as --from 0:123,1:77".to_owned()
-            }
-            Some(Position::Cursor(cursor)) if cursor.offsets().len() != count as usize => format!(
-                "--from needs an offset for each partition: it has {}, the cluster has {count}",
-                cursor.offsets().len()
-            ),
-            _ => String::new(),
-        };
-        if !fault.is_empty() {
-            return Err(Failure::Usage(fault));
-        }
-        if let Some(Position::Cursor(cursor)) = &from {
-            client.check_cursor(cursor).await?;
-            with_cluster_id |= cursor.cluster_id().is_some();
-        }
-        let cluster_id = match with_cluster_id {
-            true => Some(client.cluster_id().await?),
-            false => None,
-        };
-        Ok(Self {
-            filter,
-            located,
-            from,
-            partitions,
-            count,
-            can_grow,
-            cluster_id,
-        })
-    }
-
-    /// Returns the filter without the hunts of other partitions, which `partition` would refuse.
-    fn filter_of(&self, partition: u32) -> proto::Filter {
-        let (mut filter, mut located) = (self.filter.clone(), self.located.iter());
-        filter.hunts.retain(|_| located.next() == Some(&partition));
-        filter
-    }
-
-    /// Returns the first offset of each partition.
-    fn first_offsets(&self) -> Vec<u64> {
-        let offset = |partition| match (&self.from, self.partitions.contains(&partition)) {
-            (Some(Position::Offset(_)), false) => 0,
-            _ => self.first_offset(partition).unwrap_or(0),
-        };
-        (0..self.count).map(offset).collect()
-    }
-
-    /// Formats the next offset of each partition for --from.
-    fn position(&self, offsets: Vec<u64>) -> String {
-        match (&self.cluster_id, &self.partitions[..]) {
-            (Some(id), _) => VectorCursor::from(offsets).with_cluster_id(id).to_string(),
-            (None, [partition]) if offsets.len() <= self.count as usize => {
-                offsets[*partition as usize].to_string()
-            }
-            (None, _) => VectorCursor::from(offsets).to_string(),
-        }
-    }
-
-    fn first_offset(&self, partition: u32) -> Option<u64> {
-        Some(match self.from.as_ref()? {
-            Position::Offset(offset) => *offset,
-            Position::Cursor(cursor) => cursor.offsets()[partition as usize],
-        })
-    }
 }
 
 /// Prints events as they are committed. At the end, prints the position to continue from.
@@ -307,69 +189,6 @@ async fn read(
         limit = limit.saturating_sub(events);
     }
     Ok(())
-}
-
-/// Calls `each` with the events of the client's partition, and with the offset of the log's end.
-/// Returns their number, the next offset, and whether that is the end. By default it starts at the
-/// earliest offset that is kept, with a notice if that is not 0.
-pub(super) async fn read_partition(
-    client: &Client,
-    selection: &Selection,
-    max_events: u64,
-    mut each: impl FnMut(proto::CommittedEvent, u64) -> Result<(), Failure>,
-) -> Result<(u64, u64, bool), Failure> {
-    let mut request = proto::ReadRequest {
-        from_offset: selection.first_offset(client.partition()).unwrap_or(0),
-        filter: Some(selection.filter_of(client.partition())),
-        max_events,
-        ..Default::default()
-    };
-    // A cursor has offset 0 for each partition that the earlier read did not reach.
-    let from_earliest =
-        request.from_offset == 0 && !matches!(selection.from, Some(Position::Offset(_)));
-    let mut reader = client.read(request.clone());
-    let mut next = reader.next().await;
-    while from_earliest
-        && let Some(earliest) =
-            skip_to_earliest(client, &next, request.from_offset, selection.count)
-    {
-        request.from_offset = earliest;
-        reader = client.read(request.clone());
-        next = reader.next().await;
-    }
-    let mut events = 0;
-    while let Some(event) = next? {
-        each(event, reader.end_offset().unwrap_or_default())?;
-        events += 1;
-        next = reader.next().await;
-    }
-    let next = reader.next_offset();
-    Ok((
-        events,
-        next,
-        reader.end_offset().is_some_and(|end| end <= next),
-    ))
-}
-
-/// If `answer` refuses a read because `from` is before the earliest retained offset, prints a
-/// notice and returns that offset.
-fn skip_to_earliest<T>(
-    client: &Client,
-    answer: &Result<T, CallError>,
-    from: u64,
-    partitions: u32,
-) -> Option<u64> {
-    let Err(CallError::Refused(refusal)) = answer else {
-        return None;
-    };
-    let earliest = refusal
-        .number("earliest")
-        .filter(|earliest| *earliest > from)?;
-    output::print_message(&format!(
-        "{}reading from offset {earliest}, the earliest that is kept",
-        output::partition_label(client.partition(), partitions)
-    ));
-    Some(earliest)
 }
 
 async fn append(

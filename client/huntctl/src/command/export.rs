@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 
-use crate::scoreboard;
 use huntlog_client::{Client, proto};
 use huntlog_json::csv::Text;
 use huntlog_json::text::printable;
@@ -11,9 +10,9 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::Value;
 
 use super::args::ExportFormat;
-use super::event::{Selection, read_partition};
+use super::selection::{Selection, read_partition};
 use crate::failure::Failure;
-use crate::{output, progress};
+use crate::{output, progress, scoreboard};
 
 const WRITING: &str = "writing to standard output";
 

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
-use crate::load::EXPORT_HEADER;
-use crate::scoreboard;
 use huntlog_client::Client;
 use huntlog_client::proto::{self, effect::Effect, event::Kind};
 use huntlog_json::csv::Text;
 use huntlog_json::time::{format_time, ns_of};
 use prost_types::Timestamp;
 
-use super::event::{Selection, read_partition};
 use super::export::ExportFile;
+use super::selection::{Selection, read_partition};
 use crate::failure::Failure;
 use crate::flags::FilterArguments;
+use crate::load::EXPORT_HEADER;
 use crate::output::{self, counted};
 use crate::past::moment::Clock;
+use crate::scoreboard;
 
 struct Guesses {
     file: ExportFile,

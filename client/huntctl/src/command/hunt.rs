@@ -146,8 +146,8 @@ async fn get(
         at,
         ..Default::default()
     };
-    let answer = client.hunt(request).await?;
-    let hunt = answer.hunt.unwrap_or_default();
+    let response = client.hunt(request).await?;
+    let hunt = response.hunt.unwrap_or_default();
     let state = huntlog_json::hunt_state(hunt.state);
     if hunt.titles_cut {
         output::print_message("the hunt's titles are too long, and are cut");
@@ -171,10 +171,10 @@ async fn get(
             "definition": hunt.definition.as_ref().map(Definition::from),
             "clues": clue_stats(&hunt.clues),
             "treasures": treasures.collect::<Vec<_>>(),
-            "as_of": as_of(answer.as_of.as_ref()),
+            "as_of": as_of(response.as_of.as_ref()),
         }));
     }
-    note_moment(answer.as_of);
+    note_moment(response.as_of);
     output::line(&format!(
         "{}: {state}, revision {}, {}",
         hunt.id,
@@ -207,7 +207,7 @@ async fn get(
     output::table(&["TREASURE", "LIMIT#", "WINNERS"], rows)
 }
 
-/// Returns the number of winners that the node's answer counts but does not list.
+/// Returns the number of winners that the node's response counts but does not list.
 fn further_winners(treasure: &proto::TreasureStats) -> u64 {
     let named = treasure.winners.len() as u64;
     treasure.winner_count.saturating_sub(named)

@@ -24,8 +24,8 @@ pub(crate) async fn run(
     }
     call_each(client, format, partition, &absent, async |client| {
         let before = client.status().await?.partitions;
-        let answer = client.transfer_leader(to).await?;
-        let after = (client.partition(), answer.leader_id, answer.term);
+        let response = client.transfer_leader(to).await?;
+        let after = (client.partition(), response.leader_id, response.term);
         let note = match before
             .iter()
             .any(|it| (it.partition, it.leader_id, it.term) == after)
@@ -34,10 +34,10 @@ pub(crate) async fn run(
             false => "",
         };
         Ok((
-            json!({"leader_id": answer.leader_id, "term": answer.term}),
+            json!({"leader_id": response.leader_id, "term": response.term}),
             format!(
                 "node {} leads in term {}{note}",
-                answer.leader_id, answer.term
+                response.leader_id, response.term
             ),
         ))
     })

@@ -28,7 +28,7 @@ pub(crate) async fn run(
         MemberCommand::List => list(client, format).await,
         MemberCommand::Add { node, force } => {
             let id = node.id;
-            let answer = add(client, node, None, force).await?;
+            let response = add(client, node, None, force).await?;
             let is = match is_placed(client).await {
                 true => "is a member; replicas move to it by themselves",
                 false => "is a learner",
@@ -36,25 +36,25 @@ pub(crate) async fn run(
             done(
                 format,
                 id,
-                answer.already_done,
+                response.already_done,
                 [is, "was a member already"],
             )
         }
         MemberCommand::Promote { id, force } => {
-            let answer = promote(client, id, force).await?;
+            let response = promote(client, id, force).await?;
             if is_placed(client).await {
                 let is = "is a member; placement chooses the voters, so nothing changed";
                 return done(format, id, true, [is, is]);
             }
             let (is, was) = ("is a voter", "was a voter already");
-            done(format, id, answer.already_done, [is, was])
+            done(format, id, response.already_done, [is, was])
         }
         MemberCommand::Remove {
             id, cancel: true, ..
         } => {
-            let answer = client.cancel_removal(id).await.map_err(failure)?;
+            let response = client.cancel_removal(id).await.map_err(failure)?;
             let (is, was) = ("stays; its removal is cancelled", "was not leaving");
-            done(format, id, answer.already_done, [is, was])
+            done(format, id, response.already_done, [is, was])
         }
         MemberCommand::Remove { id, force, .. } => {
             let already = remove(client, id, force, patience).await?;
@@ -105,9 +105,9 @@ async fn add(
     };
     let old = replaces.unwrap_or(0);
     let call = |force| client.replace_member(old, address.clone(), force);
-    let answer = forceable(force, call).await?;
-    output::warn(&answer.warnings);
-    Ok(answer)
+    let response = forceable(force, call).await?;
+    output::warn(&response.warnings);
+    Ok(response)
 }
 
 /// Promotes a learner, showing on a terminal how far it has caught up.
@@ -129,7 +129,7 @@ async fn promote(
     };
     let promoted = forceable(force, |force| client.promote_member(id, force));
     tokio::select! {
-        answer = promoted => answer,
+        response = promoted => response,
         () = watched => unreachable!("it goes on for as long as it is polled"),
     }
 }
@@ -159,7 +159,7 @@ async fn remove(
     };
     let call = || forceable(force, |force| client.remove_member(id, force));
     tokio::select! {
-        answer = call() => return Ok(answer?.already_done && !was_member.get()),
+        response = call() => return Ok(response?.already_done && !was_member.get()),
         () = leaving => {}
     }
     output::print_message(&format!(
@@ -193,7 +193,7 @@ where
             output::print_message(&format!("--force overrides this check: {refusal}"));
             change(true).await.map_err(failure)
         }
-        answer => answer.map_err(failure),
+        response => response.map_err(failure),
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod placement;
 pub(crate) mod player;
 pub(crate) mod pool;
 pub(crate) mod scoreboard;
+mod selection;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod upgrade;

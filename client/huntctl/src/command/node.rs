@@ -33,48 +33,48 @@ async fn drain_node(
     undo: bool,
 ) -> Result<(), Failure> {
     let before = client.status().await?.draining;
-    let answer = client.drain_node(undo).await?;
-    if answer.draining == before {
+    let response = client.drain_node(undo).await?;
+    if response.draining == before {
         output::print_message("nothing changed");
     }
-    let state = match answer.draining {
+    let state = match response.draining {
         true => "drained",
         false => "in service",
     };
     match format {
         Format::Json => output::json(&json!({
             "node": node,
-            "node_id": answer.node_id,
-            "draining": answer.draining,
+            "node_id": response.node_id,
+            "draining": response.draining,
         })),
-        Format::Table => output::line(&format!("{node}: node {} is {state}", answer.node_id)),
+        Format::Table => output::line(&format!("{node}: node {} is {state}", response.node_id)),
     }
 }
 
 async fn reload_files(client: &Client, format: Format, node: &str) -> Result<(), Failure> {
-    let answer = client.reload_node().await?;
-    let expiry = format_time_if(answer.certificate_expires_at.as_ref());
+    let response = client.reload_node().await?;
+    let expiry = format_time_if(response.certificate_expires_at.as_ref());
     match format {
         Format::Json => output::json(&json!({
             "node": node,
-            "node_id": answer.node_id,
-            "faults": answer.faults,
-            "access_hash": answer.access_hash,
+            "node_id": response.node_id,
+            "faults": response.faults,
+            "access_hash": response.access_hash,
             "certificate_expires_at": expiry,
         }))?,
         Format::Table => output::line(&format!(
             "{node}: node {} has reloaded its files; active: access rules {}, {}",
-            answer.node_id,
-            answer.access_hash,
+            response.node_id,
+            response.access_hash,
             expiry.map_or("no TLS".to_owned(), |end| format!(
                 "certificates until {end}"
             ))
         ))?,
     }
-    if answer.faults.is_empty() {
+    if response.faults.is_empty() {
         return Ok(());
     }
-    let faults = answer.faults.join("\n");
+    let faults = response.faults.join("\n");
     Err(Failure::Refused(format!(
         "these files are invalid, so the node keeps their previous versions; fix them and reload:\n{faults}"
     )))

@@ -226,7 +226,7 @@ pub(super) fn list(format: Format, reports: &[NodeReport]) -> Result<(), Failure
     }
 }
 
-/// Describes a partition by its newest replica. The lag is that of the slowest one that answers.
+/// Describes a partition by its newest replica. The lag is that of the slowest one that responds.
 fn row(partition: u32, reports: &[NodeReport]) -> Value {
     let replicas = Vec::from_iter(reports.iter().filter_map(|it| it.partition(partition)));
     let absent = reports

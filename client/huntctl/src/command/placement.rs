@@ -66,19 +66,19 @@ pub(crate) async fn run(
             replicas,
             heal_after,
         } => {
-            let answer = client
+            let response = client
                 .set_placement(replicas.unwrap_or(0), heal_after)
                 .await?;
-            output::warn(&answer.warnings);
-            let settings = describe_settings(answer.replicas, answer.heal_after);
+            output::warn(&response.warnings);
+            let settings = describe_settings(response.replicas, response.heal_after);
             match format {
                 Format::Json => output::json(&json!({
-                    "replicas": answer.replicas,
-                    "heal_after_seconds": seconds(answer.heal_after),
-                    "already_done": answer.already_done,
-                    "warnings": answer.warnings,
+                    "replicas": response.replicas,
+                    "heal_after_seconds": seconds(response.heal_after),
+                    "already_done": response.already_done,
+                    "warnings": response.warnings,
                 })),
-                Format::Table if answer.already_done => {
+                Format::Table if response.already_done => {
                     output::line(&format!("{settings}; nothing changed"))
                 }
                 Format::Table => output::line(&settings),

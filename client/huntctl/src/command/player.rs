@@ -154,17 +154,17 @@ async fn get(
         consistency: None,
         at,
     };
-    let answer = client.player(request).await?;
-    let player = answer.player.unwrap_or_default();
+    let response = client.player(request).await?;
+    let player = response.player.unwrap_or_default();
     if player.display_name_cut {
         output::print_message("the player's name is too long, and is cut");
     }
     if format == Format::Json {
         let mut document = to_json(&player);
-        document["as_of"] = as_of(answer.as_of.as_ref());
+        document["as_of"] = as_of(response.as_of.as_ref());
         return output::json(&document);
     }
-    note_moment(answer.as_of);
+    note_moment(response.as_of);
     let lockouts = lockouts(&player).into_iter();
     let lockouts = Vec::from_iter(lockouts.map(|(clue, until)| format!("{clue} until {until}")));
     let progress = player.progress.iter();

@@ -97,16 +97,16 @@ pub(crate) async fn run(
             Format::Table => output::table_of_json(&columns, &rows),
         };
     };
-    let answer = client.add_pool(&name, partitions, force).await?;
-    output::warn(&answer.warnings);
-    let pool = answer.pool.unwrap_or_default();
+    let response = client.add_pool(&name, partitions, force).await?;
+    output::warn(&response.warnings);
+    let pool = response.pool.unwrap_or_default();
     if format == Format::Json {
         let mut object = pool_json(&pool);
-        object["already_done"] = answer.already_done.into();
-        object["warnings"] = answer.warnings.into();
+        object["already_done"] = response.already_done.into();
+        object["warnings"] = response.warnings.into();
         return output::json(&object);
     }
-    let state = match answer.already_done {
+    let state = match response.already_done {
         true => "was there already",
         false => "is added",
     };

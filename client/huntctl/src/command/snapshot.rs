@@ -18,8 +18,8 @@ pub(crate) async fn run(
     let client = only(&node, &destination.options)?;
     let absent = placed_elsewhere(&client.status().await?);
     call_each(&client, format, partition, &absent, async |client| {
-        let answer = client.take_snapshot().await?;
-        let (index, bytes) = (answer.log_index, answer.size_bytes);
+        let response = client.take_snapshot().await?;
+        let (index, bytes) = (response.log_index, response.size_bytes);
         Ok((
             json!({"node": node, "log_index": index, "size_bytes": bytes}),
             format!("{node}: snapshot of log index {index}, {bytes} bytes"),

@@ -8,8 +8,9 @@ use maud::{Markup, Render, html};
 use prost_types::Timestamp;
 
 use super::limits::PAGE_ROWS;
-use super::pages::Page;
+use super::problem::Problem;
 use super::query::Query;
+use super::routes::Page;
 
 /// Shows text from users or nodes. It cannot hide characters, or reorder the text around it.
 pub(super) fn text(text: &str) -> Markup {
@@ -49,6 +50,12 @@ pub(super) fn badge(tone: Tone, words: &str) -> Markup {
         Tone::Plain => "plain",
     };
     html! { span.badge.(tone) { (printable(words)) } }
+}
+
+impl Render for Problem {
+    fn render(&self) -> Markup {
+        html! { .notice.warning { strong { (self.summary().1) } p { (text(&self.message)) } } }
+    }
 }
 
 pub(super) fn panel(title: &str, content: impl Render) -> Markup {

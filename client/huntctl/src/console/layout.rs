@@ -5,8 +5,8 @@ use maud::{DOCTYPE, Markup, html};
 
 use super::html::{tab, text};
 use super::limits::{CLUSTER_PAGE_INTERVAL, VIEW_LIFETIME};
-use super::pages::Page;
 use super::query::Query;
+use super::routes::Page;
 use super::views::Shown;
 use crate::diagnose::overview::Roster;
 

@@ -20,15 +20,15 @@ pub(super) const REFRESH_GAP: Duration = Duration::from_millis(500);
 /// log, and the doctor reports many of them.
 pub(super) const REFUSAL_PAUSE: Duration = Duration::from_mins(5);
 
-/// The interval of rosters, and the time that a node has for its answer. With the cluster page's
+/// The interval of rosters, and the time that a node has for its response. With the cluster page's
 /// own interval, they add up to the time until a dead node shows.
 pub(super) const ROSTER_INTERVAL: Duration = Duration::from_millis(300);
 pub(super) const ROSTER_TIMEOUT: Duration = Duration::from_millis(700);
 pub(super) const CLUSTER_PAGE_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval of the doctor's examinations.
 pub(super) const CHECKUP_INTERVAL: Duration = Duration::from_secs(2);
-/// The time that a node has for an answer that needs no fold.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a node has for a response that needs no fold.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that the cluster's charts cover.
 pub(super) const CHART_SPAN: Duration = Duration::from_mins(2);
 

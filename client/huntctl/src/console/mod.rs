@@ -15,6 +15,7 @@ mod pages;
 mod pasts;
 mod problem;
 mod query;
+mod routes;
 mod server;
 mod views;
 

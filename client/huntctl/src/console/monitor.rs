@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::limits::{
-    ANSWER_TIMEOUT, CHART_SPAN, CHECKUP_INTERVAL, REFUSAL_PAUSE, ROSTER_INTERVAL, ROSTER_TIMEOUT,
+    CHART_SPAN, CHECKUP_INTERVAL, REFUSAL_PAUSE, RESPONSE_TIMEOUT, ROSTER_INTERVAL, ROSTER_TIMEOUT,
 };
 use crate::destination::Destination;
 use crate::diagnose::Sampler;
@@ -26,14 +26,14 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    /// Starts the tasks. Fails if no node answers, so that wrong options show in the terminal.
+    /// Starts the tasks. Fails if no node responds, so that wrong options show in the terminal.
     pub(super) async fn start(destination: &Destination) -> Result<Self, Failure> {
         let options = |timeout: Duration| ClientOptions {
             timeout,
             ..destination.options.clone()
         };
         let endpoints = destination.client()?.known_nodes();
-        let mut sampler = Sampler::new(endpoints, options(ANSWER_TIMEOUT));
+        let mut sampler = Sampler::new(endpoints, options(RESPONSE_TIMEOUT));
         let first = sampler.first_checkup().await?;
 
         let mut poller = RosterPoller::new(&first.addresses, options(ROSTER_TIMEOUT));
@@ -65,11 +65,11 @@ impl Monitor {
         let _ = self.roster.clone().wait_for(|it| !it.is_led()).await;
     }
 
-    /// Waits until no node answers, and then for a slow answer that a roster would have missed.
+    /// Waits until no node responds, and then for a slow response that a roster would have missed.
     pub(super) async fn silence(&self) {
         let mut roster = self.roster.clone();
         let _ = roster.wait_for(|it| it.any_status().is_none()).await;
-        sleep(ANSWER_TIMEOUT).await;
+        sleep(RESPONSE_TIMEOUT).await;
     }
 }
 

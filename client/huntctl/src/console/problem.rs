@@ -3,15 +3,13 @@
 use axum::http::StatusCode;
 use huntlog_client::proto::ErrorReason;
 use huntlog_client::{CallError, Reason, TimelineError};
-use maud::{Markup, Render, html};
 
-use super::html::text;
 use crate::failure::Failure;
 
 #[derive(Debug, Clone)]
 pub(super) struct Problem {
     pub kind: Kind,
-    message: String,
+    pub message: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,12 +48,6 @@ impl Problem {
                 "The cluster does not answer",
             ),
         }
-    }
-}
-
-impl Render for Problem {
-    fn render(&self) -> Markup {
-        html! { .notice.warning { strong { (self.summary().1) } p { (text(&self.message)) } } }
     }
 }
 

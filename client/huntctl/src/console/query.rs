@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
-use super::pages::Page;
 use super::problem::Problem;
+use super::routes::Page;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Query {

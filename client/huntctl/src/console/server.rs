@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 use super::gate::Gate;
 use super::layout;
 use super::limits::{QUERY_BYTES_MAX, REQUESTS_MAX};
-use super::pages::Page;
 use super::query::Query;
+use super::routes::Page;
 use super::views::Views;
 
 /// The headers of every response. The policy allows no inline script or style, and no other origin.

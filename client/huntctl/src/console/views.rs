@@ -9,12 +9,13 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::cache::Cache;
 use super::commands::Commands;
-use super::limits::{ANSWER_TIMEOUT, REFRESH_GAP, REFUSAL_PAUSE, VIEW_LIFETIME};
+use super::limits::{REFRESH_GAP, REFUSAL_PAUSE, RESPONSE_TIMEOUT, VIEW_LIFETIME};
 use super::monitor::Monitor;
-use super::pages::{self, Page, Sources, View};
+use super::pages::{self, Sources, View};
 use super::pasts::Pasts;
 use super::problem::{Kind, Problem};
 use super::query::Query;
+use super::routes::Page;
 use crate::destination::Destination;
 use crate::diagnose::overview::Roster;
 use crate::failure::Failure;
@@ -98,7 +99,7 @@ impl Views {
         let mut turns = interval(REFRESH_GAP);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Ok(Self {
-            client: connect(ANSWER_TIMEOUT)?,
+            client: connect(RESPONSE_TIMEOUT)?,
             fold_client: connect(destination.options.timeout)?,
             monitor: Monitor::start(destination).await?,
             commands,
@@ -159,7 +160,7 @@ impl Views {
     }
 
     /// Reads a view: linearizably while every partition has a leader, and otherwise from the copy
-    /// of whichever node answers.
+    /// of whichever node responds.
     async fn read(&self, query: &Query) -> Shown {
         let began = Instant::now();
         let read = async |client, fold_client| {

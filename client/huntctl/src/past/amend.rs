@@ -58,33 +58,33 @@ pub(crate) async fn amend(
     let hunt = &request.hunt;
     let (mut producer, mut confirmed) = (None, Vec::new());
     let (mut appended, mut conflicts) = (0, 0);
-    let answer = loop {
-        let answer = client.what_if(request.clone()).await?;
+    let response = loop {
+        let response = client.what_if(request.clone()).await?;
         // A change that alters play and no place has been paid for by an earlier amendment.
-        let alters_play = answer.matrix.iter().any(|it| {
+        let alters_play = response.matrix.iter().any(|it| {
             let is_play = matches!(it.r#type(), ClueAttempted | TreasureClaimed | HintTaken);
             is_play && it.before != it.after
         });
         let is_futile =
-            answer.event_count == 0 && appended == 0 && (!alters_play || answer.rank_count > 0);
-        if may_be_impossible && is_futile && !answer.caveats.is_empty() {
-            let caveats = answer.caveats.join("\n");
+            response.event_count == 0 && appended == 0 && (!alters_play || response.rank_count > 0);
+        if may_be_impossible && is_futile && !response.caveats.is_empty() {
+            let caveats = response.caveats.join("\n");
             return Err(Failure::Refused(format!(
                 "this change cannot be made by appending events: {caveats}"
             )));
         }
-        if answer.events.is_empty() || answer.events != confirmed {
+        if response.events.is_empty() || response.events != confirmed {
             if format == Format::Table {
-                print(&answer)?;
-                note_cuts(&answer, format, request.outcomes_skip);
+                print(&response)?;
+                note_cuts(&response, format, request.outcomes_skip);
             }
-            if answer.events.is_empty() {
-                break answer;
+            if response.events.is_empty() {
+                break response;
             }
             if !yes
                 && !ask(&format!(
                     "Append these {} events to {hunt}?",
-                    answer.events.len()
+                    response.events.len()
                 ))
                 .await?
             {
@@ -92,19 +92,19 @@ pub(crate) async fn amend(
                     "not confirmed; {appended} events were appended"
                 )));
             }
-            confirmed.clone_from(&answer.events);
+            confirmed.clone_from(&response.events);
         }
 
         let producer = match &producer {
             Some(producer) => producer,
             None => producer.insert(open(client, session, hunt).await?),
         };
-        let events = answer
+        let events = response
             .events
             .iter()
             .map(|event| with_reason(event.clone(), &reason))
             .collect();
-        let expected = vec![event::expect_state_revision(hunt, answer.state_revision)];
+        let expected = vec![event::expect_state_revision(hunt, response.state_revision)];
         match producer
             .append_batch_expecting(events, expected)
             .await?
@@ -113,8 +113,8 @@ pub(crate) async fn amend(
         {
             Ok(outcomes) => {
                 // The clock may have passed a new end meanwhile.
-                check_none_rejected(count_rejected(&outcomes), answer.events.len())?;
-                (appended, conflicts) = (appended + answer.events.len(), 0);
+                check_none_rejected(count_rejected(&outcomes), response.events.len())?;
+                (appended, conflicts) = (appended + response.events.len(), 0);
             }
             Err(Failure::Conflict(_)) if conflicts + 1 < TRIES_MAX => {
                 output::print_message(
@@ -130,12 +130,12 @@ pub(crate) async fn amend(
             }
             Err(failure) => return Err(failure),
         }
-        if answer.event_count == answer.events.len() as u64 {
-            break answer;
+        if response.event_count == response.events.len() as u64 {
+            break response;
         }
     };
     match format {
-        Format::Json => output::json(&json!({"appended": appended, "what_if": to_json(&answer)})),
+        Format::Json => output::json(&json!({"appended": appended, "what_if": to_json(&response)})),
         Format::Table => output::line(&format!("{hunt}: {appended} events appended")),
     }
 }

@@ -1,4 +1,4 @@
-//! `hunt whatif`: its request, and its answer as tables or JSON.
+//! `hunt whatif`: its request, and its response as tables or JSON.
 
 use std::collections::BTreeMap;
 
@@ -31,35 +31,35 @@ pub(crate) async fn what_if(
     let mut request = request_of(client, change, file).await?;
     request.at = resolve(client, &request.hunt, at).await?;
     let skipped = request.outcomes_skip;
-    let answer = client.what_if(request).await?;
+    let response = client.what_if(request).await?;
     match format {
-        Format::Json => output::json(&to_json(&answer))?,
-        Format::Table => print(&answer)?,
+        Format::Json => output::json(&to_json(&response))?,
+        Format::Table => print(&response)?,
     }
-    note_cuts(&answer, format, skipped);
+    note_cuts(&response, format, skipped);
     Ok(())
 }
 
 /// Says which lists of a what-if were not printed to their end.
-pub(super) fn note_cuts(answer: &proto::WhatIfResponse, format: Format, skipped: u64) {
-    let next = skipped + answer.outcomes.len() as u64;
-    if next < answer.outcome_count {
-        let total = answer.outcome_count;
+pub(super) fn note_cuts(response: &proto::WhatIfResponse, format: Format, skipped: u64) {
+    let next = skipped + response.outcomes.len() as u64;
+    if next < response.outcome_count {
+        let total = response.outcome_count;
         output::print_message(&format!(
             "the outcomes stop at {next} of {total}; continue with --skip {next}"
         ));
     }
     let (shown, advice) = match format {
         Format::Table => (
-            answer.ranks.len().min(RANKS_SHOWN),
+            response.ranks.len().min(RANKS_SHOWN),
             "-o json has up to 2,000",
         ),
-        Format::Json => (answer.ranks.len(), "a node sends no more"),
+        Format::Json => (response.ranks.len(), "a node sends no more"),
     };
-    if (shown as u64) < answer.rank_count {
+    if (shown as u64) < response.rank_count {
         output::print_message(&format!(
             "{shown} of {} changed places; {advice}",
-            answer.rank_count
+            response.rank_count
         ));
     }
 }
@@ -152,31 +152,31 @@ pub(crate) fn verdict(verdict: Option<proto::Verdict>) -> String {
     }
 }
 
-pub(super) fn to_json(answer: &proto::WhatIfResponse) -> Value {
+pub(super) fn to_json(response: &proto::WhatIfResponse) -> Value {
     let place = |place: Option<proto::Place>| {
         place.map(|it| json!({"rank": it.rank, "points": it.points, "signed_points": points(it.points, it.signed_points), "solved": it.solved}))
     };
     let rank = |it: &proto::RankChange| json!({"player": it.player, "before": place(it.before), "after": place(it.after)});
     json!({
-        "as_of": as_of(answer.as_of.as_ref()),
-        "matrix": matrix(answer),
-        "ranks": Vec::from_iter(answer.ranks.iter().map(rank)),
-        "rank_count": answer.rank_count,
-        "outcomes": outcomes(answer),
-        "outcome_count": answer.outcome_count,
-        "events": Vec::from_iter(answer.events.iter().map(huntlog_json::Event::from)),
-        "event_count": answer.event_count,
-        "state_revision": answer.state_revision,
-        "caveats": answer.caveats,
+        "as_of": as_of(response.as_of.as_ref()),
+        "matrix": matrix(response),
+        "ranks": Vec::from_iter(response.ranks.iter().map(rank)),
+        "rank_count": response.rank_count,
+        "outcomes": outcomes(response),
+        "outcome_count": response.outcome_count,
+        "events": Vec::from_iter(response.events.iter().map(huntlog_json::Event::from)),
+        "event_count": response.event_count,
+        "state_revision": response.state_revision,
+        "caveats": response.caveats,
     })
 }
 
-fn matrix(answer: &proto::WhatIfResponse) -> Vec<Value> {
+fn matrix(response: &proto::WhatIfResponse) -> Vec<Value> {
     let cell = |it: &proto::OutcomeCount| json!({"type": event_type(it.r#type()), "before": verdict(it.before), "after": verdict(it.after), "count": it.count});
-    answer.matrix.iter().map(cell).collect()
+    response.matrix.iter().map(cell).collect()
 }
 
-fn outcomes(answer: &proto::WhatIfResponse) -> Vec<Value> {
+fn outcomes(response: &proto::WhatIfResponse) -> Vec<Value> {
     let outcome = |it: &proto::ChangedOutcome| {
         json!({
             "log_index": it.log_index,
@@ -190,12 +190,12 @@ fn outcomes(answer: &proto::WhatIfResponse) -> Vec<Value> {
             "after": verdict(it.after),
         })
     };
-    answer.outcomes.iter().map(outcome).collect()
+    response.outcomes.iter().map(outcome).collect()
 }
 
-pub(super) fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
-    output::warn(&answer.caveats);
-    if answer.outcome_count + answer.rank_count + answer.event_count == 0 {
+pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
+    output::warn(&response.caveats);
+    if response.outcome_count + response.rank_count + response.event_count == 0 {
         return output::line("nothing would change");
     }
     output::table_of_json(
@@ -205,11 +205,11 @@ pub(super) fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
             ("BEFORE", "before"),
             ("AFTER", "after"),
         ],
-        &matrix(answer),
+        &matrix(response),
     )?;
 
-    output::lines(&format!("\n{} outcomes change", answer.outcome_count))?;
-    if !answer.outcomes.is_empty() {
+    output::lines(&format!("\n{} outcomes change", response.outcome_count))?;
+    if !response.outcomes.is_empty() {
         let columns = [
             ("OFFSET#", "offset"),
             ("PLAYER", "player"),
@@ -218,10 +218,10 @@ pub(super) fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
             ("BEFORE", "before"),
             ("AFTER", "after"),
         ];
-        output::table_of_json(&columns, &outcomes(answer))?;
+        output::table_of_json(&columns, &outcomes(response))?;
     }
 
-    output::lines(&format!("\n{} players' places change", answer.rank_count))?;
+    output::lines(&format!("\n{} players' places change", response.rank_count))?;
     let row = |change: &proto::RankChange| {
         let moved = |part: fn(proto::Place) -> i128| {
             let [before, after] = [change.before, change.after]
@@ -235,19 +235,19 @@ pub(super) fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
             moved(|it| it.solved.into()),
         ]
     };
-    if !answer.ranks.is_empty() {
+    if !response.ranks.is_empty() {
         output::table(
             &["PLAYER", "RANK#", "POINTS#", "SOLVED#"],
-            answer.ranks.iter().take(RANKS_SHOWN).map(row),
+            response.ranks.iter().take(RANKS_SHOWN).map(row),
         )?;
     }
 
     let mut kinds = BTreeMap::<_, u32>::new();
-    answer
+    response
         .events
         .iter()
         .for_each(|event| *kinds.entry(kind_name(event)).or_default() += 1);
-    for event in &answer.events {
+    for event in &response.events {
         if let Some(proto::event::Kind::HuntRescheduled(moved)) = &event.kind {
             let end = format_time_if(moved.ends_at.as_ref()).unwrap_or_default();
             output::warn(&[format!("this moves the hunt's end to {end}")]);
@@ -261,13 +261,13 @@ pub(super) fn print(answer: &proto::WhatIfResponse) -> Result<(), Failure> {
     }
     let kinds =
         Vec::from_iter(kinds.iter().map(|(kind, count)| format!("{count} {kind}"))).join(", ");
-    let part = if answer.event_count > answer.events.len() as u64 {
+    let part = if response.event_count > response.events.len() as u64 {
         "the first batch has "
     } else {
         ""
     };
     output::lines(&format!(
         "\n{} events would bring it about: {part}{kinds}\nOnly the events that were sent are judged; players might have gone on otherwise.",
-        answer.event_count
+        response.event_count
     ))
 }

@@ -5,23 +5,23 @@
 //!
 //! These rules keep the invariants I3 and I10 of `docs/internals/invariants.md`:
 //!
-//! - A batch keeps its sequence until an answer to it arrives (I3). Up to a window of
-//!   batches is in flight; they are answered in the order sent.
-//! - After a refusal, nothing is sent until everything in flight is answered. Then
+//! - A batch keeps its sequence until a response to it arrives (I3). Up to a window of
+//!   batches is in flight; they get responses in the order sent.
+//! - After a refusal, nothing is sent until everything in flight has a response. Then
 //!   everything unresolved is sent again, in order, from the first. So a stream carries at
-//!   most one copy of a batch at a time, and each answer belongs to one attempt.
-//! - If an attempt's answer is lost or says UNKNOWN, its batch becomes *unknown*, and later
+//!   most one copy of a batch at a time, and each response belongs to one attempt.
+//! - If an attempt's response is lost or says UNKNOWN, its batch becomes *unknown*, and later
 //!   refusals do not change that (I10). The batch stays unknown until a retry returns its
 //!   outcome, possibly as a duplicate, or until reopening the session shows whether it was
 //!   applied.
 //! - A batch that fails without using up its sequence leaves a hole, and the cluster refuses
 //!   everything after a hole. If no batch from the hole on is unknown, the later batches are
 //!   renumbered to close it. Otherwise the session is opened again: the new epoch fences every
-//!   copy still in the network, and the answer reports the last sequence applied. Batches up to
+//!   copy still in the network, and the response reports the last sequence applied. Batches up to
 //!   that sequence were applied, and are sent again to get their outcomes. Later batches were
 //!   not applied and never will be, so they can safely get new sequences.
-//! - If the cluster answers SESSION_UNKNOWN, or reopens a session as `fresh`, it has forgotten
-//!   the session. Unknown batches then fail as UNKNOWN; only batches that were
+//! - If the cluster responds with SESSION_UNKNOWN, or reopens a session as `fresh`, it has
+//!   forgotten the session. Unknown batches then fail as UNKNOWN; only batches that were
 //!   certainly not applied are renumbered (I3). One case would go unnoticed: the cluster
 //!   forgets the session while one of our batches is in flight, and another producer opens
 //!   it again. This case cannot happen: the cluster remembers a session for at least an
@@ -52,7 +52,7 @@ pub type Moment = Duration;
 pub struct SequencerConfig {
     /// The maximum number of batches in flight.
     pub window: usize,
-    /// The time that a batch may stay unanswered before its stream counts as dead.
+    /// The time that a batch may stay in flight before its stream counts as dead.
     pub answer_timeout: Duration,
     /// The seed of the retries' jitter.
     pub seed: u64,
@@ -94,7 +94,7 @@ pub struct Outgoing<'a, P> {
     pub payload: &'a P,
 }
 
-/// The driver's next step after an answer.
+/// The driver's next step after a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Advice {
     /// Go on.
@@ -102,7 +102,7 @@ pub enum Advice {
     /// The node cannot reach a leader now: pause the connection, or switch to another node,
     /// before calling [`Sequencer::next_send`] again.
     Unavailable(Arc<Refusal>),
-    /// The answer matches nothing that was sent: the stream cannot be trusted.
+    /// The response matches nothing that was sent: the stream cannot be trusted.
     BreakStream,
 }
 
@@ -146,7 +146,7 @@ enum Phase {
     /// The session needs to be opened, or is being opened. No batches are in flight.
     Opening,
     Open,
-    /// Nothing more is sent; batches in flight may still be answered.
+    /// Nothing more is sent; batches in flight may still get responses.
     Dead(Cause),
 }
 
@@ -164,11 +164,11 @@ pub struct Sequencer<P, R> {
     next_sequence: u64,
     /// The unresolved batches, in ascending order of their sequences.
     pending: VecDeque<Pending<P>>,
-    /// The unanswered batches on the current stream, in the order sent.
+    /// The in-flight batches on the current stream, in the order sent.
     in_flight: VecDeque<InFlight>,
     /// Sending continues with the first pending batch at or above this sequence.
     cursor: u64,
-    /// Whether sending is paused until everything in flight is answered. Then
+    /// Whether sending is paused until everything in flight has a response. Then
     /// `settle_if_quiet` decides how to continue.
     settling: bool,
     /// Whether the session has to be opened again once settled.
@@ -233,13 +233,13 @@ impl<P, R> Sequencer<P, R> {
         self.pending.len()
     }
 
-    /// Returns the number of batches sent and not answered.
+    /// Returns the number of batches in flight.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// Returns the epoch and the sequence of the answer that is due next.
+    /// Returns the epoch and the sequence of the response that is due next.
     pub(super) fn awaited(&self) -> Option<(u64, u64)> {
         Some((self.epoch, self.in_flight.front()?.sequence))
     }
@@ -360,7 +360,7 @@ impl<P, R> Sequencer<P, R> {
         })
     }
 
-    /// Records that the session was opened. The answer must belong to the request with the
+    /// Records that the session was opened. The response must belong to the request with the
     /// latest nonce.
     pub fn opened(&mut self, epoch: u64, last_sequence: u64, fresh: bool) {
         if !self.wants_opening() {
@@ -395,7 +395,7 @@ impl<P, R> Sequencer<P, R> {
     }
 
     /// Fails every batch whose deadline has passed. Returns true when the oldest batch in
-    /// flight has waited too long for its answer, so that the stream has to be abandoned.
+    /// flight has waited too long for its response, so that the stream has to be abandoned.
     #[must_use]
     pub fn tick(&mut self, now: Moment) -> bool {
         if self.hold_until <= now {
@@ -427,7 +427,7 @@ impl<P, R> Sequencer<P, R> {
             .is_some_and(|first| first.sent + self.config.answer_timeout <= now)
     }
 
-    /// Restarts the wait for the next answer, unless its batch is past its deadline. Returns
+    /// Restarts the wait for the next response, unless its batch is past its deadline. Returns
     /// whether it did.
     pub(super) fn keep_waiting(&mut self, now: Moment) -> bool {
         let Some(first) = self.in_flight.front() else {
@@ -459,7 +459,7 @@ impl<P, R> Sequencer<P, R> {
     }
 
     /// Ends the session. Batches that are not in flight fail at once; the others are
-    /// resolved when they are answered, lost, or late.
+    /// resolved when they get a response, or are lost, or late.
     pub fn die(&mut self, cause: Cause) {
         if matches!(self.phase, Phase::Dead(_)) {
             return;
@@ -495,7 +495,7 @@ impl<P, R> Sequencer<P, R> {
             .ok()
     }
 
-    /// Removes a batch and answers its caller, unless the caller was answered before.
+    /// Removes a batch and resolves its caller, unless the caller was resolved before.
     fn resolve(&mut self, index: usize, result: Result<R, AppendError>) {
         let Some(batch) = self.pending.remove(index) else {
             return;

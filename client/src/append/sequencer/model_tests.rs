@@ -1,5 +1,5 @@
 //! Model tests of the sequencer, against a simple cluster over a network that loses streams
-//! and answers, and delivers copies of requests long after their stream is gone.
+//! and responses, and delivers copies of requests long after their stream is gone.
 //!
 //! The model has to catch these faults. Each was tried by planting it in the sequencer:
 //!
@@ -10,7 +10,7 @@
 //! | unknown batches of a forgotten session renumbered | applied twice |
 //! | batches of a lost stream are not marked unknown | applied, though said not to be |
 //! | batches in flight at their deadline are not marked unknown | applied, though said not to be |
-//! | resending without waiting for answers | sends an abandoned batch |
+//! | resending without waiting for responses | sends an abandoned batch |
 //! | a fence renumbers batches that were applied | applied twice |
 //! | fixed sequences change | acknowledged under another sequence |
 
@@ -30,8 +30,8 @@ type Session = Sequencer<usize, u64>;
 enum Service {
     Apply,
     RefuseForCertain,
-    ApplyAndAnswerUnknown,
-    DropAndAnswerUnknown,
+    ApplyAndRespondUnknown,
+    DropAndRespondUnknown,
     Invalid,
     Strange,
 }
@@ -44,12 +44,12 @@ enum Step {
     },
     Send,
     Serve(Service),
-    Answer,
+    Response,
     LoseStream,
     /// A request of a lost stream arrives after all.
     ServeLate(usize),
     Open {
-        lose_answer: bool,
+        lose_response: bool,
     },
     /// An old opening request arrives again, late.
     OpenLate,
@@ -63,8 +63,8 @@ fn step() -> impl Strategy<Value = Step> {
     let service = prop_oneof![
         12 => Just(Service::Apply),
         2 => Just(Service::RefuseForCertain),
-        2 => Just(Service::ApplyAndAnswerUnknown),
-        2 => Just(Service::DropAndAnswerUnknown),
+        2 => Just(Service::ApplyAndRespondUnknown),
+        2 => Just(Service::DropAndRespondUnknown),
         1 => Just(Service::Invalid),
         1 => Just(Service::Strange),
     ];
@@ -73,10 +73,10 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(pinned, timeout)| Step::Submit { pinned, timeout }),
         12 => Just(Step::Send),
         12 => service.prop_map(Step::Serve),
-        10 => Just(Step::Answer),
+        10 => Just(Step::Response),
         2 => Just(Step::LoseStream),
         3 => any::<usize>().prop_map(Step::ServeLate),
-        5 => any::<bool>().prop_map(|lose_answer| Step::Open { lose_answer }),
+        5 => any::<bool>().prop_map(|lose_response| Step::Open { lose_response }),
         1 => Just(Step::OpenLate),
         1 => Just(Step::Forget),
         1 => Just(Step::OpenElsewhere),
@@ -91,7 +91,7 @@ struct Request {
     payload: usize,
 }
 
-type Answer = (u64, u64, Result<u64, Refusal>);
+type Response = (u64, u64, Result<u64, Refusal>);
 
 /// The log, and the session as the state machine stores it.
 #[derive(Debug, Default)]
@@ -151,7 +151,7 @@ struct World {
     cluster: Cluster,
     now: Moment,
     requests: VecDeque<Request>,
-    answers: VecDeque<Answer>,
+    responses: VecDeque<Response>,
     late: Vec<Request>,
     opening: Option<u64>,
     nonces: u64,
@@ -172,7 +172,7 @@ impl World {
             cluster: Cluster::default(),
             now: Moment::ZERO,
             requests: VecDeque::new(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             late: Vec::new(),
             opening: None,
             nonces: 0,
@@ -185,7 +185,7 @@ impl World {
         world
     }
 
-    fn open(&mut self, lose_answer: bool) {
+    fn open(&mut self, lose_response: bool) {
         if !self.session.wants_opening() {
             return;
         }
@@ -194,7 +194,7 @@ impl World {
             self.nonces
         });
         let (epoch, last_sequence, fresh) = self.cluster.open(nonce);
-        if !lose_answer {
+        if !lose_response {
             self.opening = None;
             self.forgotten_alive = false;
             self.session.opened(epoch, last_sequence, fresh);
@@ -205,14 +205,14 @@ impl World {
         let Some(request) = self.requests.pop_front() else {
             return;
         };
-        let answer = match service {
+        let response = match service {
             Service::Apply => self.cluster.apply(request),
             Service::RefuseForCertain => Err(refusal(
                 ErrorReason::NoLeader,
                 Disposition::NotApplied,
                 None,
             )),
-            Service::ApplyAndAnswerUnknown => {
+            Service::ApplyAndRespondUnknown => {
                 let _ = self.cluster.apply(request);
                 Err(refusal(
                     ErrorReason::LeadershipLost,
@@ -220,7 +220,7 @@ impl World {
                     None,
                 ))
             }
-            Service::DropAndAnswerUnknown => {
+            Service::DropAndRespondUnknown => {
                 self.late.push(request);
                 Err(refusal(ErrorReason::Deadline, Disposition::Unknown, None))
             }
@@ -232,13 +232,13 @@ impl World {
                 Err(strange)
             }
         };
-        self.answers
-            .push_back((request.epoch, request.sequence, answer));
+        self.responses
+            .push_back((request.epoch, request.sequence, response));
     }
 
     fn lose_stream(&mut self) {
         self.late.extend(self.requests.drain(..));
-        self.answers.clear();
+        self.responses.clear();
         self.session.stream_lost();
     }
 
@@ -269,9 +269,9 @@ impl World {
                 }
             }
             Step::Serve(service) => self.serve(service),
-            Step::Answer => {
-                if let Some((epoch, sequence, answer)) = self.answers.pop_front() {
-                    let advice = self.session.answered(epoch, sequence, answer, self.now);
+            Step::Response => {
+                if let Some((epoch, sequence, response)) = self.responses.pop_front() {
+                    let advice = self.session.answered(epoch, sequence, response, self.now);
                     assert_ne!(advice, Advice::BreakStream, "the network keeps order");
                 }
             }
@@ -282,7 +282,7 @@ impl World {
                     let _ = self.cluster.apply(request);
                 }
             }
-            Step::Open { lose_answer } => self.open(lose_answer),
+            Step::Open { lose_response } => self.open(lose_response),
             Step::OpenLate => {
                 if self.nonces > 1 && self.cluster.known && !self.forgotten_alive {
                     self.cluster.open(self.nonces - 1);
@@ -320,10 +320,12 @@ impl World {
             if self.session.pending() == 0 && self.late.is_empty() && self.requests.is_empty() {
                 break;
             }
-            self.step(&Step::Open { lose_answer: false });
+            self.step(&Step::Open {
+                lose_response: false,
+            });
             self.step(&Step::Send);
             self.step(&Step::Serve(Service::Apply));
-            self.step(&Step::Answer);
+            self.step(&Step::Response);
             self.step(&Step::ServeLate(0));
             self.step(&Step::Pass(1));
         }

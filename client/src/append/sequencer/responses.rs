@@ -1,4 +1,4 @@
-//! The effect of an answer, or of the loss of a stream, on the batches in flight.
+//! The effect of a response, or of the loss of a stream, on the batches in flight.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use crate::error::{AppendError, Cause, Disposition, Refusal};
 use crate::status::{Handling, handling};
 
 impl<P, R> Sequencer<P, R> {
-    /// Handles the answer to the oldest unanswered batch of the current stream.
+    /// Handles the response to the oldest in-flight batch of the current stream.
     pub fn answered(
         &mut self,
         epoch: u64,
         sequence: u64,
-        answer: Result<R, Refusal>,
+        response: Result<R, Refusal>,
         now: Moment,
     ) -> Advice {
         if epoch != self.epoch {
@@ -27,10 +27,10 @@ impl<P, R> Sequencer<P, R> {
         }
         self.in_flight.pop_front();
         if let Some(next) = self.in_flight.front_mut() {
-            // Answers come in order, so the time-out for the next one starts now.
+            // Responses come in order, so the time-out for the next one starts now.
             next.sent = next.sent.max(now);
         }
-        let advice = match answer {
+        let advice = match response {
             Ok(result) => {
                 self.acknowledge(sequence, result);
                 Advice::Continue

@@ -30,7 +30,7 @@ use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RESULT_LIMITS,
+    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_PARTITIONS, LEVEL_POOLS,
     release_of,
 };
 use crate::{Batch, ExpectedRevision, Fork, PoolCommand};
@@ -175,7 +175,7 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
     out.put_varint(batch.epoch);
     out.put_varint(batch.sequence);
     if let Some(hash) = known_as {
-        level = level.max(LEVEL_RESULT_LIMITS);
+        level = level.max(LEVEL_INPUT_CHECKS);
         out.put_raw(&hash.to_le_bytes());
     }
     out.put_len(hunts.names.len());
@@ -494,7 +494,7 @@ impl<'a> BatchRef<'a> {
     /// Returns the feature level that the batch's head needs.
     pub(crate) fn level(&self) -> u32 {
         match self.acks.is_empty() {
-            true => self.known_as.map_or(FIRST_LEVEL, |_| LEVEL_RESULT_LIMITS),
+            true => self.known_as.map_or(FIRST_LEVEL, |_| LEVEL_INPUT_CHECKS),
             false => LEVEL_GROUPS,
         }
     }

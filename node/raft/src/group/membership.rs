@@ -32,7 +32,7 @@ impl RaftGroup {
     /// When Raft refuses the members, or has stopped.
     pub async fn initialize(&self, members: BTreeMap<NodeId, MemberNode>) -> Result<(), Stopped> {
         match self.raft.initialize(raft_nodes(members)).await {
-            // A concurrent call may have initialized the group first.
+            // A concurrent call may have initialized the Raft group first.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(Stopped(error.to_string())),
         }

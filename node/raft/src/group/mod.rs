@@ -25,19 +25,20 @@ use super::following::Following;
 use super::leading::{Leading, Obstacle};
 use super::loader::Loader;
 use super::log_store::LogStore;
+use super::machine_rules::MachineRules;
 use super::network::PeerNetwork;
 use super::options::{RaftTimings, raft_options};
 use super::peer_service::PeerRaft;
 use super::peers::Peers;
 use super::proposal::{Proposal, Stopped, stopped};
 use super::snapshot_source::SnapshotSource;
-use super::state_machine::{ApplyObserver, MachineRules, Raft, StateMachine};
+use super::state_machine::{ApplyObserver, Raft, StateMachine};
 use super::types::{EntryData, Responder, TypeConfig, ballot, plain_log_id};
 use crate::limits;
 pub use status::{Leadership, MemberProgress, Progress, RaftStatus, RaftWatch, Role};
 use timers::Elections;
 
-/// A running group's handle. Clones share the group.
+/// A running Raft group's handle. Clones share the group.
 #[derive(Clone)]
 pub struct RaftGroup {
     raft: Raft,
@@ -55,7 +56,7 @@ pub struct RaftGroup {
     applying: watch::Receiver<()>,
 }
 
-/// The parts from which a group is started.
+/// The parts from which a Raft group is started.
 pub struct RaftGroupParts {
     /// The partition's number.
     pub partition: PartitionId,
@@ -79,7 +80,7 @@ pub struct RaftGroupParts {
     pub observer: Arc<dyn ApplyObserver>,
 }
 
-/// The reason why a group does not start.
+/// The reason why a Raft group does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftStartError {
     /// The timers contradict each other.
@@ -91,7 +92,7 @@ pub enum RaftStartError {
 }
 
 impl RaftGroup {
-    /// Joins the group from the stored state: restores the newest snapshot, and reapplies
+    /// Joins the Raft group from the stored state: restores the newest snapshot, and reapplies
     /// the entries committed after it.
     ///
     /// # Errors
@@ -179,12 +180,12 @@ impl RaftGroup {
         }
     }
 
-    /// Returns the handler of the peers' requests to this group.
+    /// Returns the handler of the peers' requests to this Raft group.
     pub fn peer_raft(&self) -> &PeerRaft {
         &self.peer_raft
     }
 
-    /// Returns the loader of this group's state machine.
+    /// Returns the loader of this Raft group's state machine.
     pub fn loader(&self) -> &Loader {
         &self.loader
     }
@@ -298,7 +299,8 @@ impl RaftGroup {
         self.leading.obstacles()
     }
 
-    /// Returns why a member of the group that this node leads makes no progress, if it makes none.
+    /// Returns why a member of the Raft group that this node leads makes no progress, if it makes
+    /// none.
     pub fn obstacle_of(&self, member: NodeId) -> Option<Obstacle> {
         let metrics = self.raft.metrics();
         self.leading.obstacle_of(&metrics.borrow_watched(), member)

@@ -16,7 +16,7 @@ use crate::members::Members;
 use crate::proposal::Stopped;
 use crate::types::{Ballot, MemberNode, StoredMembership, TypeConfig, ballot, plain_log_id};
 
-/// The role of a node in its group.
+/// The role of a node in its Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// The leader, which proposes entries.
@@ -31,7 +31,7 @@ pub enum Role {
     Stopped,
 }
 
-/// The leader of a group, as far as this node knows.
+/// The leader of a Raft group, as far as this node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
     /// This node.
@@ -47,7 +47,7 @@ pub enum Leadership {
     Unknown,
 }
 
-/// The leader and the members of a group, as far as this node knows.
+/// The leader and the members of a Raft group, as far as this node knows.
 #[derive(Debug, Clone)]
 pub struct RaftStatus {
     /// This node's role.
@@ -165,15 +165,15 @@ impl RaftWatch {
         reached: impl Fn(&RaftStatus) -> Option<T>,
     ) -> Result<T, Stopped> {
         loop {
-            if let Some(answer) = reached(&self.state()) {
-                return Ok(answer);
+            if let Some(response) = reached(&self.state()) {
+                return Ok(response);
             }
             self.changed().await?;
         }
     }
 }
 
-/// The progress of a group's log, as far as this node knows.
+/// The progress of a Raft group's log, as far as this node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
     /// The last vote on this node's disk. On a leader, this is the vote that elected it, and

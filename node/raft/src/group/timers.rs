@@ -1,4 +1,4 @@
-//! A group's heartbeats and elections.
+//! A Raft group's heartbeats and elections.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use super::RaftGroup;
 use crate::proposal::{Stopped, stopped};
 
-/// The state of a group's election timer.
+/// The state of a Raft group's election timer.
 #[derive(Default)]
 pub(super) struct Elections {
     /// Whether the node does not stand for election, since it is drained.
@@ -19,14 +19,16 @@ pub(super) struct Elections {
 }
 
 impl RaftGroup {
-    /// Drives this group's timers. Call it every heartbeat interval, always from the same task.
+    /// Drives this Raft group's timers. Call it every heartbeat interval, always from the same
+    /// task.
     ///
     /// On a leader, this call sends the heartbeats. A replica that `is_dormant` starts no election,
     /// since its membership may be outdated.
     pub fn pace_timers(&self, is_dormant: bool) {
         let following = &self.peer_raft.following;
         if self.review_leadership() {
-            // If the Raft core's queue is full, skip this round rather than delay other groups.
+            // If the Raft core's queue is full, skip this round rather than delay other Raft
+            // groups.
             let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
         }
         let elects = !is_dormant

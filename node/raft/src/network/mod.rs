@@ -114,14 +114,14 @@ impl PeerLink {
         let late = || unreachable(&Status::deadline_exceeded("no response in time"));
         let response = tokio::time::timeout(limit, call).await;
         let response = response.map_err(|_| late())?;
-        self.note_answer(response.as_ref().err());
+        self.note_response(response.as_ref().err());
         Ok(response.map_err(|it| unreachable(&it))?.into_inner())
     }
 
-    fn note_answer(&self, failed: Option<&Status>) {
+    fn note_response(&self, failed: Option<&Status>) {
         self.network
             .peers
-            .note_answer(self.target, &self.node, failed);
+            .note_response(self.target, &self.node, failed);
     }
 
     /// Parses the response to the request of `sent`, and records the contact. A conflict counts
@@ -135,7 +135,7 @@ impl PeerLink {
     }
 
     /// Sends a request without entries, as a call of its own or on the stream that `is_shared` by all
-    /// groups.
+    /// Raft groups.
     async fn send_beat(
         &self,
         request: &AppendEntriesRequest<TypeConfig>,
@@ -230,7 +230,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = self.client(Purpose::Control)?;
         let message = vote_request_to_proto(&request, self.header(), self.network.partition);
-        let (limit, call) = (limits::PEER_ANSWER_TIMEOUT, client.vote(message));
+        let (limit, call) = (limits::PEER_RESPONSE_TIMEOUT, client.vote(message));
         let response = self.within(limit, call).await?;
         vote_response_from_proto(response).map_err(|error| malformed(&error).into())
     }
@@ -299,7 +299,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                 tokio::time::sleep(self.full_backoff).await;
                 self.full_backoff = limits::PEER_FULL_BACKOFF.1.min(2 * self.full_backoff);
             } else {
-                self.note_answer(Some(&status));
+                self.note_response(Some(&status));
             }
             Err(unreachable(&status))
         };
@@ -327,7 +327,10 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             to_node_id: request.to_node_id().0,
             last_log_id: request.last_log_id().map(log_id_to_proto),
         };
-        let (limit, call) = (limits::PEER_ANSWER_TIMEOUT, client.transfer_leader(message));
+        let (limit, call) = (
+            limits::PEER_RESPONSE_TIMEOUT,
+            client.transfer_leader(message),
+        );
         let response = self.within(limit, call).await?;
         match response.refused {
             None => Ok(Ok(())),

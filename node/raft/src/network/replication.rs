@@ -43,21 +43,22 @@ impl PeerLink {
         let sender = huntlog_ids::NodeId(header.from_node_id);
         // Only the first request has the header.
         let mut header = Some(header);
-        let unanswered = Arc::<Mutex<VecDeque<Stamp>>>::default();
+        let in_flight = Arc::<Mutex<VecDeque<Stamp>>>::default();
         let (input, abort) = stream::abortable(WithoutSupersededNotices::new(input));
-        let sent = unanswered.clone();
+        let sent = in_flight.clone();
         let outgoing = input.map(move |request| {
             sent.lock().push_back(Stamp::now(request.vote.leader_id));
             append_to_proto(&request, header.take(), partition)
         });
         let outgoing = from_sender(sender, outgoing);
-        // The call can queue behind another group's transfer, so it has no deadline of its own.
+        // The call can queue behind another Raft group's transfer, so it has no deadline of its
+        // own.
         let opened = async move { Ok(client.append_stream(outgoing).await?.into_inner()) };
         let responses = Responses {
             link: self,
             incoming: opened.try_flatten_stream().boxed(),
             _requests: EndRequests(abort),
-            unanswered,
+            in_flight,
             is_first: true,
         };
         Ok(Box::pin(stream::unfold(Some(responses), |state| async {
@@ -108,21 +109,22 @@ struct Responses<'s> {
     incoming: BoxStream<'static, Result<peer::AppendEntriesResponse, Status>>,
     _requests: EndRequests,
     /// The requests that were handed to the transport and have no response yet, oldest first.
-    unanswered: Arc<Mutex<VecDeque<Stamp>>>,
+    in_flight: Arc<Mutex<VecDeque<Stamp>>>,
     is_first: bool,
 }
 
 impl Responses<'_> {
-    /// Returns the next response; `None` at the end of a stream that has answered every request.
+    /// Returns the next response; `None` at the end of a stream that has responded to every
+    /// request.
     async fn next(&mut self) -> Option<Appended> {
         let status = loop {
             match tokio::time::timeout(CHECK_INTERVAL, self.incoming.try_next()).await {
                 Ok(Ok(Some(response))) => return Some(self.take(response)),
-                Ok(Ok(None)) if self.unanswered.lock().is_empty() => return None,
+                Ok(Ok(None)) if self.in_flight.lock().is_empty() => return None,
                 // A peer that stops, or refuses a request, can end the stream without a status.
                 Ok(Ok(None)) => break Status::unavailable("the stream has ended"),
                 Ok(Err(status)) => {
-                    self.link.note_answer(Some(&status));
+                    self.link.note_response(Some(&status));
                     if status.code() == Code::Aborted {
                         tokio::time::sleep(limits::STOPPED_REPLICA_BACKOFF).await;
                     }
@@ -138,10 +140,10 @@ impl Responses<'_> {
     fn take(&mut self, response: peer::AppendEntriesResponse) -> Appended {
         let link = self.link;
         if std::mem::take(&mut self.is_first) {
-            link.note_answer(None);
+            link.note_response(None);
         }
         let surplus = || PeerWireError::Impossible("the response matches no request".to_owned());
-        let sent = self.unanswered.lock().pop_front();
+        let sent = self.in_flight.lock().pop_front();
         let result = link.take_response(sent.ok_or_else(|| malformed(&surplus()))?, response)?;
         if let Ok(matched) = result {
             link.network.contacts.note_matched(link.target, matched);
@@ -152,7 +154,7 @@ impl Responses<'_> {
     /// Whether a request has waited long, and the peer reports neither that bytes arrive nor that
     /// its disk is busy. Such a request is lost, and replication continues on a new stream (I32).
     fn is_stalled(&self) -> bool {
-        let waited = self.unanswered.lock().front().map(Stamp::age);
+        let waited = self.in_flight.lock().front().map(Stamp::age);
         if planted!(SlowStreamDropped) {
             return waited > Some(2 * CHECK_INTERVAL);
         }

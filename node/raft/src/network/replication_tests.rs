@@ -37,7 +37,7 @@ fn link(dir: &tempfile::TempDir) -> PeerLink {
 }
 
 /// Returns a stream on which the requests of `sent` get `results`, and then `status`.
-fn answers<'s>(
+fn responses<'s>(
     link: &'s PeerLink,
     sent: &[Stamp],
     results: Vec<Wire>,
@@ -52,7 +52,7 @@ fn answers<'s>(
         link,
         incoming: stream::iter(Vec::from_iter(incoming.chain(status.map(Err)))).boxed(),
         _requests: EndRequests(AbortHandle::new_pair().0),
-        unanswered: Arc::new(Mutex::new(sent.iter().copied().collect())),
+        in_flight: Arc::new(Mutex::new(sent.iter().copied().collect())),
         is_first: true,
     }
 }
@@ -64,10 +64,10 @@ async fn a_stream_fails_if_it_breaks_or_ends_before_its_responses() {
     let results = async |sent, answered, status| {
         let sent = vec![Stamp::now(LEADER); sent];
         let matched = vec![Wire::Matched(Default::default()); answered];
-        let mut answers = answers(&link, &sent, matched, status);
+        let mut responses = responses(&link, &sent, matched, status);
         let mut results = Vec::new();
         while results.last() != Some(&false)
-            && let Some(result) = answers.next().await
+            && let Some(result) = responses.next().await
         {
             results.push(result.is_ok());
         }
@@ -87,7 +87,7 @@ async fn a_stream_without_responses_lasts_while_the_peer_reports_progress() {
     let dir = tempfile::tempdir().expect("a directory");
     let link = link(&dir);
     for (receiving, syncing) in [(true, false), (false, true)] {
-        let mut responses = answers(&link, &[Stamp::now(LEADER)], Vec::new(), None);
+        let mut responses = responses(&link, &[Stamp::now(LEADER)], Vec::new(), None);
         responses.incoming = stream::pending().boxed();
         let mut next = std::pin::pin!(responses.next());
         let report = peer::AppendEntriesResponse {
@@ -120,9 +120,9 @@ async fn a_response_counts_only_for_its_own_request() {
     let higher = vote_to_proto(&Vote::new_committed(2, PEER));
     let matched = Wire::Matched(Default::default());
     let results = vec![matched, matched, Wire::HigherVote(higher)];
-    let mut answers = answers(&link, &sent, results, None);
+    let mut responses = responses(&link, &sent, results, None);
     for expected in [sent[0], sent[1], sent[1]] {
-        let result = answers.next().await.expect("a response");
+        let result = responses.next().await.expect("a response");
         let _ = result.expect("it is well-formed");
         assert_eq!(link.network.contacts.of_node(LEADER, PEER), Some(expected));
     }

@@ -1,6 +1,6 @@
 //! `WatchCluster`: reports of the members and the leaders.
 //!
-//! One task follows the groups for all watchers, and runs only while there are any. A slow
+//! One task follows the Raft groups for all watchers, and runs only while there are any. A slow
 //! watcher skips to the newest report.
 
 use std::collections::BTreeSet;
@@ -99,7 +99,7 @@ async fn report_changes(
             .filter(|(id, _)| watched.insert(**id))
         {
             let next =
-                |mut group: RaftWatch| async move { Some((group.changed().await.ok()?, group)) };
+                |mut raft: RaftWatch| async move { Some((raft.changed().await.ok()?, raft)) };
             changes.push(stream::unfold(partition.raft().watch(), next).boxed());
             changes.push(stream::once(partitions.until_quarantined(*id)).boxed());
         }

@@ -85,8 +85,8 @@ impl AdminApi {
         })
     }
 
-    /// Waits until every group has its first membership and a leader, and takes writes. Returns
-    /// partition 0.
+    /// Waits until every Raft group has its first membership and a leader, and takes writes.
+    /// Returns partition 0.
     async fn formed(&self) -> Result<Arc<Partition>, ApiError> {
         let partitions = tokio::select! {
             partitions = self.context.partitions().started() => partitions,
@@ -241,17 +241,14 @@ impl AdminApi {
         }))
     }
 
-    pub(super) async fn forward<Q, A, F>(
+    pub(super) async fn forward<Q, A>(
         &self,
         partition: &Arc<Partition>,
         leader: &RemoteNode,
         call: &Call,
         request: Q,
-        send: impl FnOnce(tonic::transport::Channel, tonic::Request<Q>) -> F,
-    ) -> RpcResult<A>
-    where
-        F: Future<Output = RpcResult<A>>,
-    {
+        send: impl AsyncFnOnce(tonic::transport::Channel, tonic::Request<Q>) -> RpcResult<A>,
+    ) -> RpcResult<A> {
         let hop = Hop {
             // Keep waiting when the leader changes: a leader that is being removed transfers
             // leadership, and then forwards the request to its successor.

@@ -17,6 +17,7 @@ use huntlog_proto::v1::admin_service_server::AdminService;
 use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
+use super::reading::respond;
 use crate::cluster::MemberChanger;
 use crate::routing::{Call, NodeContext};
 use crate::status::{ApiError, Operation};
@@ -157,11 +158,8 @@ impl AdminService for AdminApi {
                 .list_sessions(request)
                 .await
         };
-        self.context
-            .or_relay(served, &call, request.into_inner(), ask)
-            .await
-            .map(Response::new)
-            .map_err(|error| error.into_status(Operation::Read))
+        let request = request.into_inner();
+        respond(self.context.or_relay(served, &call, request, ask).await)
     }
 
     async fn init_cluster(
@@ -235,10 +233,7 @@ impl AdminService for AdminApi {
         request: Request<v1::ReadLogRequest>,
     ) -> Result<Response<Self::ReadLogStream>, Status> {
         audited(request, async |request, call| {
-            self.stream_log(request, call)
-                .await
-                .map(Response::new)
-                .map_err(|error| error.into_status(Operation::Read))
+            respond(self.stream_log(request, call).await)
         })
         .await
     }
@@ -261,10 +256,7 @@ impl AdminService for AdminApi {
         &self,
         request: Request<v1::GetPlacementRequest>,
     ) -> Result<Response<v1::GetPlacementResponse>, Status> {
-        let described = self.describe_placement(Call::of(&request)).await;
-        described
-            .map(Response::new)
-            .map_err(|error| error.into_status(Operation::Read))
+        respond(self.describe_placement(Call::of(&request)).await)
     }
 
     async fn add_pool(

@@ -1,6 +1,6 @@
 //! The calls about placement and pools.
 
-use huntlog_machine::LEVEL_POOLS;
+use huntlog_machine::{LEVEL_PLACEMENT, LEVEL_POOLS};
 use huntlog_proto::v1;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_raft::{NodeId, PartitionId};
@@ -24,7 +24,7 @@ impl AdminApi {
         let first = self.partition_of_members(0).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
             first
-                .check_leaders_level(leader.id, LEVEL_POOLS)
+                .check_leaders_level(leader.id, LEVEL_PLACEMENT)
                 .map_err(refused)?;
             let send = async |channel, request| {
                 AdminServiceClient::new(channel)
@@ -73,7 +73,7 @@ impl AdminApi {
         self.context.check_started()?;
         let cluster = self.changer.state();
         let deadline = (call.deadline).min(tokio::time::Instant::now() + limits::HELLO_TIMEOUT);
-        // With a quorum, the answer includes every change that was acknowledged.
+        // With a quorum, the response includes every change that was acknowledged.
         let first = self.context.to_read(PartitionId(0));
         if first.is_ok_and(|it| !it.lead().is_silent()) {
             drop(tokio::time::timeout_at(deadline, cluster.confirmed_members()).await);

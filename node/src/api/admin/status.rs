@@ -10,7 +10,7 @@ use crate::telemetry::HealthState;
 use crate::wire::timestamp_of_ms;
 
 pub(super) fn partition_status(partition: &Partition, health: &HealthState) -> v1::PartitionStatus {
-    let group = partition.raft().state();
+    let raft = partition.raft().state();
     let progress = partition.raft().progress();
     // A crash can take back a vote that is not on disk yet, so neither its term nor its leader
     // is reported.
@@ -18,7 +18,7 @@ pub(super) fn partition_status(partition: &Partition, health: &HealthState) -> v
     let leader = progress
         .leader
         .filter(|id| (vote.term, vote.node_id) == (progress.term, *id));
-    let contact = match group.leads() {
+    let contact = match raft.leads() {
         true => None,
         false => partition.raft().leader_contact_age(),
     };
@@ -30,7 +30,7 @@ pub(super) fn partition_status(partition: &Partition, health: &HealthState) -> v
     let unready_reasons = unready_reasons(partition.id(), health);
     v1::PartitionStatus {
         partition: partition.id().0,
-        role: role_to_proto(group.role).into(),
+        role: role_to_proto(raft.role).into(),
         term: vote.term,
         leader_id: leader.map_or(0, |id| id.0),
         ready: health.is_live() && unready_reasons.is_empty() && partition.is_founded(),
@@ -54,7 +54,7 @@ pub(super) fn partition_status(partition: &Partition, health: &HealthState) -> v
     }
 }
 
-/// Returns the members of the partition's group, with what this node knows of each.
+/// Returns the members of the partition's Raft group, with what this node knows of each.
 pub(in crate::api) fn members_to_proto(partition: &Partition) -> Vec<v1::Member> {
     let state = partition.raft().state();
     let voters = state.voters();

@@ -1,5 +1,5 @@
 //! The forwarding half of an append stream: one stream, called a link, for each partition and
-//! leader that batches were forwarded to. Each link is answered in order.
+//! leader that batches were forwarded to. Each link's responses come in order.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -43,11 +43,11 @@ struct LeaderStream {
     metrics: PartitionMetrics,
     /// The channel for batches; `None` once no more are sent on the link.
     requests: Option<mpsc::Sender<v1::AppendRequest>>,
-    answers: StreamState,
+    responses: StreamState,
     /// A future that completes once another node leads and `leader` has had time to send its
-    /// last answers.
+    /// last responses.
     deposed: BoxFuture<'static, ()>,
-    /// The memory reservation and the send time of each batch that the leader has not answered
+    /// The memory reservation and the send time of each batch that has no response from the leader
     /// yet.
     owed: VecDeque<(AppendRoom, Instant)>,
 }
@@ -148,7 +148,7 @@ impl LeaderStreams {
             leader,
             metrics: metrics.clone(),
             requests: Some(requests),
-            answers: StreamState::Opening(opening),
+            responses: StreamState::Opening(opening),
             deposed,
             owed: VecDeque::new(),
         });
@@ -162,9 +162,9 @@ impl LeaderStreams {
         }
     }
 
-    /// Polls for the answer to the oldest unanswered batch on link `number`. The answer must
+    /// Polls for the response to the oldest in-flight batch on link `number`. The response must
     /// name `session` and `sequence`.
-    pub(super) fn poll_answer(
+    pub(super) fn poll_response(
         &mut self,
         number: u64,
         session: &str,
@@ -172,13 +172,13 @@ impl LeaderStreams {
         cx: &mut Context<'_>,
     ) -> Poll<Result<WireResult, ApiError>> {
         let link = self.link(number);
-        let answer = ready!(link.poll_answer(session, sequence, cx));
-        link.settle_oldest(forward_result(&answer));
-        Poll::Ready(answer)
+        let response = ready!(link.poll_response(session, sequence, cx));
+        link.settle_oldest(forward_result(&response));
+        Poll::Ready(response)
     }
 
-    /// Stops waiting for the answer to the oldest batch of link `number`. This breaks the
-    /// link, so its other unanswered batches fail as well.
+    /// Stops waiting for the response to the oldest batch of link `number`. This breaks the
+    /// link, so its other in-flight batches fail as well.
     pub(super) fn give_up(&mut self, number: u64) {
         let link = self.link(number);
         link.settle_oldest(ForwardResult::Lost);
@@ -194,7 +194,7 @@ impl LeaderStreams {
 }
 
 impl LeaderStream {
-    /// Removes the oldest unanswered batch, releases its memory reservation, and records
+    /// Removes the oldest in-flight batch, releases its memory reservation, and records
     /// `result` in the metrics.
     fn settle_oldest(&mut self, result: ForwardResult) {
         if let Some((_, sent)) = self.owed.pop_front() {
@@ -210,17 +210,17 @@ impl LeaderStream {
 
     fn break_off(&mut self, sent: bool, cause: String) {
         self.requests = None;
-        self.answers = StreamState::Broken { sent, cause };
+        self.responses = StreamState::Broken { sent, cause };
     }
 
     fn poll_open(&mut self, cx: &mut Context<'_>) {
-        let StreamState::Opening(opening) = &mut self.answers else {
+        let StreamState::Opening(opening) = &mut self.responses else {
             return;
         };
         match opening.as_mut().poll(cx) {
             Poll::Pending => {}
             Poll::Ready(Ok(response)) => {
-                self.answers = StreamState::Open(Box::new(response.into_inner()));
+                self.responses = StreamState::Open(Box::new(response.into_inner()));
             }
             Poll::Ready(Err(status)) => self.fail(&status),
         }
@@ -230,7 +230,7 @@ impl LeaderStream {
         match self.leader.failure(status, Operation::Write) {
             // A node that refuses the whole stream has not read any batch.
             ApiError::Relayed(status) => {
-                let sent = !matches!(self.answers, StreamState::Opening(_));
+                let sent = !matches!(self.responses, StreamState::Opening(_));
                 self.break_off(sent, status.message().to_owned());
             }
             ApiError::Unreachable { sent, cause, .. } => self.break_off(sent, cause),
@@ -238,22 +238,22 @@ impl LeaderStream {
         }
     }
 
-    fn poll_answer(
+    fn poll_response(
         &mut self,
         session: &str,
         sequence: u64,
         cx: &mut Context<'_>,
     ) -> Poll<Result<WireResult, ApiError>> {
         self.poll_open(cx);
-        if let StreamState::Open(answers) = &mut self.answers {
-            match answers.poll_next_unpin(cx) {
+        if let StreamState::Open(responses) = &mut self.responses {
+            match responses.poll_next_unpin(cx) {
                 Poll::Pending => {}
                 Poll::Ready(Some(Ok(v1::AppendStreamResponse {
-                    session: answered,
+                    session: echoed,
                     sequence: number,
                     result: Some(result),
                     ..
-                }))) if answered == session && number == sequence => {
+                }))) if echoed == session && number == sequence => {
                     return Poll::Ready(Ok(result));
                 }
                 Poll::Ready(Some(Ok(_))) => self.break_off(
@@ -264,12 +264,12 @@ impl LeaderStream {
                 Poll::Ready(None) => self.break_off(true, "it closed the stream".to_owned()),
             }
         }
-        if !matches!(self.answers, StreamState::Broken { .. })
+        if !matches!(self.responses, StreamState::Broken { .. })
             && self.deposed.as_mut().poll(cx).is_ready()
         {
             self.break_off(true, DEPOSED.to_owned());
         }
-        match &self.answers {
+        match &self.responses {
             StreamState::Broken { sent, cause } => {
                 Poll::Ready(Err(self.leader.unreachable(*sent, cause.clone())))
             }

@@ -1,13 +1,13 @@
-//! Pipelined appends: the batches of each partition are taken, proposed and answered in the
+//! Pipelined appends: the batches of each partition are taken, proposed and resolved in the
 //! order in which they were sent.
 //!
 //! The stream has no task of its own. It takes requests only when the transport polls it,
-//! and only while it has room. If the client stops reading answers, the transport stops
+//! and only while it has room. If the client stops reading responses, the transport stops
 //! polling, so the stream takes no more requests. That is the backpressure on the client.
 //!
 //! Backpressure stops all partitions of a stream, so a single partition must not be able to cause
 //! it. A partition may therefore use no more of the stream's capacity than remains free, and its
-//! further batches are refused. A refusal is queued behind the partition's earlier answers, but
+//! further batches are refused. A refusal is queued behind the partition's earlier responses, but
 //! uses no capacity. If too many refusals are queued, the stream stops taking requests, and the
 //! batches ahead of the refusals time out early.
 
@@ -28,7 +28,7 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::{Status, Streaming};
 
 use super::append::{
-    admit_append, batch_answer, batch_to_propose, begin_trace, count_overload, received_result,
+    admit_append, batch_response, batch_to_propose, begin_trace, count_overload, received_result,
 };
 use crate::admission::CountedAppend;
 use crate::auth::Caller;
@@ -41,14 +41,14 @@ use crate::transport::{ConnectionInfo, named_fault};
 use crate::wire::session_id;
 use link::LeaderStreams;
 
-/// The maximum number of requests read in a row before the stream polls for answers.
+/// The maximum number of requests read in a row before the stream polls for responses.
 const REQUESTS_IN_A_ROW_MAX: usize = 128;
-/// The maximum number of answers returned in a row before the stream polls for requests.
-const ANSWERS_IN_A_ROW_MAX: usize = 64;
+/// The maximum number of responses returned in a row before the stream polls for requests.
+const RESPONSES_IN_A_ROW_MAX: usize = 64;
 
-/// The answers of one `AppendStream` call.
+/// The responses of one `AppendStream` call.
 ///
-/// When the client goes away, only its answers are lost: the batches already taken are
+/// When the client goes away, only its responses are lost: the batches already taken are
 /// proposed all the same.
 pub(crate) struct AppendStream<S = Streaming<v1::AppendRequest>> {
     context: Arc<NodeContext>,
@@ -61,7 +61,7 @@ pub(crate) struct AppendStream<S = Streaming<v1::AppendRequest>> {
     forwarded: bool,
     /// The client's connection, which limits its appends in flight.
     connection: Option<ConnectionInfo>,
-    /// The unanswered batches: a queue for each partition, and a last one for partitions that
+    /// The batches in flight: a queue for each partition, and a last one for partitions that
     /// do not exist. A stream that serves only one partition has a single queue.
     queues: Vec<VecDeque<InFlight>>,
     /// The queue that is polled first.
@@ -72,14 +72,14 @@ pub(crate) struct AppendStream<S = Streaming<v1::AppendRequest>> {
     /// The number of queued refusals, which do not count against the stream's capacity.
     refusals: usize,
     links: LeaderStreams,
-    answers_in_a_row: usize,
+    responses_in_a_row: usize,
     /// A timer that fires at or before the oldest batch's deadline.
     overdue: Pin<Box<Sleep>>,
     service: WatchStream<Service>,
     draining: bool,
 }
 
-/// A batch that has been received but not answered yet.
+/// A batch that has been received, but has no response yet.
 struct InFlight {
     partition: PartitionId,
     session: String,
@@ -95,7 +95,7 @@ struct InFlight {
     _counted: Option<CountedAppend>,
 }
 
-/// The source of a batch's answer.
+/// The source of a batch's response.
 enum Pending {
     /// The batch was not proposed.
     Failed(Box<v1::Failure>),
@@ -121,7 +121,7 @@ impl<S> AppendStream<S>
 where
     S: Stream<Item = Result<v1::AppendRequest, Status>> + Unpin,
 {
-    /// Creates the stream of answers to `requests`. Batches for another leader are
+    /// Creates the stream of responses to `requests`. Batches for another leader are
     /// forwarded, unless the stream itself was `forwarded`.
     pub(super) fn new(
         context: Arc<NodeContext>,
@@ -149,7 +149,7 @@ where
             in_flight: 0,
             in_flight_bytes: 0,
             refusals: 0,
-            answers_in_a_row: 0,
+            responses_in_a_row: 0,
             overdue: Box::pin(sleep_until(
                 Instant::now() + limits::REQUEST_DEADLINE_DEFAULT,
             )),
@@ -301,18 +301,18 @@ where
         }
     }
 
-    /// Polls for an answer of any partition. A queue keeps its turn while it has answers.
-    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<v1::AppendStreamResponse> {
+    /// Polls for a response of any partition. A queue keeps its turn while it has responses.
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<v1::AppendStreamResponse> {
         for queue in (self.turn..self.queues.len()).chain(0..self.turn) {
-            if let Poll::Ready(answer) = self.poll_oldest(queue, cx) {
+            if let Poll::Ready(response) = self.poll_oldest(queue, cx) {
                 self.turn = queue;
-                return Poll::Ready(answer);
+                return Poll::Ready(response);
             }
         }
         Poll::Pending
     }
 
-    /// Polls for the answer to the oldest batch of `queue`.
+    /// Polls for the response to the oldest batch of `queue`.
     fn poll_oldest(
         &mut self,
         queue: usize,
@@ -329,7 +329,7 @@ where
                 let session = std::mem::take(session);
                 received_result(received)
                     .and_then(|committed| {
-                        batch_answer(
+                        batch_response(
                             &self.context,
                             oldest.partition,
                             session,
@@ -340,19 +340,19 @@ where
                     .map_or_else(|error| Wire::Failure(error.into_failure()), Wire::Appended)
             }
             Pending::Forwarded { link, trace } => {
-                let answered =
+                let response =
                     ready!(
                         self.links
-                            .poll_answer(*link, &oldest.session, oldest.sequence, cx)
+                            .poll_response(*link, &oldest.session, oldest.sequence, cx)
                     );
-                trace.note_answer(matches!(answered, Ok(Wire::Appended(_))));
-                answered.unwrap_or_else(|error| Wire::Failure(error.into_failure()))
+                trace.note_answer(matches!(response, Ok(Wire::Appended(_))));
+                response.unwrap_or_else(|error| Wire::Failure(error.into_failure()))
             }
         };
-        Poll::Ready(self.answer_oldest(queue, result))
+        Poll::Ready(self.respond_to_oldest(queue, result))
     }
 
-    fn answer_oldest(
+    fn respond_to_oldest(
         &mut self,
         queue: usize,
         result: v1::append_stream_response::Result,
@@ -411,7 +411,7 @@ where
         if let Some(Pending::Forwarded { link, .. }) = oldest.map(|oldest| &oldest.pending) {
             self.links.give_up(*link);
         }
-        self.answer_oldest(queue, Wire::Failure(ApiError::Deadline.into_failure()))
+        self.respond_to_oldest(queue, Wire::Failure(ApiError::Deadline.into_failure()))
     }
 
     fn watch_drain(&mut self, cx: &mut Context<'_>) {
@@ -437,21 +437,21 @@ where
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        // Applying one log entry makes the answers to many batches ready at once. Return
-        // several of these answers before polling the connection for requests again.
-        if this.answers_in_a_row < ANSWERS_IN_A_ROW_MAX
-            && let Poll::Ready(answer) = this.poll_answer(cx)
+        // Applying one log entry makes the responses to many batches ready at once. Return
+        // several of these responses before polling the connection for requests again.
+        if this.responses_in_a_row < RESPONSES_IN_A_ROW_MAX
+            && let Poll::Ready(response) = this.poll_response(cx)
         {
-            this.answers_in_a_row += 1;
-            return Poll::Ready(Some(Ok(answer)));
+            this.responses_in_a_row += 1;
+            return Poll::Ready(Some(Ok(response)));
         }
-        this.answers_in_a_row = 0;
+        this.responses_in_a_row = 0;
         this.turn = (this.turn + 1) % this.queues.len();
         this.watch_drain(cx);
         let taking = this.take_requests(cx);
         this.links.poll_opening(cx);
-        if let Poll::Ready(answer) = this.poll_answer(cx) {
-            return Poll::Ready(Some(Ok(answer)));
+        if let Poll::Ready(response) = this.poll_response(cx) {
+            return Poll::Ready(Some(Ok(response)));
         }
         if let Poll::Ready(queue) = this.poll_overdue(cx) {
             return Poll::Ready(Some(Ok(this.give_up_oldest(queue))));

@@ -57,15 +57,15 @@ fn reason(response: &v1::AppendStreamResponse) -> &str {
 async fn failures_are_answered_in_band_in_the_order_of_the_requests() {
     let requests = futures::stream::iter((1..=300).map(|sequence| Ok(request("s", sequence))));
     let stream = AppendStream::new(context(), Caller::local(), requests, false, None);
-    let answers: Vec<_> = stream
-        .map(|answer| answer.expect("in band"))
+    let responses: Vec<_> = stream
+        .map(|response| response.expect("in band"))
         .collect()
         .await;
-    let sequences: Vec<_> = answers.iter().map(|answer| answer.sequence).collect();
+    let sequences: Vec<_> = responses.iter().map(|response| response.sequence).collect();
     assert_eq!(sequences, (1..=300).collect::<Vec<_>>());
-    for answer in &answers {
-        assert_eq!((answer.session.as_str(), answer.epoch), ("s", 3));
-        assert_eq!(reason(answer), "STARTING");
+    for response in &responses {
+        assert_eq!((response.session.as_str(), response.epoch), ("s", 3));
+        assert_eq!(reason(response), "STARTING");
     }
 }
 
@@ -84,15 +84,15 @@ async fn what_is_taken_is_answered_before_a_broken_request_ends_the_stream() {
     assert!(stream.next().await.is_none());
 }
 
-/// I11: echoing a huge session name in full would make the answer too large to send, and end
+/// I11: echoing a huge session name in full would make the response too large to send, and end
 /// the stream.
 #[tokio::test]
 async fn a_name_that_is_too_long_is_not_sent_back_whole() {
     let long = "ä".repeat(limits::BATCH_BYTES_MAX / 2);
     let requests = futures::stream::iter([Ok(request(&long, 1))]);
     let mut stream = AppendStream::new(context(), Caller::local(), requests, false, None);
-    let answer = stream.next().await.expect("one").expect("in band");
-    assert_eq!(answer.session, "ä".repeat(limits::ID_BYTES_MAX / 2));
+    let response = stream.next().await.expect("one").expect("in band");
+    assert_eq!(response.session, "ä".repeat(limits::ID_BYTES_MAX / 2));
 }
 
 #[tokio::test]
@@ -104,15 +104,15 @@ async fn a_draining_node_ends_idle_streams() {
     assert!(stream.next().now_or_never().is_none());
     sender.send(Ok(request("s", 1))).await.expect("room");
     context.stop();
-    let answer = stream.next().await.expect("one").expect("in band");
-    assert_eq!(reason(&answer), "DRAINING");
+    let response = stream.next().await.expect("one").expect("in band");
+    assert_eq!(reason(&response), "DRAINING");
     let status = stream.next().await.expect("the end").expect_err("draining");
     assert_eq!(status.code(), Code::Unavailable);
     assert!(stream.next().await.is_none());
 }
 
 /// Returns a proposed batch of partition 0, which is due after `sequence` default deadlines.
-fn unanswered_batch(sequence: u32) -> (oneshot::Sender<WriteResult>, InFlight) {
+fn batch_in_flight(sequence: u32) -> (oneshot::Sender<WriteResult>, InFlight) {
     let (sender, receiver) = oneshot::channel();
     let batch = InFlight {
         partition: PartitionId(0),
@@ -138,14 +138,19 @@ async fn a_flood_for_a_stuck_partition_is_answered_in_order_after_a_short_wait()
     let requests = futures::stream::iter((2..=last).map(|sequence| Ok(request("s", sequence))));
     let mut stream = AppendStream::new(context_with(2), Caller::local(), requests, false, None);
     let started = Instant::now();
-    let (_sender, stuck) = unanswered_batch(1);
+    let (_sender, stuck) = batch_in_flight(1);
     stream.enqueue_batch(stuck);
-    let answers: Vec<_> = stream
-        .map(|answer| answer.expect("in band"))
+    let responses: Vec<_> = stream
+        .map(|response| response.expect("in band"))
         .collect()
         .await;
-    assert_eq!(reason(&answers[0]), "DEADLINE");
-    assert!(answers.iter().map(|answer| answer.sequence).eq(1..=last));
+    assert_eq!(reason(&responses[0]), "DEADLINE");
+    assert!(
+        responses
+            .iter()
+            .map(|response| response.sequence)
+            .eq(1..=last)
+    );
     assert_eq!(started.elapsed(), limits::APPEND_STREAM_STALL_MAX);
 }
 
@@ -157,15 +162,15 @@ async fn an_overdue_batch_is_unknown_and_those_behind_it_are_waited_for() {
     let started = Instant::now();
     let mut senders = Vec::new();
     for sequence in 1..=2 {
-        let (sender, batch) = unanswered_batch(sequence);
+        let (sender, batch) = batch_in_flight(sequence);
         senders.push(sender);
         stream.enqueue_batch(batch);
     }
     for sequence in 1..=2 {
-        let answer = stream.next().await.expect("one").expect("in band");
-        assert_eq!(answer.sequence, sequence);
-        let Some(Wire::Failure(failure)) = answer.result else {
-            panic!("a failure, not {answer:?}");
+        let response = stream.next().await.expect("one").expect("in band");
+        assert_eq!(response.sequence, sequence);
+        let Some(Wire::Failure(failure)) = response.result else {
+            panic!("a failure, not {response:?}");
         };
         assert_eq!(failure.reason, "DEADLINE");
         assert_eq!(failure.disposition(), v1::Disposition::Unknown);
@@ -220,12 +225,12 @@ impl Sending {
         )
     }
 
-    /// Waits for the answer to a batch. The error is `true` if the batch may have been
+    /// Waits for the response to a batch. The error is `true` if the batch may have been
     /// sent.
-    async fn answer(&mut self, link: u64, sequence: u64) -> Result<(), bool> {
-        let answer =
-            std::future::poll_fn(|cx| self.links.poll_answer(link, "s", sequence, cx)).await;
-        match answer {
+    async fn response(&mut self, link: u64, sequence: u64) -> Result<(), bool> {
+        let response =
+            std::future::poll_fn(|cx| self.links.poll_response(link, "s", sequence, cx)).await;
+        match response {
             Ok(Wire::Appended(_)) => Ok(()),
             Err(ApiError::Unreachable { sent, .. }) => Err(sent),
             other => panic!("{other:?}"),
@@ -247,13 +252,13 @@ async fn one_stream_carries_all_batches_to_a_leader() {
         .collect();
     assert_eq!(sending.room_in_use(), 100);
     for (sequence, link) in (1..=100).zip(links) {
-        assert_eq!(sending.answer(link, sequence).await, Ok(()));
+        assert_eq!(sending.response(link, sequence).await, Ok(()));
     }
     assert_eq!(streams.load(Ordering::Relaxed), 1);
     assert_eq!(sending.room_in_use(), 0);
 }
 
-/// I10: a batch left unanswered on a stream that broke may have been applied, so this node
+/// I10: a batch left in flight on a stream that broke may have been applied, so this node
 /// never sends it again.
 #[tokio::test]
 async fn what_a_broken_stream_owes_is_unknown_and_the_next_batch_begins_anew() {
@@ -263,13 +268,13 @@ async fn what_a_broken_stream_owes_is_unknown_and_the_next_batch_begins_anew() {
     for sequence in 2..=4 {
         assert_eq!(sending.send(&leader, sequence).expect("sent"), first);
     }
-    assert_eq!(sending.answer(first, 1).await, Ok(()));
-    assert_eq!(sending.answer(first, 2).await, Ok(()));
-    assert_eq!(sending.answer(first, 3).await, Err(true));
+    assert_eq!(sending.response(first, 1).await, Ok(()));
+    assert_eq!(sending.response(first, 2).await, Ok(()));
+    assert_eq!(sending.response(first, 3).await, Err(true));
     let second = sending.send(&leader, 5).expect("sent");
     assert_ne!(second, first);
-    assert_eq!(sending.answer(first, 4).await, Err(true));
-    assert_eq!(sending.answer(second, 5).await, Ok(()));
+    assert_eq!(sending.response(first, 4).await, Err(true));
+    assert_eq!(sending.response(second, 5).await, Ok(()));
     assert_eq!(streams.load(Ordering::Relaxed), 2);
     assert_eq!(sending.room_in_use(), 0);
 }
@@ -284,8 +289,8 @@ async fn what_found_no_connection_was_not_sent() {
     let mut sending = Sending::new();
     let link = sending.send(&leader, 1).expect("queued");
     assert_eq!(sending.send(&leader, 2).expect("queued"), link);
-    assert_eq!(sending.answer(link, 1).await, Err(false));
-    assert_eq!(sending.answer(link, 2).await, Err(false));
+    assert_eq!(sending.response(link, 1).await, Err(false));
+    assert_eq!(sending.response(link, 2).await, Err(false));
 }
 
 /// I10: a node that refuses a whole stream has read none of the batches on it.
@@ -301,7 +306,7 @@ async fn what_another_node_than_the_leader_refuses_was_not_applied() {
     let leader = ScriptedLeader::start_guarded(NodeId(2), other).await;
     let mut sending = Sending::new();
     let link = sending.send(&leader, 1).expect("queued");
-    assert_eq!(sending.answer(link, 1).await, Err(false));
+    assert_eq!(sending.response(link, 1).await, Err(false));
 }
 
 #[tokio::test]
@@ -312,14 +317,14 @@ async fn a_new_leader_gets_a_stream_of_its_own_and_the_old_one_its_answers() {
     let to_old = sending.send(&old, 1).expect("sent");
     let to_new = sending.send(&new, 2).expect("sent");
     assert_ne!(to_old, to_new);
-    assert_eq!(sending.answer(to_old, 1).await, Ok(()));
-    assert_eq!(sending.answer(to_new, 2).await, Ok(()));
+    assert_eq!(sending.response(to_old, 1).await, Ok(()));
+    assert_eq!(sending.response(to_new, 2).await, Ok(()));
     assert_eq!(sending.send(&new, 3).expect("sent"), to_new);
-    assert_eq!(sending.answer(to_new, 3).await, Ok(()));
+    assert_eq!(sending.response(to_new, 3).await, Ok(()));
 }
 
 /// I10: once a link to a silent leader is abandoned, its batches have an unknown outcome, and
-/// late answers are discarded.
+/// late responses are discarded.
 #[tokio::test]
 async fn a_stream_that_is_given_up_owes_nothing_any_more() {
     let (leader, _) = ScriptedLeader::start(NodeId(2), 1, true).await;
@@ -328,9 +333,9 @@ async fn a_stream_that_is_given_up_owes_nothing_any_more() {
     for sequence in 2..=3 {
         sending.send(&leader, sequence).expect("sent");
     }
-    assert_eq!(sending.answer(link, 1).await, Ok(()));
+    assert_eq!(sending.response(link, 1).await, Ok(()));
     sending.links.give_up(link);
-    assert_eq!(sending.answer(link, 3).await, Err(true));
+    assert_eq!(sending.response(link, 3).await, Err(true));
     assert_ne!(sending.send(&leader, 4).expect("sent"), link);
     assert_eq!(sending.room_in_use(), 1);
 }
@@ -343,17 +348,17 @@ async fn a_deposed_leader_that_is_silent_breaks_the_stream() {
     let deposed = Box::pin(tokio::time::sleep(Duration::from_millis(100)));
     let link = sending.send_until(deposed, &leader, 1).expect("sent");
     sending.send(&leader, 2).expect("sent");
-    assert_eq!(sending.answer(link, 1).await, Ok(()));
-    assert_eq!(sending.answer(link, 2).await, Err(true));
+    assert_eq!(sending.response(link, 1).await, Ok(()));
+    assert_eq!(sending.response(link, 2).await, Err(true));
     assert_ne!(sending.send(&leader, 3).expect("sent"), link);
 }
 
-/// Answers are matched to batches by their order, so an answer out of order breaks the
+/// Responses are matched to batches by their order, so a response out of order breaks the
 /// stream.
 #[tokio::test]
 async fn answers_out_of_order_break_the_stream() {
     let (leader, _) = ScriptedLeader::start(NodeId(2), usize::MAX, false).await;
     let mut sending = Sending::new();
     let link = sending.send(&leader, 1).expect("sent");
-    assert_eq!(sending.answer(link, 9).await, Err(true));
+    assert_eq!(sending.response(link, 9).await, Err(true));
 }

@@ -1,7 +1,7 @@
 //! Formation of a cluster from the initial members of the configuration.
 //!
 //! The initial member with the lowest id coordinates. It asks the others for their uuids. Once
-//! all have answered and none belongs to a cluster, it mints the cluster's id, stores the id in
+//! all have responded and none belongs to a cluster, it mints the cluster's id, stores the id in
 //! its own directory, and has every other member store it too. Only then does it write the
 //! first membership to the log. Every step is idempotent, so the next start finishes what a
 //! crash has interrupted.
@@ -40,9 +40,9 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// Time to wait for the cluster to form before logging which members are missing.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
-/// Answers of the initial members in one round.
+/// The responses of the initial members in one round.
 pub(in crate::cluster) struct Round {
-    /// The members that answered, this node included.
+    /// The members that responded, this node included.
     pub(in crate::cluster) members: BTreeMap<NodeId, peer::MemberNode>,
     /// The feature levels that each member reads.
     levels: BTreeMap<NodeId, LevelRange>,
@@ -52,7 +52,7 @@ pub(in crate::cluster) struct Round {
 }
 
 impl Round {
-    /// Returns the highest feature level that all answering members support. The new cluster
+    /// Returns the highest feature level that all responding members support. The new cluster
     /// starts at that level.
     pub(in crate::cluster) fn common_level(&self) -> Result<u32, FormationError> {
         let highest = self.levels.values().map(|levels| levels.max).min();
@@ -152,14 +152,14 @@ pub(in crate::cluster) async fn ask_around(
     peers: &Peers,
     initial: &BTreeMap<NodeId, MemberNode>,
 ) -> Result<Round, FormationError> {
-    let answers = futures::future::join_all(initial.iter().map(async |(id, node)| {
+    let responses = futures::future::join_all(initial.iter().map(async |(id, node)| {
         if *id == own.node_id {
             return (*id, node, None);
         }
-        let answer = probe_peer(own, peers, &node.peer_address, Recipient::Node(*id))
+        let response = probe_peer(own, peers, &node.peer_address, Recipient::Node(*id))
             .await
             .ok();
-        (*id, node, answer)
+        (*id, node, response)
     }))
     .await;
     let mut round = Round {
@@ -167,23 +167,23 @@ pub(in crate::cluster) async fn ask_around(
         levels: BTreeMap::from([(own.node_id, own.levels)]),
         cluster: None,
     };
-    for (id, node, answer) in answers {
+    for (id, node, response) in responses {
         let uuid = if id == own.node_id {
             own.node_uuid.clone()
         } else {
-            let Some(answer) = answer else { continue };
-            round.levels.insert(id, reported_levels(&answer));
-            check_answer(own, id, &node.peer_address, &answer)?;
-            if !answer.cluster_id.is_empty() {
-                check_membership(own, &answer)?;
+            let Some(response) = response else { continue };
+            round.levels.insert(id, reported_levels(&response));
+            check_response(own, id, &node.peer_address, &response)?;
+            if !response.cluster_id.is_empty() {
+                check_membership(own, &response)?;
                 match &round.cluster {
-                    Some((other, _)) if *other != answer.cluster_id => {
-                        return Err(FormationError::Split(other.clone(), answer.cluster_id));
+                    Some((other, _)) if *other != response.cluster_id => {
+                        return Err(FormationError::Split(other.clone(), response.cluster_id));
                     }
-                    _ => round.cluster = Some((answer.cluster_id, answer.members)),
+                    _ => round.cluster = Some((response.cluster_id, response.members)),
                 }
             }
-            answer.node_uuid
+            response.node_uuid
         };
         round.members.insert(
             id,
@@ -199,59 +199,59 @@ pub(in crate::cluster) async fn ask_around(
     Ok(round)
 }
 
-fn check_answer(
+fn check_response(
     own: &LocalIdentity,
     id: NodeId,
     address: &str,
-    answer: &peer::HelloResponse,
+    response: &peer::HelloResponse,
 ) -> Result<(), FormationError> {
-    if answer.protocol_version != PROTOCOL_VERSION {
+    if response.protocol_version != PROTOCOL_VERSION {
         return Err(FormationError::Protocol {
             address: address.to_owned(),
-            found: answer.protocol_version,
+            found: response.protocol_version,
             supported: PROTOCOL_VERSION,
         });
     }
-    if answer.cluster_name != own.cluster_name {
+    if response.cluster_name != own.cluster_name {
         return Err(FormationError::OtherCluster {
             address: address.to_owned(),
-            found: answer.cluster_name.clone(),
+            found: response.cluster_name.clone(),
             expected: own.cluster_name.clone(),
         });
     }
-    if answer.node_id != id.0 {
+    if response.node_id != id.0 {
         return Err(FormationError::OtherNode {
             address: address.to_owned(),
-            found: NodeId(answer.node_id),
+            found: NodeId(response.node_id),
             expected: id,
         });
     }
-    if answer.partition_count.max(1) != own.partitions {
+    if response.partition_count.max(1) != own.partitions {
         return Err(FormationError::Partitions {
             address: address.to_owned(),
-            found: answer.partition_count.max(1),
+            found: response.partition_count.max(1),
             expected: own.partitions,
         });
     }
     Ok(())
 }
 
-/// Checks that the answering peer's cluster lists this node as a member, with this data
+/// Checks that the responding peer's cluster lists this node as a member, with this data
 /// directory's uuid.
 pub(in crate::cluster) fn check_membership(
     own: &LocalIdentity,
-    answer: &peer::HelloResponse,
+    response: &peer::HelloResponse,
 ) -> Result<(), FormationError> {
-    match answer.members.iter().find(|m| m.node_id == own.node_id.0) {
+    match response.members.iter().find(|m| m.node_id == own.node_id.0) {
         Some(known) if known.node_uuid == own.node_uuid => Ok(()),
         Some(known) => Err(FormationError::Replaced {
-            cluster_id: answer.cluster_id.clone(),
+            cluster_id: response.cluster_id.clone(),
             node_id: own.node_id,
             known_uuid: known.node_uuid.clone(),
             own_uuid: own.node_uuid.clone(),
         }),
         None => Err(FormationError::NotAMember {
-            cluster_id: answer.cluster_id.clone(),
+            cluster_id: response.cluster_id.clone(),
             node_id: own.node_id,
         }),
     }

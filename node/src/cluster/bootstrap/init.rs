@@ -27,7 +27,7 @@ pub enum InitError {
         /// The client address of the node to ask.
         client_address: String,
     },
-    /// Some of the listed members do not answer.
+    /// Some of the listed members do not respond.
     #[error("these members are not reachable: {}", .0.join(", "))]
     Silent(Vec<String>),
     /// Clients would reach the wrong node at some of the listed addresses.
@@ -54,7 +54,7 @@ impl ClusterState {
     /// every start, so a restart completes a formation that a crash has interrupted.
     ///
     /// # Errors
-    /// When a member does not answer, or the members do not fit together.
+    /// When a member does not respond, or the members do not fit together.
     pub async fn init(
         &self,
         listed: &BTreeMap<NodeId, MemberNode>,
@@ -99,7 +99,7 @@ impl ClusterState {
     }
 
     /// Checks that clients reach every member, as far as this node can tell. Returns a warning
-    /// for each address at which no node answers.
+    /// for each address at which no node responds.
     async fn check_client_ports(&self, round: &Round) -> Result<Vec<String>, InitError> {
         let asked = round.members.values().map(async |member| {
             let address = &member.client_address;

@@ -59,7 +59,7 @@ pub enum StaleDirectory {
 }
 
 /// Asks the members what they remember of this node, before Raft sees the log. Members that do
-/// not answer are skipped.
+/// not respond are skipped.
 ///
 /// It asks both the members stored in the data directory and those in the configuration,
 /// because a directory from another cluster lists the wrong members.
@@ -87,35 +87,36 @@ pub async fn refuse_stale_directory(
         .chain(configured)
         .filter(|(id, node, _)| **id != own.node_id && asked.insert(&node.peer_address))
         .map(|(_, node, recipient)| probe_peer(&own, peers, &node.peer_address, recipient));
-    let answers = future::join_all(questions).await;
-    let mut answering = Vec::new();
-    for answer in answers.into_iter().flatten() {
-        if answer.cluster_id != own.cluster_id {
+    let responses = future::join_all(questions).await;
+    let mut responding = Vec::new();
+    for response in responses.into_iter().flatten() {
+        if response.cluster_id != own.cluster_id {
             tracing::warn!(
-                node = answer.node_id,
-                theirs = answer.cluster_id,
+                node = response.node_id,
+                theirs = response.cluster_id,
                 ours = own.cluster_id,
                 "a member's address belongs to a node of another cluster"
             );
-            let namesake = !answer.cluster_id.is_empty() && answer.cluster_name == own.cluster_name;
+            let namesake =
+                !response.cluster_id.is_empty() && response.cluster_name == own.cluster_name;
             if namesake
                 && let Err(replaced @ FormationError::Replaced { .. }) =
-                    check_membership(&own, &answer)
+                    check_membership(&own, &response)
             {
                 return Err(replaced.into());
             }
             continue;
         }
-        if answer.asker_removed {
+        if response.asker_removed {
             return Err(RemovedFromCluster::of(identity).into());
         }
-        match check_membership(&own, &answer) {
+        match check_membership(&own, &response) {
             // An added node stores the cluster's id before the log makes it a member, so the
             // peer may not list it yet.
             Err(FormationError::NotAMember { .. }) if was_added => {}
             // A partition that the peer has quarantined may still need this node.
             Err(FormationError::NotAMember { .. })
-                if own.partitions > 1 || !answer.pools.is_empty() => {}
+                if own.partitions > 1 || !response.pools.is_empty() => {}
             // This node is a founding member, so if the peer does not list it, it was removed.
             // `asker_removed` can still be unset: a peer that has just started does not know
             // yet that the removal is committed.
@@ -124,10 +125,10 @@ pub async fn refuse_stale_directory(
             }
             checked => checked?,
         }
-        for remembered in &answer.remembered {
-            check_remembered(storage, NodeId(answer.node_id), remembered)?;
+        for remembered in &response.remembered {
+            check_remembered(storage, NodeId(response.node_id), remembered)?;
         }
-        answering.extend(members.get_key_value(&NodeId(answer.node_id)));
+        responding.extend(members.get_key_value(&NodeId(response.node_id)));
     }
 
     // Raft would append the entries of a forked leader to this node's log.
@@ -137,7 +138,7 @@ pub async fn refuse_stale_directory(
             .into_iter()
             .map(|id| storage.partition(id)),
     );
-    let comparisons = answering.into_iter().flat_map(|(id, node)| {
+    let comparisons = responding.into_iter().flat_map(|(id, node)| {
         logs.iter()
             .map(move |log| compare_log(peers, (*id, node), log, u64::MAX))
     });

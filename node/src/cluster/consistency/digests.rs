@@ -77,7 +77,7 @@ pub async fn compare_digests(
 /// log would take its own state for wrong.
 ///
 /// # Errors
-/// When the leader does not answer.
+/// When the leader does not respond.
 pub async fn compare_with_leader(
     peers: &Peers,
     partition: &Partition,
@@ -145,7 +145,7 @@ pub async fn compare_with_leader(
     }))
 }
 
-/// Answers a replica that compares its digest with this node's.
+/// Responds to a replica that compares its digest with this node's.
 ///
 /// # Errors
 /// INVALID_ARGUMENT for a digest of the wrong length.

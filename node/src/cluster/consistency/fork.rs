@@ -61,7 +61,7 @@ async fn find_other(log: &PartitionLog, theirs: &[peer::EntryHash]) -> Option<pe
 /// If they differ, the peer learns that too.
 ///
 /// # Errors
-/// When the peer does not answer.
+/// When the peer does not respond.
 pub(in crate::cluster) async fn compare_log(
     peers: &Peers,
     (peer, node): (NodeId, &MemberNode),
@@ -98,7 +98,8 @@ pub(in crate::cluster) async fn compare_log(
     }))
 }
 
-/// Answers a node that compares its log with this node's, and logs a fork that its entries prove.
+/// Responds to a node that compares its log with this node's, and logs a fork that its entries
+/// prove.
 pub async fn respond_to_log_comparison(
     log: &PartitionLog,
     peer: NodeId,

@@ -1,9 +1,9 @@
 //! Leader balancing: each node should lead about the same number of partitions.
 //!
-//! Every node knows all leaders, from its groups or from their reports. Each computes the same plan,
-//! and hands over only its own leaderships. A node receives no leadership until it has been ready
-//! for a cool-down period, and a new leader keeps its partition for the same period. So a flapping
-//! node causes no storm of transfers.
+//! Every node knows all leaders, from its Raft groups or from their reports. Each computes the same
+//! plan, and hands over only its own leaderships. A node receives no leadership until it has been
+//! ready for a cool-down period, and a new leader keeps its partition for the same period. So a
+//! flapping node causes no storm of transfers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,11 +109,11 @@ async fn is_willing(
         return false;
     };
     let own = cluster.identity().local();
-    let answer = probe_member(&own, cluster.peers(), node, &member).await;
-    answer.is_ok_and(|answer| {
-        (is_new || answer.fit_to_lead)
-            && !answer.draining
-            && runs_partition(&answer, partition.id())
+    let response = probe_member(&own, cluster.peers(), node, &member).await;
+    response.is_ok_and(|response| {
+        (is_new || response.fit_to_lead)
+            && !response.draining
+            && runs_partition(&response, partition.id())
     })
 }
 

@@ -11,7 +11,7 @@ use crate::cluster::probe::{probe_member, runs_partition};
 use crate::limits;
 use crate::partition::{AdminError, Partition, Partitions};
 
-/// The other voters, grouped by their answers.
+/// The other voters, grouped by their responses.
 #[derive(Debug, Default)]
 struct Others {
     in_service: BTreeSet<NodeId>,
@@ -19,7 +19,7 @@ struct Others {
     silent: BTreeSet<NodeId>,
 }
 
-/// Sends a hello to the other voters of `partitions`, and returns the answers that arrive.
+/// Sends a hello to the other voters of `partitions`, and returns the responses that arrive.
 async fn ask_voters(partitions: &[&Partition], peers: &Peers) -> Vec<peer::HelloResponse> {
     let own = peers.identity();
     let mut voters = BTreeMap::new();
@@ -38,18 +38,18 @@ async fn ask_voters(partitions: &[&Partition], peers: &Peers) -> Vec<peer::Hello
 }
 
 impl Others {
-    /// Groups the other voters by their `answers`, and records in `partition` which are drained.
-    fn group_voters(partition: &Partition, answers: &[peer::HelloResponse]) -> Self {
+    /// Groups the other voters by their `responses`, and records in `partition` which are drained.
+    fn group_voters(partition: &Partition, responses: &[peer::HelloResponse]) -> Self {
         let mut others = Self {
             silent: partition.raft().state().voters(),
             ..Self::default()
         };
         others.silent.remove(&partition.raft().node_id());
-        for answer in answers {
-            let id = NodeId(answer.node_id);
-            if runs_partition(answer, partition.id()) && others.silent.remove(&id) {
-                partition.lead().note_drained(id, answer.draining);
-                match answer.draining {
+        for response in responses {
+            let id = NodeId(response.node_id);
+            if runs_partition(response, partition.id()) && others.silent.remove(&id) {
+                partition.lead().note_drained(id, response.draining);
+                match response.draining {
                     true => others.drained.insert(id),
                     false => others.in_service.insert(id),
                 };
@@ -58,7 +58,7 @@ impl Others {
         others
     }
 
-    /// Checks that the answering voters, this node included, can elect a leader.
+    /// Checks that the responding voters, this node included, can elect a leader.
     fn check_quorum(&self) -> Result<(), AdminError> {
         let answering = 1 + self.in_service.len() + self.drained.len();
         let voters = answering + self.silent.len();
@@ -81,10 +81,10 @@ impl Others {
 }
 
 /// Hands leadership to `to`, or to the most up-to-date voter in service. Only voters that have
-/// just answered are considered.
+/// just responded are considered.
 ///
 /// # Errors
-/// When this node does not lead, no suitable successor or no quorum answers, or the chosen
+/// When this node does not lead, no suitable successor or no quorum responds, or the chosen
 /// successor does not take over.
 pub async fn transfer_leader(
     partition: &Partition,
@@ -130,10 +130,10 @@ pub async fn drain_partitions(partitions: &Partitions, peers: &Peers) -> Result<
         return Ok(());
     }
     let serving = all.iter().filter(|it| !it.is_dormant()).map(|it| &**it);
-    let answers = ask_voters(&Vec::from_iter(serving), peers).await;
+    let responses = ask_voters(&Vec::from_iter(serving), peers).await;
     let mut successors = Vec::new();
     for partition in &all {
-        let others = Others::group_voters(partition, &answers);
+        let others = Others::group_voters(partition, &responses);
         let votes = partition
             .raft()
             .state()

@@ -7,8 +7,8 @@ use huntlog_raft::{Peers, RaftTimings};
 
 use crate::partition::Partitions;
 
-/// Makes all groups that this node leads send their heartbeats at the same moment, so that they
-/// share a message, and drives the groups' other timers.
+/// Makes all Raft groups that this node leads send their heartbeats at the same moment, so that
+/// they share a message, and drives the groups' other timers.
 ///
 /// Idle groups skip every other round, which halves their cost, if three heartbeats still fit
 /// into a lease.

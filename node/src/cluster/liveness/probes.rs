@@ -38,8 +38,8 @@ pub async fn probe_members(
         // entries, so start the first round as soon as there are members.
         let joined = |state: &RaftStatus| (!state.members().nodes.is_empty()).then_some(());
         let joined = all.values().map(|partition| {
-            let mut group = partition.raft().watch();
-            async move { group.wait_for(joined).await }.boxed()
+            let mut raft = partition.raft().watch();
+            async move { raft.wait_for(joined).await }.boxed()
         });
         let _ = future::select_all(joined).await;
         let members = partitions.members();
@@ -49,39 +49,43 @@ pub async fn probe_members(
                 .filter(|(id, _)| **id != own.node_id)
                 .map(async |(id, node)| {
                     let asked = tokio::time::Instant::now();
-                    let answer = probe_member(&own, peers, *id, node).await.ok()?;
-                    cluster.liveness().note_hello(&answer, asked);
-                    let pools = answer.pools.iter().map(|it| Pool {
+                    let response = probe_member(&own, peers, *id, node).await.ok()?;
+                    cluster.liveness().note_hello(&response, asked);
+                    let pools = response.pools.iter().map(|it| Pool {
                         name: it.name.clone(),
                         first: it.first_partition,
                         count: it.partition_count,
                     });
                     partitions.note_pools(&Vec::from_iter(pools));
-                    clock.observe(*id, answer.clock_unix_ms, asked.elapsed());
+                    clock.observe(*id, response.clock_unix_ms, asked.elapsed());
                     metrics
                         .peer(*id)
                         .round_trip_seconds
                         .observe(asked.elapsed());
                     for partition in all.values() {
-                        partition.lead().note_drained(*id, answer.draining);
+                        partition.lead().note_drained(*id, response.draining);
                     }
-                    for history in &answer.histories {
+                    for history in &response.histories {
                         if let Some(partition) = all.get(&PartitionId(history.partition)) {
                             partition.note_history(*id, history.earliest_offset);
                         }
                     }
-                    Some(answer)
+                    Some(response)
                 });
         let began = Instant::now();
-        let (answers, ()) = tokio::join!(future::join_all(questions), cluster.note_own_report());
-        if answers.iter().flatten().any(|answer| answer.asker_removed) {
-            return Err(RemovedFromCluster::of(identity));
-        }
-        let answered = answers
+        let (responses, ()) = tokio::join!(future::join_all(questions), cluster.note_own_report());
+        if responses
             .iter()
             .flatten()
-            .map(|answer| NodeId(answer.node_id));
-        let mut reached: BTreeSet<NodeId> = answered.chain([own.node_id]).collect();
+            .any(|response| response.asker_removed)
+        {
+            return Err(RemovedFromCluster::of(identity));
+        }
+        let responded = responses
+            .iter()
+            .flatten()
+            .map(|response| NodeId(response.node_id));
+        let mut reached: BTreeSet<NodeId> = responded.chain([own.node_id]).collect();
         // A hello can time out in a link's queue, while Raft's messages still arrive.
         let is_heard = |partition: &Partition, id: NodeId| {
             began.elapsed() >= limits::HELLO_TIMEOUT
@@ -106,11 +110,11 @@ pub async fn probe_members(
         for partition in all.values() {
             partition.lead().count_stalls(has_quorum);
             let voters = partition.raft().state().voters();
-            let running = answers
+            let running = responses
                 .iter()
                 .flatten()
-                .filter(|answer| runs_partition(answer, partition.id()))
-                .map(|answer| NodeId(answer.node_id))
+                .filter(|response| runs_partition(response, partition.id()))
+                .map(|response| NodeId(response.node_id))
                 .chain(delayed.iter().copied());
             let up = 1 + running.filter(|id| voters.contains(id)).count();
             // Only voters report this metric. A learner's count could mislead, since it may

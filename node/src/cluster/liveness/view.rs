@@ -1,4 +1,4 @@
-//! This node's view of the others, from their answers to its hellos.
+//! This node's view of the others, from their responses to its hellos.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) struct Liveness {
     missed: Mutex<BTreeMap<NodeId, u32>>,
     /// With placement, the newest report of each partition's leader.
     leaders: Mutex<BTreeMap<PartitionId, LeaderReport>>,
-    /// Notified when the members, a report, or the nodes that answer have changed.
+    /// Notified when the members, a report, or the nodes that respond have changed.
     news: watch::Sender<()>,
 }
 
@@ -36,27 +36,27 @@ struct Report {
     asked: Instant,
     /// Whether the node has responded in the last round.
     is_current: bool,
-    /// The time since which every answer has said that the node is fit to lead.
+    /// The time since which every response has said that the node is fit to lead.
     fit_since: Option<Instant>,
 }
 
 impl Liveness {
     /// Records the response to a hello that was sent at `asked`, unless a later one has overtaken it.
-    pub(super) fn note_hello(&self, answer: &peer::HelloResponse, asked: Instant) {
-        self.note_membership(answer.roster.clone().map(CommittedMembership::from_proto));
-        self.note_reports(&answer.leaders);
-        let (id, mut reports) = (NodeId(answer.node_id), self.reports.lock());
+    pub(super) fn note_hello(&self, response: &peer::HelloResponse, asked: Instant) {
+        self.note_membership(response.roster.clone().map(CommittedMembership::from_proto));
+        self.note_reports(&response.leaders);
+        let (id, mut reports) = (NodeId(response.node_id), self.reports.lock());
         let last = reports.get(&id);
         if last.is_some_and(|it| it.asked > asked) {
             return;
         }
-        let uptime = Duration::from_millis(answer.uptime_ms);
+        let uptime = Duration::from_millis(response.uptime_ms);
         let since = last.and_then(|it| it.fit_since.filter(|since| since.elapsed() <= uptime));
         let report = Report {
-            hello: Arc::new(answer.clone()),
+            hello: Arc::new(response.clone()),
             asked,
             is_current: true,
-            fit_since: (answer.fit_to_lead).then(|| since.unwrap_or_else(Instant::now)),
+            fit_since: (response.fit_to_lead).then(|| since.unwrap_or_else(Instant::now)),
         };
         reports.insert(id, report);
     }
@@ -89,13 +89,14 @@ impl Liveness {
         self.news.send_replace(());
     }
 
-    /// Returns for how long `node` has been silent at least; `None` if it has answered the last round.
+    /// Returns for how long `node` has been silent at least; `None` if it has responded in the last
+    /// round.
     pub(in crate::cluster) fn silence_of(&self, node: NodeId) -> Option<Duration> {
         let rounds = self.missed.lock().get(&node).copied();
         rounds.map(|rounds| limits::CLOCK_EXCHANGE_INTERVAL * rounds)
     }
 
-    pub(in crate::cluster) fn is_answering(&self, node: NodeId) -> bool {
+    pub(in crate::cluster) fn is_responding(&self, node: NodeId) -> bool {
         self.reports
             .lock()
             .get(&node)
@@ -108,7 +109,7 @@ impl Liveness {
     }
 
     fn current_report(&self, node: NodeId) -> Option<Arc<peer::HelloResponse>> {
-        self.last_report(node).filter(|_| self.is_answering(node))
+        self.last_report(node).filter(|_| self.is_responding(node))
     }
 
     /// Returns whether `node` responds, and serves `partition`.
@@ -142,7 +143,7 @@ impl Liveness {
         self.leaders.lock().get(&partition).cloned()
     }
 
-    /// Returns the leaders' reports for the answer to a hello.
+    /// Returns the leaders' reports for the response to a hello.
     pub(crate) fn reports_to_pass_on(&self) -> Vec<peer::LeaderReport> {
         self.leaders
             .lock()
@@ -226,7 +227,7 @@ impl Liveness {
         self.committed.subscribe()
     }
 
-    /// Returns the committed membership for the answer to a hello.
+    /// Returns the committed membership for the response to a hello.
     pub(crate) fn membership_to_report(&self) -> Option<peer::Roster> {
         self.committed
             .borrow()

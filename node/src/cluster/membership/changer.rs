@@ -1,4 +1,4 @@
-//! Adding, promoting and removing members.
+//! Adding and promoting members, and the steps that all changes of members share.
 //!
 //! The leader makes one change at a time. A change fails if the membership is no longer the
 //! one that it was checked against. Every operation is idempotent: a repeated request
@@ -18,18 +18,17 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::checks::{
     active_level, check_caught_up, check_member, check_new, check_newcomer, check_quorum,
-    lags_little,
+    lags_little, mark_leaving,
 };
-use super::driver::mark_leaving;
 use super::error::MemberError;
 use crate::cluster::bootstrap::adoption::give_cluster;
 use crate::cluster::client_port::{ClientPort, ask_client_port, nobody_at};
 use crate::cluster::probe::{Recipient, probe_member, probe_peer, reported_levels, runs_partition};
-use crate::cluster::roster::committed::{Stage, removal};
-use crate::cluster::roster::table::update;
+use crate::cluster::roster::committed::Stage;
+use crate::cluster::roster::table::{Table, update};
 use crate::cluster::state::ClusterState;
 use crate::limits;
-use crate::partition::{AdminError, Partition};
+use crate::partition::Partition;
 
 /// Outcome of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +71,7 @@ impl MemberChanger {
     }
 
     /// Adds node `id` as a learner. The node must be waiting to join, at the addresses in
-    /// `node`. With `force`, it is added even if nothing answers at its client address. With
+    /// `node`. With `force`, it is added even if nothing responds at its client address. With
     /// placement, the removal of the member that it `replaces` begins in the same step.
     ///
     /// # Errors
@@ -114,7 +113,7 @@ impl MemberChanger {
         }
         check_new(&members, id, &node, replaces)?;
         // Ask the node itself whether it can join.
-        let answer = probe_peer(
+        let response = probe_peer(
             &own,
             self.state.peers(),
             &node.peer_address,
@@ -125,16 +124,16 @@ impl MemberChanger {
             address: node.peer_address.clone(),
             cause: status.message().to_owned(),
         })?;
-        check_newcomer(&own, &members, id, &node.peer_address, &answer)?;
-        self.check_newcomer_level(partition, &node.peer_address, &answer)
+        check_newcomer(&own, &members, id, &node.peer_address, &response)?;
+        self.check_newcomer_level(partition, &node.peer_address, &response)
             .await?;
         if members.is_placed() {
-            self.prepare_first_copy(partition, &members, &node.peer_address, &answer)
+            self.prepare_first_copy(partition, &members, &node.peer_address, &response)
                 .await?;
         }
         // Check that clients reach the same node.
         let address = &node.client_address;
-        let port = ask_client_port(self.state.peers(), address, &answer.node_uuid);
+        let port = ask_client_port(self.state.peers(), address, &response.node_uuid);
         let mut warnings = match port.await {
             ClientPort::Itself => Vec::new(),
             ClientPort::Another(who) => {
@@ -153,7 +152,7 @@ impl MemberChanger {
             }
         };
         let node = MemberNode {
-            uuid: answer.node_uuid,
+            uuid: response.node_uuid,
             ..node
         };
         self.give_cluster_to(id, &node, &members).await?;
@@ -214,16 +213,16 @@ impl MemberChanger {
             })
     }
 
-    /// Checks that the answering node reads the feature level in force. In a new cluster
+    /// Checks that the responding node reads the feature level in force. In a new cluster
     /// whose founding level is not in force yet, the node must read the founding level.
     async fn check_newcomer_level(
         &self,
         partition: &Partition,
         address: &str,
-        answer: &peer::HelloResponse,
+        response: &peer::HelloResponse,
     ) -> Result<(), MemberError> {
         let founding = self.state.identity().founding_level();
-        let levels = reported_levels(answer);
+        let levels = reported_levels(response);
         let in_force = active_level(partition, levels.max).await?;
         let level = founding.unwrap_or(FIRST_LEVEL).max(in_force);
         match levels.contains(level) {
@@ -268,17 +267,51 @@ impl MemberChanger {
         }
         let recipient = Recipient::member(id, known);
         match probe_peer(own, self.state.peers(), &known.peer_address, recipient).await {
-            Ok(answer) if answer.node_uuid != known.uuid => Err(MemberError::Emptied {
+            Ok(response) if response.node_uuid != known.uuid => Err(MemberError::Emptied {
                 id,
                 address: known.peer_address.clone(),
                 known: known.uuid.clone(),
-                found: answer.node_uuid,
+                found: response.node_uuid,
             }),
             _ => Ok(Change::AlreadyMade),
         }
     }
 
-    /// Makes the learner `id` a voter. Unless `force` is set, the learner must answer and
+    /// Prepares the copy of partition 0 that a new node gets: it must fit on the `newcomer`'s disk,
+    /// and come from the voter with the longest history.
+    async fn prepare_first_copy(
+        &self,
+        first: &Partition,
+        members: &Members,
+        address: &str,
+        newcomer: &peer::HelloResponse,
+    ) -> Result<(), MemberError> {
+        let (state, own) = (&self.state, first.raft().node_id());
+        state.refresh_reports(members).await;
+        let survey = state.survey(members);
+        let needed = survey.copy_bytes(first.id(), NodeId(newcomer.node_id));
+        if let Some((needed, disk)) = needed.zip(newcomer.disk.as_ref())
+            && disk.free_bytes < needed
+            && !planted!(CopyIgnoresRoom)
+        {
+            return Err(MemberError::NoRoom {
+                address: address.to_owned(),
+                free_bytes: disk.free_bytes,
+                needed_bytes: needed,
+            });
+        }
+        let source = survey.source(first.id(), own);
+        // A shorter copy loses nothing. It only keeps the node from replacing that voter.
+        if source != own && first.lead().keeps_up(source) {
+            drop(first.lead().transfer(&[source].into()).await);
+        }
+        match first.raft().state().leads() {
+            true => Ok(()),
+            false => Err(MemberError::NotLeader(first.id())),
+        }
+    }
+
+    /// Makes the learner `id` a voter. Unless `force` is set, the learner must respond and
     /// have caught up, and the cluster must keep its quorum.
     ///
     /// # Errors
@@ -306,13 +339,13 @@ impl MemberChanger {
         let mut voters = members.voters.clone();
         voters.insert(id);
         if !force {
-            let answering = self.answering(&members).await;
-            if !answering.contains(&id) {
+            let responding = self.responding(&members).await;
+            if !responding.contains(&id) {
                 return Err(MemberError::Silent(id));
             }
             check_caught_up(partition, id)?;
             self.check_replicas(id, &members.nodes[&id]).await?;
-            check_quorum(&members, &voters, &answering, || {
+            check_quorum(&members, &voters, &responding, || {
                 format!("promoting node {id}")
             })?;
         }
@@ -330,8 +363,8 @@ impl MemberChanger {
         if self.state.partitions().total() == 1 {
             return Ok(());
         }
-        let answer = probe_member(&own, self.state.peers(), id, node).await;
-        let replicas = answer.map_err(|_| MemberError::Silent(id))?.replicas;
+        let response = probe_member(&own, self.state.peers(), id, node).await;
+        let replicas = response.map_err(|_| MemberError::Silent(id))?.replicas;
         for partition in self.state.partitions().all().values() {
             let replica = replicas.iter().find(|it| it.partition == partition.id().0);
             let matched = replica.map_or(0, |replica| replica.applied_log_index);
@@ -346,69 +379,6 @@ impl MemberChanger {
             }
         }
         Ok(())
-    }
-
-    /// Removes the member `id` for ever. With `force`, it is removed even if the cluster loses
-    /// its quorum.
-    ///
-    /// # Errors
-    /// As [`Self::add`]. [`MemberError::HandedOver`] when `id` is this node: the new leader
-    /// must then carry out the removal.
-    pub async fn remove(
-        &self,
-        partition: &Arc<Partition>,
-        id: NodeId,
-        force: bool,
-    ) -> Result<Change, MemberError> {
-        let (permit, members) = match self.begin(partition).await {
-            // The steps of a removal under placement are changes too, and must not end the wait for it.
-            Err(MemberError::InProgress) => {
-                return Err(self
-                    .leaving(partition, id)
-                    .unwrap_or(MemberError::InProgress));
-            }
-            begun => begun?,
-        };
-        if members.has_removed(id) {
-            drop(permit);
-            self.state.wait_for_stage(id, Stage::Removed).await?;
-            return Ok(Change::AlreadyMade);
-        }
-        if !members.nodes.contains_key(&id) {
-            return Err(MemberError::NotAMember(id));
-        }
-        if members.is_placed() {
-            return self.leave(permit, partition, &members, id).await;
-        }
-        let mut after = members.clone();
-        if !self.forget_founders(&mut after) {
-            return Err(MemberError::InProgress);
-        }
-        if let Some(change) = update(&members, after) {
-            self.propose(permit, partition, change, &members).await?;
-            return Box::pin(self.remove(partition, id, force)).await;
-        }
-        if members.voters.contains(&id) {
-            let mut voters = members.voters.clone();
-            voters.remove(&id);
-            if voters.is_empty() {
-                return Err(MemberError::LastVoter(id));
-            }
-            if !force {
-                let answering = self.answering(&members).await;
-                check_quorum(&members, &voters, &answering, || {
-                    format!("removing node {id}")
-                })?;
-            }
-        }
-        if id == self.state.identity().local().node_id {
-            return Err(hand_over(partition).await);
-        }
-        let change = removal(&members, id);
-        self.propose(permit, partition, change, &members).await?;
-        tracing::info!(node = id.0, "a member was removed");
-        self.state.wait_for_stage(id, Stage::Removed).await?;
-        Ok(Change::Made)
     }
 
     /// Acquires the permit to change members, and returns the members. Waits briefly for the
@@ -426,13 +396,13 @@ impl MemberChanger {
             let members = state.members();
             (newest == committed && !members.joint).then_some(members)
         };
-        let mut group = partition.raft().watch();
+        let mut raft = partition.raft().watch();
         let begun = async {
             loop {
                 // Wait without the permit: `finish_changes` needs it to leave joint consensus.
-                group.wait_for(settled).await?;
+                raft.wait_for(settled).await?;
                 let permit = self.one.clone().lock_owned().await;
-                if let Some(members) = settled(&group.state()) {
+                if let Some(members) = settled(&raft.state()) {
                     return Ok((permit, members));
                 }
             }
@@ -448,15 +418,15 @@ impl MemberChanger {
         }
     }
 
-    /// Returns the members that answer now with the expected identity, this node included.
-    async fn answering(&self, members: &Members) -> BTreeSet<NodeId> {
+    /// Returns the members that respond now with the expected identity, this node included.
+    pub(super) async fn responding(&self, members: &Members) -> BTreeSet<NodeId> {
         let own = self.state.identity().local().node_id;
-        let answers = self.state.greet_all(members).await.into_iter();
-        let answering = answers.filter_map(|(id, answer)| {
-            let silent = match answer {
+        let responses = self.state.greet_all(members).await.into_iter();
+        let responding = responses.filter_map(|(id, response)| {
+            let silent = match response {
                 // A node that has just been added is still starting its partitions.
-                Ok(answer) if answer.levels.is_empty() => return Some(id),
-                Ok(answer) if runs_partition(&answer, PartitionId(0)) => return Some(id),
+                Ok(response) if response.levels.is_empty() => return Some(id),
+                Ok(response) if runs_partition(&response, PartitionId(0)) => return Some(id),
                 Ok(_) => "it does not run partition 0".to_owned(),
                 Err(silent) => silent,
             };
@@ -469,7 +439,23 @@ impl MemberChanger {
             );
             None
         });
-        answering.chain([own]).collect()
+        responding.chain([own]).collect()
+    }
+
+    /// Proposes `table`, unless `members` have it already.
+    pub(super) async fn store(
+        &self,
+        permit: OwnedMutexGuard<()>,
+        first: &Arc<Partition>,
+        table: &Table,
+        members: &Members,
+    ) -> Result<(), MemberError> {
+        let mut after = members.clone();
+        table.store(&mut after, first.level());
+        match update(members, after) {
+            Some(change) => self.propose(permit, first, change, members).await,
+            None => Ok(()),
+        }
     }
 
     /// Proposes `change` on a task of its own, which finishes it even if the caller goes
@@ -532,21 +518,4 @@ async fn half_changed(partition: &Partition) -> Result<(), Stopped> {
         (state.leads() && newest == committed && joint()).then_some(())
     };
     partition.raft().watch().wait_for(half_changed).await
-}
-
-/// Hands leadership to another voter, so that the new leader can remove this node.
-///
-/// Raft lets a leader commit its own removal, but then there is no leader until an
-/// election. Handing over first takes some milliseconds instead.
-async fn hand_over(partition: &Partition) -> MemberError {
-    match partition.lead().give_up().await {
-        Ok(leader) | Err(AdminError::OtherLeads { leader, .. }) => {
-            match partition.raft().state().members().nodes.remove(&leader) {
-                Some(node) => MemberError::HandedOver { leader, node },
-                None => MemberError::NotLeader(partition.id()),
-            }
-        }
-        Err(AdminError::NotLeader(id)) => MemberError::NotLeader(id),
-        Err(error) => MemberError::NotHandedOver(error.to_string()),
-    }
 }

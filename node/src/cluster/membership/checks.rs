@@ -7,10 +7,44 @@ use huntlog_proto::peer;
 use huntlog_raft::{LocalIdentity, MemberNode, Members, NodeId, PROTOCOL_VERSION};
 
 use super::error::MemberError;
+use crate::cluster::placement::survey::Survey;
 use crate::cluster::roster::committed::is_retired;
 use crate::cluster::roster::quorum::keeps_quorum;
+use crate::cluster::roster::table::Table;
 use crate::limits;
 use crate::partition::Partition;
+
+/// Counts the `responding` nodes that are not leaving.
+pub(super) fn count_staying(table: &Table, responding: &BTreeSet<NodeId>) -> usize {
+    let stays = |id: &&NodeId| !table.rows[id].leaving;
+    responding.iter().filter(stays).count()
+}
+
+/// Marks `id` as leaving, if enough of the `responding` nodes remain. They do if it has no replicas
+/// and is down, or if a `successor` without replicas takes its place.
+pub(super) fn mark_leaving(
+    survey: &mut Survey,
+    id: NodeId,
+    successor: Option<NodeId>,
+    responding: &BTreeSet<NodeId>,
+) -> Result<(), MemberError> {
+    let is_empty = |id| survey.replicas_of(id) == 0;
+    // A member that has replicas of its own must not be preferred to the zones and the balance.
+    let successor = successor.filter(|it| is_empty(*it));
+    let is_spare = is_empty(id) && !responding.contains(&id)
+        || successor.is_some_and(|it| responding.contains(&it));
+    let row = survey.table.row_mut(id);
+    let was_leaving = std::mem::replace(&mut row.leaving, true);
+    row.successor = successor.or(row.successor);
+    let (nodes, replicas) = (
+        count_staying(&survey.table, responding),
+        survey.table.replicas,
+    );
+    match was_leaving || is_spare || nodes >= replicas as usize {
+        true => Ok(()),
+        false => Err(MemberError::TooFewNodes { nodes, replicas }),
+    }
+}
 
 pub(super) fn check_member(members: &Members, id: NodeId) -> Result<(), MemberError> {
     match members.nodes.contains_key(&id) {
@@ -59,13 +93,13 @@ pub(in crate::cluster) fn check_new(
     Ok(())
 }
 
-/// Checks that the answering node can be added as `id`.
+/// Checks that the responding node can be added as `id`.
 pub(in crate::cluster) fn check_newcomer(
     own: &LocalIdentity,
     members: &Members,
     id: NodeId,
     address: &str,
-    answer: &peer::HelloResponse,
+    response: &peer::HelloResponse,
 ) -> Result<(), MemberError> {
     let wrong = |what: String| {
         Err(MemberError::WrongNode {
@@ -73,35 +107,35 @@ pub(in crate::cluster) fn check_newcomer(
             what,
         })
     };
-    if answer.protocol_version != PROTOCOL_VERSION {
+    if response.protocol_version != PROTOCOL_VERSION {
         return wrong(format!(
             "speaks peer protocol {}, this cluster speaks {PROTOCOL_VERSION}",
-            answer.protocol_version
+            response.protocol_version
         ));
     }
-    if answer.cluster_name != own.cluster_name {
+    if response.cluster_name != own.cluster_name {
         return wrong(format!(
             "is configured for cluster `{}`, this one is `{}`",
-            answer.cluster_name, own.cluster_name
+            response.cluster_name, own.cluster_name
         ));
     }
-    if answer.partition_count.max(1) != own.partitions {
+    if response.partition_count.max(1) != own.partitions {
         return wrong(format!(
             "has cluster.partitions = {}, this cluster has {}",
-            answer.partition_count.max(1),
+            response.partition_count.max(1),
             own.partitions
         ));
     }
-    if answer.node_id != id.0 {
-        return wrong(format!("is node {}, not node {id}", answer.node_id));
+    if response.node_id != id.0 {
+        return wrong(format!("is node {}, not node {id}", response.node_id));
     }
-    if !answer.cluster_id.is_empty() && answer.cluster_id != own.cluster_id {
+    if !response.cluster_id.is_empty() && response.cluster_id != own.cluster_id {
         return wrong(format!(
             "belongs to cluster {} already, this one is {}",
-            answer.cluster_id, own.cluster_id
+            response.cluster_id, own.cluster_id
         ));
     }
-    let same = |(_, node): &(&NodeId, &MemberNode)| node.uuid == answer.node_uuid;
+    let same = |(_, node): &(&NodeId, &MemberNode)| node.uuid == response.node_uuid;
     if let Some((by, _)) = members.nodes.iter().find(same) {
         return Err(MemberError::DirectoryTaken {
             address: address.to_owned(),
@@ -139,10 +173,10 @@ pub(in crate::cluster) fn lags_little(matched: u64, last: u64) -> bool {
 pub(in crate::cluster) fn check_quorum(
     members: &Members,
     after: &BTreeSet<NodeId>,
-    answering: &BTreeSet<NodeId>,
+    responding: &BTreeSet<NodeId>,
     change: impl FnOnce() -> String,
 ) -> Result<(), MemberError> {
-    keeps_quorum(&members.voters, after, answering).map_err(|loss| MemberError::QuorumLoss {
+    keeps_quorum(&members.voters, after, responding).map_err(|loss| MemberError::QuorumLoss {
         change: change(),
         loss,
     })

@@ -134,8 +134,9 @@ fn only_a_fresh_node_of_this_cluster_is_taken() {
         node_uuid: node(NodeId(4)).uuid,
         ..peer::HelloResponse::default()
     };
-    let check =
-        |answer: &peer::HelloResponse| check_newcomer(&own, &now, NodeId(4), "host4:7651", answer);
+    let check = |response: &peer::HelloResponse| {
+        check_newcomer(&own, &now, NodeId(4), "host4:7651", response)
+    };
     assert!(check(&fresh()).is_ok());
     // A node that already has the cluster's id can still be added: an earlier leader may have
     // sent the id, and died before adding the node.
@@ -174,8 +175,8 @@ fn only_a_fresh_node_of_this_cluster_is_taken() {
             "belongs to cluster dddd",
         ),
     ];
-    for (answer, words) in wrong {
-        let error = check(&answer).expect_err(words);
+    for (response, words) in wrong {
+        let error = check(&response).expect_err(words);
         assert!(matches!(error, MemberError::WrongNode { .. }));
         assert!(error.to_string().contains(words), "{error}");
     }

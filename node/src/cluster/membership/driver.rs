@@ -1,23 +1,20 @@
 //! The part of placement that the leader of partition 0 plays: it changes the table, for an operator
 //! and for the planner, and moves the voters of its own partition.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_machine::LEVEL_POOLS;
-use huntlog_proto::peer;
+use huntlog_machine::LEVEL_PLACEMENT;
 use huntlog_raft::{Members, MembersChange, NodeId, PartitionId, ProposeError, RaftStatus};
 
 use super::changer::{Change, MemberChanger};
-use super::checks::check_member;
+use super::checks::count_staying;
 use super::error::MemberError;
 use super::reconcile::Step;
 use crate::cluster::liveness::LeaderReport;
 use crate::cluster::placement::planner::Decision;
-use crate::cluster::placement::survey::Survey;
 use crate::cluster::roster::committed::removal;
-use crate::cluster::roster::table::{Table, update};
+use crate::cluster::roster::table::update;
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
@@ -49,38 +46,6 @@ impl ClusterState {
     }
 }
 
-/// Counts the `responding` nodes that are not leaving.
-fn count_staying(table: &Table, responding: &BTreeSet<NodeId>) -> usize {
-    let stays = |id: &&NodeId| !table.rows[id].leaving;
-    responding.iter().filter(stays).count()
-}
-
-/// Marks `id` as leaving, if enough of the `responding` nodes remain. They do if it has no replicas
-/// and is down, or if a `successor` without replicas takes its place.
-pub(super) fn mark_leaving(
-    survey: &mut Survey,
-    id: NodeId,
-    successor: Option<NodeId>,
-    responding: &BTreeSet<NodeId>,
-) -> Result<(), MemberError> {
-    let is_empty = |id| survey.replicas_of(id) == 0;
-    // A member that has replicas of its own must not be preferred to the zones and the balance.
-    let successor = successor.filter(|it| is_empty(*it));
-    let is_spare = is_empty(id) && !responding.contains(&id)
-        || successor.is_some_and(|it| responding.contains(&it));
-    let row = survey.table.row_mut(id);
-    let was_leaving = std::mem::replace(&mut row.leaving, true);
-    row.successor = successor.or(row.successor);
-    let (nodes, replicas) = (
-        count_staying(&survey.table, responding),
-        survey.table.replicas,
-    );
-    match was_leaving || is_spare || nodes >= replicas as usize {
-        true => Ok(()),
-        false => Err(MemberError::TooFewNodes { nodes, replicas }),
-    }
-}
-
 impl MemberChanger {
     /// Turns placement on, or changes its settings. `None` keeps a setting.
     ///
@@ -93,7 +58,7 @@ impl MemberChanger {
         heal_after: Option<Duration>,
     ) -> Result<Placed, MemberError> {
         let (permit, members) = self.begin(first).await?;
-        self.require_level(first, LEVEL_POOLS).await?;
+        self.require_level(first, LEVEL_PLACEMENT).await?;
         let responding = self.state().refresh_reports(&members).await;
         let mut survey = self.state().survey(&members);
         let mut after = members.clone();
@@ -145,133 +110,11 @@ impl MemberChanger {
         })
     }
 
-    /// Marks the member `id` as leaving, and waits briefly for the driver to remove it.
-    pub(in crate::cluster) async fn leave(
-        &self,
-        permit: tokio::sync::OwnedMutexGuard<()>,
-        first: &Arc<Partition>,
-        members: &Members,
-        id: NodeId,
-    ) -> Result<Change, MemberError> {
-        if self.state().survey(members).table.rows[&id].leaving {
-            drop(permit);
-        } else {
-            let responding = self.state().refresh_reports(members).await;
-            let mut survey = self.state().survey(members);
-            mark_leaving(&mut survey, id, None, &responding)?;
-            self.store(permit, first, &survey.table, members).await?;
-            tracing::info!(
-                node = id.0,
-                "a member is leaving, and its replicas move away"
-            );
-        }
-        let mut group = first.raft().watch();
-        let removed =
-            group.wait_for(|state| state.committed_members().has_removed(id).then_some(()));
-        if let Ok(Ok(())) = tokio::time::timeout(limits::HELLO_TIMEOUT, removed).await {
-            return Ok(Change::Made);
-        }
-        // Without a row, the removal itself is about to be committed.
-        Err(self.leaving(first, id).unwrap_or(MemberError::Leaving {
-            id,
-            replicas: 0,
-            obstacle: None,
-        }))
-    }
-
-    /// Keeps the leaving member `id` in the cluster.
-    ///
-    /// # Errors
-    /// When it is no member any more, or the change is not finished in time.
-    pub async fn cancel_removal(
-        &self,
-        first: &Arc<Partition>,
-        id: NodeId,
-    ) -> Result<Change, MemberError> {
-        let (permit, members) = self.begin(first).await?;
-        if members.has_removed(id) {
-            return Err(MemberError::Unfit(
-                "the removal has finished, and cannot be cancelled; add the machine again, emptied, under a new id",
-            ));
-        }
-        check_member(&members, id)?;
-        let Some(mut table) = Table::of(&members).filter(|it| it.rows[&id].leaving) else {
-            return Ok(Change::AlreadyMade);
-        };
-        let row = table.row_mut(id);
-        (row.leaving, row.successor) = (false, None);
-        self.store(permit, first, &table, &members).await?;
-        tracing::info!(node = id.0, "the removal of a member was cancelled");
-        Ok(Change::Made)
-    }
-
-    /// Proposes `table`, unless `members` have it already.
-    pub(super) async fn store(
-        &self,
-        permit: tokio::sync::OwnedMutexGuard<()>,
-        first: &Arc<Partition>,
-        table: &Table,
-        members: &Members,
-    ) -> Result<(), MemberError> {
-        let mut after = members.clone();
-        table.store(&mut after, first.level());
-        match update(members, after) {
-            Some(change) => self.propose(permit, first, change, members).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Prepares the copy of partition 0 that a new node gets: it must fit on the `newcomer`'s disk,
-    /// and come from the voter with the longest history.
-    pub(super) async fn prepare_first_copy(
-        &self,
-        first: &Partition,
-        members: &Members,
-        address: &str,
-        newcomer: &peer::HelloResponse,
-    ) -> Result<(), MemberError> {
-        let (state, own) = (self.state(), first.raft().node_id());
-        state.refresh_reports(members).await;
-        let survey = state.survey(members);
-        let needed = survey.copy_bytes(first.id(), NodeId(newcomer.node_id));
-        if let Some((needed, disk)) = needed.zip(newcomer.disk.as_ref())
-            && disk.free_bytes < needed
-            && !planted!(CopyIgnoresRoom)
-        {
-            return Err(MemberError::NoRoom {
-                address: address.to_owned(),
-                free_bytes: disk.free_bytes,
-                needed_bytes: needed,
-            });
-        }
-        let source = survey.source(first.id(), own);
-        // A shorter copy loses nothing. It only keeps the node from replacing that voter.
-        if source != own && first.lead().keeps_up(source) {
-            drop(first.lead().transfer(&[source].into()).await);
-        }
-        match first.raft().state().leads() {
-            true => Ok(()),
-            false => Err(MemberError::NotLeader(first.id())),
-        }
-    }
-
-    /// Describes how far the removal of `id` is; `None` if it is not marked as leaving.
-    pub(in crate::cluster) fn leaving(&self, first: &Partition, id: NodeId) -> Option<MemberError> {
-        let members = first.raft().state().committed_members();
-        let survey = members.is_placed().then(|| self.state().survey(&members))?;
-        let is_leaving = survey.table.rows.get(&id)?.leaving;
-        is_leaving.then(|| MemberError::Leaving {
-            id,
-            replicas: survey.replicas_of(id),
-            obstacle: survey.first_obstacle(),
-        })
-    }
-
     /// Drives the placement whenever this node leads partition 0. Returns when Raft stops.
     pub async fn drive_placement(self: Arc<Self>, first: Arc<Partition>) {
         self.state().liveness().until_placed().await;
-        let mut group = first.raft().watch();
-        while group
+        let mut raft = first.raft().watch();
+        while raft
             .wait_for(|state: &RaftStatus| state.leads().then_some(()))
             .await
             .is_ok()
@@ -318,8 +161,8 @@ impl MemberChanger {
         Ok(())
     }
 
-    /// Asks the leaders whether `node` is out of all their groups. An old report would not do: a
-    /// removed node exits, and a group might still need its vote.
+    /// Asks the leaders whether `node` is out of all their Raft groups. An old report would not do:
+    /// a removed node exits, and a group might still need its vote.
     async fn has_left_all(&self, members: &Members, node: NodeId) -> bool {
         let (state, liveness) = (self.state(), self.state().liveness());
         let asked = state.refresh_reports(members).await;

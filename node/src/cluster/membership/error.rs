@@ -91,7 +91,7 @@ pub enum MemberError {
         /// The limit.
         limit: usize,
     },
-    /// The node to be added does not answer.
+    /// The node to be added does not respond.
     #[error("no node responds at {address}: {cause}")]
     Unreachable {
         /// The address that was tried.
@@ -99,7 +99,7 @@ pub enum MemberError {
         /// The cause.
         cause: String,
     },
-    /// No node answers at the client address of the node to be added.
+    /// No node responds at the client address of the node to be added.
     #[error("no node responds at {address}, the client address of node {id}: {cause}")]
     ClientsFindNobody {
         /// The node to be added.
@@ -109,7 +109,7 @@ pub enum MemberError {
         /// The cause.
         cause: String,
     },
-    /// The node that answers is not the one expected.
+    /// The node that responds is not the one expected.
     #[error("the node at {address} {what}")]
     WrongNode {
         /// The address that was tried.
@@ -130,7 +130,7 @@ pub enum MemberError {
         /// The space that the copy takes.
         needed_bytes: u64,
     },
-    /// The member does not answer.
+    /// The member does not respond.
     #[error("node {0} is not reachable")]
     Silent(NodeId),
     /// The node to be added does not support the feature level in force.
@@ -181,7 +181,7 @@ pub enum MemberError {
         /// The cause.
         cause: ReadIndexError,
     },
-    /// The feature level cannot be raised, because a member does not answer.
+    /// The feature level cannot be raised, because a member does not respond.
     #[error(
         "feature level {need} cannot replace level {have} while members are unreachable: {}",
         silent.iter().map(|(id, why)| format!("node {id}, {why}")).collect::<Vec<_>>().join("; ")

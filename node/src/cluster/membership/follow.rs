@@ -76,9 +76,9 @@ pub async fn follow_members(
             cluster.peers().forget(removed);
         }
         known.extend(members.keys());
-        // The stored members also give a group its first membership (`finish_forming`), so they
-        // stay as they are until every original group has one. On a node that was added they give
-        // none, and with placement it may never get all groups.
+        // The stored members also give a Raft group its first membership (`finish_forming`), so
+        // they stay as they are until every original group has one. On a node that was added they
+        // give none, and with placement it may never get all groups.
         let mut original = all.range(..PartitionId(own.partitions));
         if original.any(|(_, it)| it.raft().state().voters().is_empty()) && !identity.was_added()? {
             continue;
@@ -124,8 +124,8 @@ async fn next_membership<'a>(
             let now = state.membership_log_ids();
             (now != seen).then_some(now)
         };
-        let mut group = partition.raft().watch();
-        async move { group.wait_for(changed).await.map(|now| (partition, now)) }.boxed()
+        let mut raft = partition.raft().watch();
+        async move { raft.wait_for(changed).await.map(|now| (partition, now)) }.boxed()
     });
     Some(future::select_ok(changes).await.ok()?.0)
 }

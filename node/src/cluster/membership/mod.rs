@@ -6,4 +6,5 @@ mod driver;
 pub(super) mod error;
 pub(super) mod follow;
 pub(super) mod reconcile;
+mod removal;
 mod steps;

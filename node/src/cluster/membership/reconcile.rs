@@ -1,4 +1,5 @@
-//! The reconciler, by which the groups follow the members of partition 0, or its placement table.
+//! The reconciler, by which the Raft groups follow the members of partition 0, or its placement
+//! table.
 //!
 //! It keeps no state: each group's leader compares its members with the committed membership, and
 //! takes one step. So the next leader finishes what a crash has interrupted.
@@ -31,14 +32,14 @@ pub(super) enum Step {
 /// Keeps the members of `partition` in line with the cluster's, or with the placement table, while
 /// this node leads it.
 pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
-    let mut group = partition.raft().watch();
+    let mut raft = partition.raft().watch();
     let mut rosters = cluster.liveness().watch_roster();
     let can_change = |state: &RaftStatus| {
         let [newest, committed] = state.membership_log_ids();
         (state.leads() && newest == committed).then(|| state.members())
     };
     let mut unconfirmed_since = None;
-    while let Ok(members) = group.wait_for(can_change).await {
+    while let Ok(members) = raft.wait_for(can_change).await {
         let known = rosters.borrow_and_update().clone().map(|it| it.members);
         let known = known.filter(|it| !Goal::of(partition.id(), &members, it).is_reached());
         let stepped = match &known {
@@ -48,7 +49,7 @@ pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partit
             Some(known) => cluster.take_step(&partition, &members, known).await,
             None => tokio::select! {
                 _ = rosters.changed() => continue,
-                changed = group.changed() => if changed.is_ok() { continue } else { return },
+                changed = raft.changed() => if changed.is_ok() { continue } else { return },
             },
         };
         unconfirmed_since = matches!(stepped, Ok(Step::Unconfirmed))
@@ -72,14 +73,14 @@ pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partit
     }
 }
 
-fn peers_of(partition: &Partition, group: &Members) -> Peers {
+fn peers_of(partition: &Partition, raft_group: &Members) -> Peers {
     let own = partition.raft().node_id();
     let mut members = partition.raft().progress().members.unwrap_or_default();
     members.retain(|id, it| {
         *id == own || (it.since_contact).is_some_and(|ago| ago < limits::LEADER_SILENCE_MAX)
     });
     let responding = members.keys().copied().collect();
-    members.retain(|id, it| *id == own || it.matched >= group.log_id);
+    members.retain(|id, it| *id == own || it.matched >= raft_group.log_id);
     let present = BTreeSet::from_iter(members.into_keys());
     let caught_up = present
         .iter()
@@ -103,16 +104,16 @@ async fn hand_to(
 }
 
 impl ClusterState {
-    /// Takes the next step in a `group` that this node leads, if one is safe. `known` are the
+    /// Takes the next step in a `raft_group` that this node leads, if one is safe. `known` are the
     /// members of partition 0.
     pub(super) async fn take_step(
         &self,
         partition: &Partition,
-        group: &Members,
+        raft_group: &Members,
         known: &Members,
     ) -> Result<Step, ProposeError> {
         let (id, mut cluster) = (partition.id(), known.clone());
-        let due = Goal::of(id, group, known).next_change(&peers_of(partition, group));
+        let due = Goal::of(id, raft_group, known).next_change(&peers_of(partition, raft_group));
         let mut reporting = BTreeSet::new();
         if due.is_some() && known.is_placed() {
             reporting = self.refresh_reports(known).await;
@@ -124,7 +125,10 @@ impl ClusterState {
                 cluster = confirmed;
             }
         }
-        let (goal, peers) = (Goal::of(id, group, &cluster), peers_of(partition, group));
+        let (goal, peers) = (
+            Goal::of(id, raft_group, &cluster),
+            peers_of(partition, raft_group),
+        );
         let Some(change) = goal
             .next_change(&peers)
             .filter(|it| Some(it) == due.as_ref())
@@ -140,7 +144,7 @@ impl ClusterState {
         };
         // The planner has checked the history by older reports, and before the copy (I34).
         if cluster.is_placed() {
-            let survey = self.survey(&cluster).for_leader(id, &group.voters);
+            let survey = self.survey(&cluster).for_leader(id, &raft_group.voters);
             let source = survey.source(id, peers.own);
             let is_safe = match change {
                 MembersChange::Add(..) if source != peers.own => {
@@ -160,7 +164,7 @@ impl ClusterState {
         if node == peers.own {
             return hand_to(partition, &(&goal.voters & &peers.present)).await;
         }
-        let changed = partition.raft().change_members(change, group.log_id);
+        let changed = partition.raft().change_members(change, raft_group.log_id);
         changed.await?;
         tracing::info!(
             partition = id.0,
@@ -220,9 +224,9 @@ impl ClusterState {
         };
         let mut behind = Vec::new();
         for (id, partition) in self.partitions().all().range(PartitionId(1)..) {
-            let mut group = partition.raft().watch();
+            let mut raft = partition.raft().watch();
             if !matches!(
-                tokio::time::timeout_at(deadline, group.wait_for(reached)).await,
+                tokio::time::timeout_at(deadline, raft.wait_for(reached)).await,
                 Ok(Ok(()))
             ) {
                 behind.push(id.0);

@@ -1,5 +1,5 @@
-//! The steps by which a group's leader brings its members in line with the cluster's, or with the
-//! placement table. This module is pure.
+//! The steps by which a Raft group's leader brings its members in line with the cluster's, or with
+//! the placement table. This module is pure.
 //!
 //! A new voter is added as a learner, and promoted once it has caught up. Only then does an old one
 //! go, so the number of voters never falls below the wanted one (I27). The steps keep no state, and
@@ -13,7 +13,7 @@ use crate::cluster::roster::committed::{Stage, removal};
 use crate::cluster::roster::quorum::keeps_quorum;
 use crate::cluster::roster::table::Table;
 
-/// The members of a group, as its leader sees them.
+/// The members of a Raft group, as its leader sees them.
 pub(super) struct Peers {
     pub own: NodeId,
     pub responding: BTreeSet<NodeId>,
@@ -23,9 +23,9 @@ pub(super) struct Peers {
     pub caught_up: BTreeSet<NodeId>,
 }
 
-/// A group, and the members that it should have.
+/// A Raft group, and the members that it should have.
 pub(super) struct Goal<'a> {
-    group: &'a Members,
+    raft_group: &'a Members,
     /// The members of partition 0.
     cluster: &'a Members,
     pub voters: BTreeSet<NodeId>,
@@ -36,8 +36,8 @@ pub(super) struct Goal<'a> {
 }
 
 impl<'a> Goal<'a> {
-    pub(super) fn of(id: PartitionId, group: &'a Members, cluster: &'a Members) -> Self {
-        let members = BTreeSet::from_iter(group.nodes.keys().copied());
+    pub(super) fn of(id: PartitionId, raft_group: &'a Members, cluster: &'a Members) -> Self {
+        let members = BTreeSet::from_iter(raft_group.nodes.keys().copied());
         let (voters, missing, surplus) = match Table::of(cluster).map(|it| it.hosts(id)) {
             // Every node stays a member of partition 0.
             Some(hosts) if id == PartitionId(0) => (hosts, BTreeSet::new(), BTreeSet::new()),
@@ -47,19 +47,20 @@ impl<'a> Goal<'a> {
                 let select = |chosen: fn(Stage, Stage) -> bool| {
                     let all = cluster.nodes.keys().chain(&cluster.retired).chain(&members);
                     all.copied()
-                        .filter(|id| chosen(Stage::of(group, *id), Stage::of(cluster, *id)))
+                        .filter(|id| chosen(Stage::of(raft_group, *id), Stage::of(cluster, *id)))
                         .collect()
                 };
                 (
                     select(|is, due| is.max(due) == Stage::Voter),
                     select(|is, due| is == Stage::Unknown && is < due && due < Stage::Removed),
-                    // Retire even an id that the group never had, or an outdated leader would add it.
+                    // Retire even an id that the Raft group never had, or an outdated leader would
+                    // add it.
                     select(|is, due| is < due && due == Stage::Removed),
                 )
             }
         };
         Self {
-            group,
+            raft_group,
             cluster,
             voters,
             missing,
@@ -68,17 +69,17 @@ impl<'a> Goal<'a> {
     }
 
     pub(super) fn is_reached(&self) -> bool {
-        self.group.voters == self.voters && self.missing.is_empty() && self.surplus.is_empty()
+        self.raft_group.voters == self.voters && self.missing.is_empty() && self.surplus.is_empty()
     }
 
     /// Returns the next change that is safe now. A change of the voters keeps a quorum present.
     pub(super) fn next_change(&self, peers: &Peers) -> Option<MembersChange> {
-        let (voters, is_placed) = (&self.group.voters, self.cluster.is_placed());
+        let (voters, is_placed) = (&self.raft_group.voters, self.cluster.is_placed());
         // With placement a node can return, so its id is not retired.
         let take_out = |id| match is_placed {
             true if voters.contains(&id) => MembersChange::Demote(id),
             true => MembersChange::Remove { id, keeper: None },
-            false => removal(self.group, id),
+            false => removal(self.raft_group, id),
         };
         if let Some(id) = self.surplus.difference(voters).next() {
             return Some(take_out(*id));

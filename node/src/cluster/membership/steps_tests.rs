@@ -38,7 +38,7 @@ fn placed(hosts: &[u64]) -> Members {
 }
 
 /// Returns the step of node 2. Of the nodes that respond, the `lagging` ones have not caught up.
-fn step(cluster: &Members, group: &Members, responding: &[u64], lagging: &[u64]) -> String {
+fn step(cluster: &Members, raft_group: &Members, responding: &[u64], lagging: &[u64]) -> String {
     let present = &set(responding) - &set(lagging);
     let peers = Peers {
         own: NodeId(2),
@@ -46,7 +46,7 @@ fn step(cluster: &Members, group: &Members, responding: &[u64], lagging: &[u64])
         caught_up: present.clone(),
         present,
     };
-    match Goal::of(ID, group, cluster).next_change(&peers) {
+    match Goal::of(ID, raft_group, cluster).next_change(&peers) {
         Some(MembersChange::Add(id, _)) => format!("add {id}"),
         Some(MembersChange::Promote(id)) => format!("promote {id}"),
         Some(MembersChange::Demote(id)) => format!("demote {id}"),
@@ -73,9 +73,9 @@ fn an_old_voter_goes_only_after_the_new_one_votes() {
 
 #[test]
 fn a_move_keeps_a_responding_voter_while_a_staying_one_is_silent() {
-    let (cluster, group) = (placed(&[2, 3, 4]), members(ALL, &[], &[]));
-    assert_eq!(step(&cluster, &group, &[1, 2, 4], &[]), "wait");
-    assert_eq!(step(&cluster, &group, &[2, 3, 4], &[]), "demote 1");
+    let (cluster, raft_group) = (placed(&[2, 3, 4]), members(ALL, &[], &[]));
+    assert_eq!(step(&cluster, &raft_group, &[1, 2, 4], &[]), "wait");
+    assert_eq!(step(&cluster, &raft_group, &[2, 3, 4], &[]), "demote 1");
 }
 
 #[test]
@@ -90,9 +90,9 @@ fn a_move_ends_with_the_demoted_voter_dropped() {
 
 #[test]
 fn no_step_loses_the_quorum() {
-    let (cluster, group) = (members(&[2, 3], &[], &[1]), members(&[1, 2, 3], &[], &[]));
-    assert_eq!(step(&cluster, &group, &[1, 2], &[]), "wait");
-    assert_eq!(step(&cluster, &group, &[2, 3], &[]), "retire 1");
+    let (cluster, raft_group) = (members(&[2, 3], &[], &[1]), members(&[1, 2, 3], &[], &[]));
+    assert_eq!(step(&cluster, &raft_group, &[1, 2], &[]), "wait");
+    assert_eq!(step(&cluster, &raft_group, &[2, 3], &[]), "retire 1");
 }
 
 #[test]
@@ -106,6 +106,6 @@ fn an_outdated_roster_takes_nothing_back() {
 
 #[test]
 fn an_id_that_the_group_never_had_is_retired() {
-    let (cluster, group) = (members(&[2], &[], &[1]), members(&[2], &[], &[]));
-    assert_eq!(step(&cluster, &group, &[2], &[]), "retire 1");
+    let (cluster, raft_group) = (members(&[2], &[], &[1]), members(&[2], &[], &[]));
+    assert_eq!(step(&cluster, &raft_group, &[2], &[]), "retire 1");
 }

@@ -62,7 +62,7 @@ impl ClusterState {
         let mut voters = [report.leader()]
             .into_iter()
             .chain(report.voters.iter().copied());
-        let reader = voters.find(|id| *id != own && liveness.is_answering(*id));
+        let reader = voters.find(|id| *id != own && liveness.is_responding(*id));
         Elsewhere {
             leader: find(report.leader()),
             reader: find(reader.unwrap_or(report.leader())),
@@ -93,7 +93,7 @@ impl ClusterState {
 /// members while this node leads it. Returns when Raft stops.
 pub async fn follow_hosting(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
     cluster.liveness().until_placed().await;
-    let (id, mut group) = (partition.id(), partition.raft().watch());
+    let (id, mut raft) = (partition.id(), partition.raft().watch());
     // There is news at least once a second, which also drives the timers here.
     let mut news = cluster.liveness().watch_news();
     let mut marks = partition.replica().tail().watch();
@@ -139,7 +139,7 @@ pub async fn follow_hosting(cluster: Arc<ClusterState>, partition: Arc<Partition
         }
         cluster.update_hosting(&partition);
         tokio::select! {
-            changed = group.changed() => if changed.is_err() { return },
+            changed = raft.changed() => if changed.is_err() { return },
             _ = news.changed() => {}
             _ = marks.changed(), if is_founding => {}
             Some(_) = sending.join_next() => {}

@@ -64,7 +64,7 @@ impl ClusterState {
             Table::of(members).unwrap_or_else(|| Table::of_unplaced(members, layout.total()));
         let mut nodes = BTreeMap::new();
         for (id, row) in &mut table.rows {
-            let (last, responds) = (liveness.last_report(*id), liveness.is_answering(*id));
+            let (last, responds) = (liveness.last_report(*id), liveness.is_responding(*id));
             let last = last.as_deref();
             if let Some(report) = last {
                 (row.zone, row.pools) = (report.zone.clone(), report.dedicated_pools.clone());
@@ -101,7 +101,7 @@ impl ClusterState {
 
     fn add_stalls(&self, survey: &mut Survey) {
         let responding = survey.table.rows.keys();
-        let responding = responding.filter(|id| self.liveness().is_answering(**id));
+        let responding = responding.filter(|id| self.liveness().is_responding(**id));
         let reports = Vec::from_iter(responding.filter_map(|id| self.liveness().last_report(*id)));
         for stall in reports.iter().flat_map(|it| &it.stalls) {
             let (id, partition) = (NodeId(stall.node_id), PartitionId(stall.partition));

@@ -45,7 +45,7 @@ impl ClusterState {
         let partitions = survey.partitions().map(|id| {
             let (hosts, voters) = (table.hosts(id), survey.copies(id));
             let leader = self.partitions().get(id).ok().and_then(|it| it.leader_id());
-            let leader = leader.filter(|leader| self.liveness().is_answering(*leader));
+            let leader = leader.filter(|leader| self.liveness().is_responding(*leader));
             let applied = |node| self.liveness().digest_of(node, id).map_or(0, |it| it.index);
             v1::PartitionPlacement {
                 partition: id.0,

@@ -1,8 +1,8 @@
 //! The members of the cluster, and each node's stage of membership.
 //!
 //! The cluster's members are those of partition 0. Ids are never reused, so a node passes through
-//! the stages of membership in one direction only. A group only ever moves a node to a later stage,
-//! which makes an outdated committed membership harmless.
+//! the stages of membership in one direction only. A Raft group only ever moves a node to a later
+//! stage, which makes an outdated committed membership harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use huntlog_raft::{
 
 use crate::limits;
 
-/// The stage of a node in a group.
+/// The stage of a node in a Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::cluster) enum Stage {
     Unknown,
@@ -78,16 +78,16 @@ impl CommittedMembership {
         }
     }
 
-    /// Returns the nodes that are at an earlier stage in `group` than in the cluster.
-    pub(in crate::cluster) fn nodes_behind(&self, group: &Members) -> BTreeSet<NodeId> {
+    /// Returns the nodes that are at an earlier stage in `raft_group` than in the cluster.
+    pub(in crate::cluster) fn nodes_behind(&self, raft_group: &Members) -> BTreeSet<NodeId> {
         let ids = self
             .members
             .nodes
             .keys()
             .chain(&self.members.retired)
-            .chain(group.nodes.keys());
+            .chain(raft_group.nodes.keys());
         ids.copied()
-            .filter(|id| Stage::of(group, *id) < Stage::of(&self.members, *id))
+            .filter(|id| Stage::of(raft_group, *id) < Stage::of(&self.members, *id))
             .collect()
     }
 }

@@ -1,25 +1,25 @@
 //! Check that a change of the voters leaves a quorum.
 //!
-//! Pure: it depends only on the voters before and after, and on the nodes that answer now.
+//! Pure: it depends only on the voters before and after, and on the nodes that respond now.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use huntlog_raft::NodeId;
 
-/// A set of voters of which too few answer for a quorum.
+/// A set of voters of which too few respond for a quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumLoss {
     /// All voters.
     pub voters: BTreeSet<NodeId>,
-    /// The voters that do not answer.
+    /// The voters that do not respond.
     pub silent: BTreeSet<NodeId>,
-    /// The number of voters that must answer.
+    /// The number of voters that must respond.
     pub needed: usize,
 }
 
 impl QuorumLoss {
-    /// Returns the number of voters that answer.
+    /// Returns the number of voters that respond.
     pub fn answering(&self) -> usize {
         self.voters.len() - self.silent.len()
     }
@@ -103,7 +103,7 @@ mod tests {
     fn a_new_voter_makes_up_for_a_dead_one() {
         assert_eq!(judge([1, 2, 3], [1, 2, 3, 4], [1, 2, 4]), Ok(()));
         assert_eq!(judge([1, 2, 3, 4], [1, 2, 4], [1, 2, 4]), Ok(()));
-        // A new voter that is silent does not help: two of the four answer, and three are
+        // A new voter that is silent does not help: two of the four respond, and three are
         // needed.
         assert_eq!(judge([1, 2, 3], [1, 2, 3, 4], [1, 2]), Err((2, 3)));
     }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::{LEVEL_POOLS, release_of};
+use huntlog_machine::{LEVEL_PLACEMENT, release_of};
 use huntlog_storage::{ClosedSegment, Storage};
 use tokio::sync::oneshot;
 
@@ -30,8 +30,8 @@ pub(super) async fn copy_dormant_tail(
     }
     let (storage, (done, copied)) = (storage.clone(), oneshot::channel());
     let queued = huntlog_raft::blocking::spawn_blocking(move || {
-        let release = release_of(LEVEL_POOLS)?;
-        storage.raise_data_version(LEVEL_POOLS, release).ok()?;
+        let release = release_of(LEVEL_PLACEMENT)?;
+        storage.raise_data_version(LEVEL_PLACEMENT, release).ok()?;
         let entries = log.read(first..last.index + 1, usize::MAX).ok()?;
         log.copy_forward(entries, Box::new(|result| drop(done.send(result))));
         Some(())

@@ -90,7 +90,7 @@ impl Retention {
 
 /// Task that applies a [`Retention`].
 pub(in crate::partition) struct RetentionTask {
-    pub(in crate::partition) group: RaftGroup,
+    pub(in crate::partition) raft: RaftGroup,
     pub(in crate::partition) replica: Arc<Replica>,
     pub(in crate::partition) snapshots: SnapshotStore,
     pub(in crate::partition) retention: Retention,
@@ -192,7 +192,7 @@ impl RetentionTask {
 
     /// Returns whether a follower or a backup is reading the history that would be deleted next.
     fn has_transfer(&self) -> bool {
-        self.group.sends_snapshot() || Arc::strong_count(&self.replica.backups) > 1
+        self.raft.sends_snapshot() || Arc::strong_count(&self.replica.backups) > 1
     }
 
     fn applied_index(&self) -> Option<u64> {
@@ -205,7 +205,7 @@ impl RetentionTask {
         let Some(index) = self.applied_index().filter(|_| !failed) else {
             return Ok(());
         };
-        match snapshot_through(&self.group, &self.replica, index).await {
+        match snapshot_through(&self.raft, &self.replica, index).await {
             Ok(()) | Err(AdminError::Snapshot(_)) => Ok(()),
             Err(_) => Err(RoundError::Ending),
         }
@@ -277,7 +277,7 @@ impl RetentionTask {
     async fn give_up(&self, base: u64) -> Result<(), RoundError> {
         let log = self.replica.log();
         if log.last_purged().map(|id| id.index) < Some(base) {
-            self.group
+            self.raft
                 .purge(base)
                 .await
                 .map_err(|_| RoundError::Ending)?;

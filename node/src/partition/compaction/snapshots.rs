@@ -36,7 +36,7 @@ pub struct SnapshotTaken {
 /// Takes snapshots by the policy `every`. A snapshot that cannot be written is tried again
 /// with exponential backoff.
 pub(in crate::partition) async fn take_snapshots(
-    group: RaftGroup,
+    raft: RaftGroup,
     replica: Arc<Replica>,
     every: SnapshotEvery,
     mut attempts: Attempts,
@@ -61,7 +61,7 @@ pub(in crate::partition) async fn take_snapshots(
         let Some(applied) = replica.machine().view().last_applied().filter(|_| due) else {
             continue;
         };
-        match snapshot_through(&group, &replica, applied.index).await {
+        match snapshot_through(&raft, &replica, applied.index).await {
             Ok(()) => last_taken = Instant::now(),
             Err(AdminError::Snapshot(_)) => attempts.back_off().await,
             Err(_) => return,
@@ -71,14 +71,14 @@ pub(in crate::partition) async fn take_snapshots(
 
 /// Takes a snapshot of the applied state, and returns once it is on disk.
 pub(in crate::partition) async fn take_snapshot(
-    group: &RaftGroup,
+    raft: &RaftGroup,
     replica: &Replica,
     snapshots: SnapshotStore,
     limit: Duration,
 ) -> Result<SnapshotTaken, AdminError> {
     let applied = replica.machine().view().last_applied();
     let applied = applied.ok_or(AdminError::Empty)?;
-    let taken = snapshot_through(group, replica, applied.index);
+    let taken = snapshot_through(raft, replica, applied.index);
     tokio::time::timeout(limit, taken)
         .await
         .map_err(|_| AdminError::Timeout(limit))??;
@@ -92,13 +92,13 @@ pub(in crate::partition) async fn take_snapshot(
 
 /// Takes a snapshot that covers log index `index`, or waits for one that does.
 pub(super) async fn snapshot_through(
-    group: &RaftGroup,
+    raft: &RaftGroup,
     replica: &Replica,
     index: u64,
 ) -> Result<(), AdminError> {
-    let before = group.progress().snapshot_log_index;
+    let before = raft.progress().snapshot_log_index;
     let _turn = replica.budgets.snapshots.building.lock().await;
-    let newest = group.progress().snapshot_log_index;
+    let newest = raft.progress().snapshot_log_index;
     if newest != before && newest >= Some(index) {
         return Ok(());
     }
@@ -117,11 +117,11 @@ pub(super) async fn snapshot_through(
     loop {
         // openraft ignores the request while it builds another snapshot. That snapshot may not
         // cover `index`, so ask again.
-        group.take_snapshot().await?;
+        raft.take_snapshot().await?;
         tokio::select! {
             biased;
             reason = &mut failed => return Err(AdminError::Snapshot(reason)),
-            taken = group.wait_snapshot(index) => return Ok(taken?),
+            taken = raft.wait_snapshot(index) => return Ok(taken?),
             () = tokio::time::sleep(SNAPSHOT_CHECK_INTERVAL) => {}
         }
     }

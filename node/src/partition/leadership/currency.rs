@@ -1,32 +1,14 @@
 //! Whether this replica is current: it has a leader with a quorum, and gets what that leader
 //! commits (I33).
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use huntlog_raft::{NodeId, Obstacle};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::state::LeaderState;
 use crate::telemetry::Condition;
-
-/// The result of the last [`LeaderState::review`].
-pub(super) struct Currency {
-    started: Instant,
-    is_silent: AtomicBool,
-    outdated_since: watch::Sender<Option<Instant>>,
-}
-
-impl Currency {
-    pub(super) fn new() -> Self {
-        Self {
-            started: Instant::now(),
-            is_silent: AtomicBool::new(false),
-            outdated_since: watch::Sender::default(),
-        }
-    }
-}
 
 impl LeaderState {
     /// Returns whether no leader with a quorum has been heard for too long. If this node leads, the
@@ -51,17 +33,17 @@ impl LeaderState {
     /// Returns the greatest possible age of this replica's state; `None` if it has not been current
     /// since the start.
     pub fn staleness(&self) -> Option<Duration> {
-        self.group.staleness(self.replica.tail().mark().next_index)
+        self.raft.staleness(self.replica.tail().mark().next_index)
     }
 
     /// Judges whether this replica is current, and whether it can commit if it leads. Returns what
     /// is wrong. Call it several times a second.
     pub fn review(&self) -> Option<(Condition, String)> {
-        let contact = self.group.leader_contact_age();
+        let contact = self.raft.leader_contact_age();
         let silence = contact.unwrap_or_else(|| self.currency.started.elapsed());
         let is_silent = silence > self.quorum.silence_max();
         let applied = self.replica.tail().mark().next_index;
-        let behind = self.group.stalled_behind(applied);
+        let behind = self.raft.stalled_behind(applied);
 
         self.currency.is_silent.store(is_silent, Ordering::Relaxed);
         let is_outdated = is_silent || behind.is_some();
@@ -71,7 +53,7 @@ impl LeaderState {
         }
 
         let own = self.node_id;
-        let obstacles = self.group.obstacles().into_iter();
+        let obstacles = self.raft.obstacles().into_iter();
         let obstacles = Vec::from_iter(obstacles.map(|(id, it)| describe(own, id, it)));
         if !obstacles.is_empty() {
             let message = format!("leader {own} cannot commit: {}", obstacles.join(", "));
@@ -89,7 +71,7 @@ impl LeaderState {
     }
 
     fn describe_silence(&self) -> String {
-        let (progress, voters) = (self.group.progress(), self.group.state().voters());
+        let (progress, voters) = (self.raft.progress(), self.raft.state().voters());
         let Some(members) = progress.members else {
             return "the leader has been silent or without a quorum for a while, and no new one has been elected".to_owned();
         };

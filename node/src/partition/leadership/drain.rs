@@ -40,7 +40,7 @@ impl LeaderState {
 
     fn set_drained(&self, drained: bool) {
         self.drained.set_own_node(drained);
-        self.group.set_elects(!drained);
+        self.raft.set_elects(!drained);
     }
 
     /// Keeps this node from leading while it is drained, as far as possible. If this node
@@ -48,26 +48,26 @@ impl LeaderState {
     /// only after hearing from no leader for [`limits::DRAINED_SILENCE_MAX`]: a node in service
     /// would have been elected by then. Returns when Raft stops.
     pub async fn avoid_leadership(&self) {
-        let mut group = self.group.watch();
+        let mut raft = self.raft.watch();
         let mut keeps = false;
         let mut led = Instant::now();
         loop {
             if !self.is_drained() {
                 (keeps, led) = (false, Instant::now());
-            } else if group.state().leads() {
+            } else if raft.state().leads() {
                 led = Instant::now();
                 self.hand_on(&mut keeps).await;
             } else {
                 keeps = false;
-                let contact = self.group.leader_contact_age();
+                let contact = self.raft.leader_contact_age();
                 let contact = contact.and_then(|age| Instant::now().checked_sub(age));
                 led = contact.map_or(led, |contact| contact.max(led));
                 let alone = led.elapsed() > limits::DRAINED_SILENCE_MAX;
                 // The node may have been put back in service in the meantime.
-                self.group.set_elects(alone || !self.is_drained());
+                self.raft.set_elects(alone || !self.is_drained());
             }
             tokio::select! {
-                changed = group.changed() => if changed.is_err() {
+                changed = raft.changed() => if changed.is_err() {
                     return;
                 },
                 // Poll as well, because the watch does not fire when the leader falls silent.
@@ -95,12 +95,12 @@ impl LeaderState {
         }
     }
 
-    /// Returns the other voters that answer this leader and are not drained, as far as it
+    /// Returns the other voters that respond to this leader and are not drained, as far as it
     /// knows.
     fn in_service(&self) -> BTreeSet<NodeId> {
         let drained = self.drained.others();
-        let members = self.group.progress().members.unwrap_or_default();
-        let mut others = self.group.state().voters();
+        let members = self.raft.progress().members.unwrap_or_default();
+        let mut others = self.raft.state().voters();
         others.remove(&self.node_id);
         others.retain(|id| {
             let contact = members.get(id).and_then(|member| member.since_contact);

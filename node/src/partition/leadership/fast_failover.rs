@@ -44,7 +44,7 @@ impl SuccessionTimings {
     }
 
     /// Returns the interval between one candidate's requests for votes: one turn for each of
-    /// the `candidates`. A lone candidate waits two turns, to leave time for answers.
+    /// the `candidates`. A lone candidate waits two turns, to leave time for responses.
     fn round(self, candidates: usize) -> Duration {
         self.turns(candidates.max(2))
     }
@@ -59,8 +59,8 @@ impl LeaderState {
     /// Asks for votes whenever the leader's connection breaks, unless the leader reconnects in
     /// time. Returns when Raft stops.
     pub async fn succeed_leaders(&self) {
-        let mut group = self.group.watch();
-        let raft_ended = async { while group.changed().await.is_ok() {} };
+        let mut raft = self.raft.watch();
+        let raft_ended = async { while raft.changed().await.is_ok() {} };
         tokio::select! {
             () = raft_ended => {}
             never = self.watch_leader_connections() => match never {},
@@ -69,7 +69,7 @@ impl LeaderState {
 
     async fn watch_leader_connections(&self) -> Infallible {
         const OWN_SENDER: &str = "the sender is this partition's own";
-        let mut leader = self.group.peer_raft().leader_connection();
+        let mut leader = self.raft.peer_raft().leader_connection();
         loop {
             let heard_on = leader.borrow_and_update().clone();
             if let Some(mut connection) = heard_on {
@@ -102,7 +102,7 @@ impl LeaderState {
                     .take_while(|id| **id != self.node_id)
                     .count(),
             );
-            let Some(silence) = self.group.lease_age() else {
+            let Some(silence) = self.raft.lease_age() else {
                 return;
             };
             if silence < due {
@@ -121,7 +121,7 @@ impl LeaderState {
                     "the leader's connection broke and its lease has expired: asking for votes"
                 );
             }
-            if self.group.ask_for_votes().await.is_err() {
+            if self.raft.ask_for_votes().await.is_err() {
                 return;
             }
             tokio::time::sleep(timings.round(candidates.len())).await;
@@ -130,7 +130,7 @@ impl LeaderState {
 
     /// Returns whether this node is a voter whose newest vote is still `leader`.
     fn follows(&self, leader: &Ballot) -> bool {
-        let state = self.group.state();
+        let state = self.raft.state();
         state.vote == *leader && state.voters().contains(&self.node_id)
     }
 
@@ -138,7 +138,7 @@ impl LeaderState {
     /// that elected the old leader.
     fn candidates(&self, lost: &Ballot) -> Vec<NodeId> {
         let drained = self.drained.others();
-        let voters = self.group.state().voters();
+        let voters = self.raft.state().voters();
         let mut candidates: Vec<_> = voters.iter().copied().collect();
         candidates.sort_by_key(|id| election_priority(self.partition, &voters, *id));
         candidates.retain(|id| *id != lost.node_id && !drained.contains(id));

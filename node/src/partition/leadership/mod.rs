@@ -1,4 +1,4 @@
-//! Leadership of the partition's group.
+//! Leadership of the partition's Raft group.
 
 mod currency;
 mod digest_mismatch;

@@ -6,29 +6,20 @@ use huntlog_proto::peer;
 use huntlog_raft::{NodeId, Obstacle};
 
 use super::currency::describe;
-use super::state::LeaderState;
+use super::state::{LeaderState, Stalls};
 use crate::limits;
-
-/// The result of the last [`LeaderState::count_stalls`].
-#[derive(Default)]
-pub(super) struct Stalls {
-    /// The rounds that each stalled member has made no progress for, and the last cause.
-    rounds: BTreeMap<NodeId, (u32, Obstacle)>,
-    /// The end of the log in that round.
-    last_log_index: Option<u64>,
-}
 
 impl LeaderState {
     /// Counts one round of hellos. Rounds count only while the cluster `has_quorum`, and this leader
     /// has its own: a node that is cut off or paused must not take the others for stalled (I30).
     pub fn count_stalls(&self, has_quorum: bool) {
-        let (progress, mut stalls) = (self.group.progress(), self.stalls.lock());
+        let (progress, mut stalls) = (self.raft.progress(), self.stalls.lock());
         let counts = has_quorum && self.quorum.holds();
         let others = progress.members.into_iter().flat_map(BTreeMap::into_keys);
         let rounds = others.filter(|id| *id != self.node_id).filter_map(|id| {
             let before = stalls.rounds.get(&id).filter(|_| counts);
             let rounds = before.map_or(0, |(rounds, _)| rounds.saturating_add(1));
-            Some((id, (rounds, self.group.obstacle_of(id)?)))
+            Some((id, (rounds, self.raft.obstacle_of(id)?)))
         });
         *stalls = Stalls {
             rounds: rounds.collect(),
@@ -58,7 +49,7 @@ impl LeaderState {
     /// Returns whether `node` lacks few entries, or only those since the last round. Under load, a
     /// distant member always lacks more than a few.
     pub fn has_caught_up(&self, node: NodeId) -> bool {
-        let members = self.group.progress().members.unwrap_or_default();
+        let members = self.raft.progress().members.unwrap_or_default();
         let matched = members.get(&node).and_then(|it| it.matched);
         let mark = self.stalls.lock().last_log_index;
         self.keeps_up(node) || matched.zip(mark).is_some_and(|(it, mark)| it.index >= mark)
@@ -66,7 +57,7 @@ impl LeaderState {
 
     /// Returns whether a learner is catching up, and makes progress.
     pub fn sends_copy(&self) -> bool {
-        let members = self.group.state().members();
+        let members = self.raft.state().members();
         let mut learners = members
             .nodes
             .keys()

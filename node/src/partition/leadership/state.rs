@@ -1,26 +1,27 @@
-//! This node's view of who leads its group, and the state behind its leadership decisions.
+//! This node's view of who leads its Raft group, and the state behind its leadership decisions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use huntlog_raft::{NodeId, PartitionId, RaftGroup, RaftTimings};
+use huntlog_raft::{NodeId, Obstacle, PartitionId, RaftGroup, RaftTimings};
 use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
 
-use super::currency::Currency;
 use super::drained::DrainedNodes;
-use super::stalls::Stalls;
 use crate::partition::PartitionTotal;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
 use crate::partition::write::{HeldAppends, Proposer};
 use crate::telemetry::PartitionMetrics;
 
-/// This node's part in the leadership of its group.
+/// This node's part in the leadership of its Raft group.
 pub struct LeaderState {
     pub(super) partition: PartitionId,
     pub(super) node_id: NodeId,
     pub(super) total: PartitionTotal,
-    pub(super) group: RaftGroup,
+    pub(super) raft: RaftGroup,
     pub(super) replica: Arc<Replica>,
     /// The proposer, which holds appends back while leadership moves.
     pub(super) proposer: Proposer,
@@ -32,11 +33,27 @@ pub struct LeaderState {
     pub(super) stalls: Mutex<Stalls>,
 }
 
+/// The result of the last [`LeaderState::review`].
+pub(super) struct Currency {
+    pub(super) started: Instant,
+    pub(super) is_silent: AtomicBool,
+    pub(super) outdated_since: watch::Sender<Option<Instant>>,
+}
+
+/// The result of the last [`LeaderState::count_stalls`].
+#[derive(Default)]
+pub(super) struct Stalls {
+    /// The rounds that each stalled member has made no progress for, and the last cause.
+    pub(super) rounds: BTreeMap<NodeId, (u32, Obstacle)>,
+    /// The end of the log in that round.
+    pub(super) last_log_index: Option<u64>,
+}
+
 impl LeaderState {
     /// Creates the state, with no drained nodes known yet.
     pub(in crate::partition) fn new(
         total: PartitionTotal,
-        group: RaftGroup,
+        raft: RaftGroup,
         replica: Arc<Replica>,
         proposer: Proposer,
         quorum: QuorumContact,
@@ -45,16 +62,20 @@ impl LeaderState {
     ) -> Self {
         Self {
             partition: replica.log().id(),
-            node_id: group.node_id(),
+            node_id: raft.node_id(),
             total,
-            group,
+            raft,
             replica,
             proposer,
             quorum,
             timings,
             metrics,
             drained: DrainedNodes::default(),
-            currency: Currency::new(),
+            currency: Currency {
+                started: Instant::now(),
+                is_silent: AtomicBool::new(false),
+                outdated_since: watch::Sender::default(),
+            },
             stalls: Mutex::default(),
         }
     }

@@ -20,7 +20,7 @@ impl LeaderState {
     /// When this node does not lead, or `successors` contains no other voter. Also when the
     /// wrong node takes over, or no node does within [`limits::LEADER_TRANSFER_TIMEOUT`].
     pub async fn transfer(&self, successors: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
-        let voters = self.group.state().members().voters_to_be;
+        let voters = self.raft.state().members().voters_to_be;
         let successors = successors.intersection(&voters).copied().collect();
         let target = self.successor(&successors)?;
         self.hand_to(target).await
@@ -32,7 +32,7 @@ impl LeaderState {
     /// # Errors
     /// As [`Self::transfer`].
     pub async fn give_up(&self) -> Result<NodeId, AdminError> {
-        let target = self.successor(&self.group.state().members().voters_to_be)?;
+        let target = self.successor(&self.raft.state().members().voters_to_be)?;
         self.hand_to(target).await
     }
 
@@ -43,12 +43,12 @@ impl LeaderState {
     /// # Errors
     /// When the change cannot be completed, or leadership cannot be handed over.
     pub async fn finish_members_change(&self) -> Result<(), ProposeError> {
-        let members = self.group.state().members();
+        let members = self.raft.state().members();
         if !members.joint {
             return Ok(());
         }
         if members.voters_to_be.contains(&self.node_id) {
-            return self.group.finish_members_change(members.log_id).await;
+            return self.raft.finish_members_change(members.log_id).await;
         }
         let handed = match self.successor(&members.voters_to_be) {
             Ok(successor) => self.hand_to(successor).await,
@@ -64,8 +64,8 @@ impl LeaderState {
     /// disk lacks. Those voters can then go on without this leader.
     pub fn others_are_ahead(&self) -> bool {
         let own = self.replica.log().durable_index();
-        let voters = self.group.state().voters();
-        let members = self.group.progress().members.unwrap_or_default();
+        let voters = self.raft.state().voters();
+        let members = self.raft.progress().members.unwrap_or_default();
         let ahead = voters.iter().filter(|id| {
             let progress = members.get(id).filter(|_| **id != self.node_id);
             progress.is_some_and(|member| member.matched.map(|id| id.index) > own)
@@ -73,9 +73,9 @@ impl LeaderState {
         self.quorum.holds() && 2 * ahead.count() > voters.len()
     }
 
-    /// Whether `node` has answered this leader within its lease, and lacks few entries.
+    /// Whether `node` has responded to this leader within its lease, and lacks few entries.
     pub fn keeps_up(&self, node: NodeId) -> bool {
-        let progress = self.group.progress();
+        let progress = self.raft.progress();
         let lease = self.timings.lease();
         let member = progress
             .members
@@ -91,17 +91,17 @@ impl LeaderState {
     }
 
     /// Chooses the best of `candidates` to lead instead of this node. The criteria, most important
-    /// first: the voter answers; it is not drained; it keeps up and has the earliest turn (only
+    /// first: the voter responds; it is not drained; it keeps up and has the earliest turn (only
     /// with several partitions); it has the most of the log.
     fn successor(&self, candidates: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
-        let members = self.group.progress().members;
+        let members = self.raft.progress().members;
         let members = members.ok_or(AdminError::NotLeader(self.partition))?;
         let drained = self.drained.others();
-        let answers = |member: &MemberProgress| {
+        let responds = |member: &MemberProgress| {
             let since = member.since_contact;
             since.is_some_and(|since| since < limits::PEER_CONNECT_TIMEOUT)
         };
-        let voters = self.group.state().voters();
+        let voters = self.raft.state().voters();
         let turn = |id| {
             (self.total.is_several() && self.keeps_up(id))
                 .then(|| Reverse(election_priority(self.partition, &voters, id)))
@@ -111,7 +111,7 @@ impl LeaderState {
             .filter(|(id, _)| **id != self.node_id && candidates.contains(id))
             .max_by_key(|(id, member)| {
                 (
-                    answers(member),
+                    responds(member),
                     !drained.contains(id),
                     turn(**id),
                     member.matched,
@@ -122,8 +122,8 @@ impl LeaderState {
     }
 
     async fn hand_to(&self, target: NodeId) -> Result<NodeId, AdminError> {
-        let mut group = self.group.watch();
-        let term = group.state().vote.term;
+        let mut raft = self.raft.watch();
+        let term = raft.state().vote.term;
         // Hold appends until another node leads: openraft refuses appends during the
         // transfer in any case.
         let held = self.hold_appends().await;
@@ -134,12 +134,12 @@ impl LeaderState {
                 "appends in flight are slow to finish; a node other than the requested one may be elected"
             );
         }
-        if !self.group.transfer_leader(target).await? {
+        if !self.raft.transfer_leader(target).await? {
             return Err(AdminError::NoOtherVoter);
         }
         let limit = limits::LEADER_TRANSFER_TIMEOUT;
         // Also stop waiting if this node itself is re-elected in a later term.
-        let changed = group.wait_for(|state| {
+        let changed = raft.wait_for(|state| {
             let leader = state.leader?;
             (leader != self.node_id || state.vote.term > term).then_some(leader)
         });

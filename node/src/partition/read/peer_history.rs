@@ -11,15 +11,15 @@ use huntlog_raft::{MemberNode, NodeId};
 
 use crate::limits;
 
-/// A member's last answer.
+/// A member's last response.
 #[derive(Debug, Clone, Copy)]
 struct LastResponse {
     earliest_offset: u64,
     at: Instant,
 }
 
-/// The earliest offset of each other node that has answered. An earliest offset only rises,
-/// so an old answer still shows which events a node lacks.
+/// The earliest offset of each other node that has responded. An earliest offset only rises,
+/// so an old response still shows which events a node lacks.
 #[derive(Debug, Default)]
 pub(in crate::partition) struct PeerHistory {
     known: BTreeMap<NodeId, LastResponse>,
@@ -40,7 +40,7 @@ pub enum HistoryElsewhere {
         /// The earliest offset that any other member has; `None` when there are no others.
         earliest: Option<u64>,
     },
-    /// Not every member has answered yet.
+    /// Not every member has responded yet.
     Unknown,
 }
 
@@ -54,13 +54,13 @@ impl PeerHistory {
         self.known.insert(id, known);
     }
 
-    /// Whether `id` has not answered lately.
+    /// Whether `id` has not responded lately.
     pub(in crate::partition) fn is_silent(&self, id: NodeId, now: Instant) -> bool {
         let is_old = |known: &LastResponse| now - known.at > limits::PLACEMENT_SILENCE_MAX;
         self.known.get(&id).is_none_or(is_old)
     }
 
-    /// Finds a member that has the events from `offset` on. Prefers the member that answered
+    /// Finds a member that has the events from `offset` on. Prefers the member that responded
     /// most recently.
     pub(in crate::partition) fn find_holder(
         &self,

@@ -15,7 +15,7 @@ pub enum ReadIndexError {
     /// No leader is known.
     #[error("no leader is known")]
     NoLeader,
-    /// The leader did not answer, or does not lead any more.
+    /// The leader did not respond, or does not lead any more.
     #[error("the leader gave no read index: {0}")]
     Leader(String),
     /// The node did not apply the log up to the read index in time.
@@ -61,7 +61,7 @@ impl ReadIndex {
     /// # Errors
     /// When no leader confirms one.
     pub(crate) async fn get(&self) -> ReadIndexResult {
-        let (answer, receiver) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         {
             let mut waiting = self.shared.waiting.lock();
             if waiting.closed {
@@ -70,7 +70,7 @@ impl ReadIndex {
             if waiting.callers.len() >= limits::READ_INDEX_WAITERS_MAX {
                 return Err(ReadIndexError::Crowded);
             }
-            waiting.callers.push(answer);
+            waiting.callers.push(response);
         }
         self.shared.wake.notify_one();
         receiver.await.unwrap_or(Err(ReadIndexError::Stopping))
@@ -85,9 +85,9 @@ impl ReadIndex {
         self.shared.wake.notify_one();
     }
 
-    /// Calls `ask` for as long as callers wait. An answer serves only the callers that came
+    /// Calls `ask` for as long as callers wait. A response serves only the callers that came
     /// before `ask` was called: for later ones the index may be too old, so they wait for
-    /// the next answer.
+    /// the next response.
     pub(in crate::partition) async fn run<F>(self, ask: impl Fn() -> F)
     where
         F: Future<Output = ReadIndexResult>,
@@ -106,7 +106,7 @@ impl ReadIndex {
                 continue;
             }
             let limit = limits::READ_INDEX_TIMEOUT;
-            let answer = tokio::time::timeout(limit, ask())
+            let response = tokio::time::timeout(limit, ask())
                 .await
                 .unwrap_or_else(|_| {
                     Err(ReadIndexError::Leader(format!(
@@ -116,7 +116,7 @@ impl ReadIndex {
                 });
             for caller in callers {
                 // The caller may have gone away.
-                let _ = caller.send(answer.clone());
+                let _ = caller.send(response.clone());
             }
         }
     }
@@ -125,7 +125,7 @@ impl ReadIndex {
 /// Asks the leader for a read index, whether the leader is this node or another.
 #[derive(Clone)]
 pub(in crate::partition) struct Asker {
-    pub group: RaftGroup,
+    pub raft: RaftGroup,
     pub peers: Arc<Peers>,
     pub partition: PartitionId,
 }
@@ -135,10 +135,10 @@ impl Asker {
         if planted!(NoReadIndex) {
             return Ok(0);
         }
-        let (leader, response) = match self.group.leadership() {
+        let (leader, response) = match self.raft.leadership() {
             Leadership::Local => (
-                self.group.node_id(),
-                self.group.peer_raft().read_index().await,
+                self.raft.node_id(),
+                self.raft.peer_raft().read_index().await,
             ),
             Leadership::Remote { id, node } => {
                 let request = peer::ReadIndexRequest {
@@ -149,8 +149,8 @@ impl Asker {
                     .peers
                     .client(id, &node.peer_address, Purpose::Control)
                     .map_err(|error| ReadIndexError::Leader(error.to_string()))?;
-                let answer = client.read_index(request).await;
-                (id, answer.map(tonic::Response::into_inner))
+                let response = client.read_index(request).await;
+                (id, response.map(tonic::Response::into_inner))
             }
             Leadership::Unknown => return Err(ReadIndexError::NoLeader),
         };

@@ -51,7 +51,7 @@ pub enum ReadEventsError {
     Interrupted(#[from] tokio::task::JoinError),
 }
 
-/// Answer of a reader's sink after each event.
+/// The decision of a reader's sink after each event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flow {
     /// The sink takes more.

@@ -116,8 +116,8 @@ impl LogClock {
         self.learnt.notify_waiters();
     }
 
-    /// Records a peer's clock: the peer has just answered with `clock_ms`, and the question
-    /// and answer together took `round_trip`.
+    /// Records a peer's clock: the peer has just responded with `clock_ms`, and the question
+    /// and response together took `round_trip`.
     pub fn observe(&self, peer: NodeId, clock_ms: i64, round_trip: Duration) {
         let now_ms = clock_ms.saturating_add(whole_ms(round_trip / 2));
         let reading = (now_ms, Instant::now());

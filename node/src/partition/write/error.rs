@@ -58,8 +58,8 @@ impl WriteError {
 }
 
 impl From<ProposalError> for WriteError {
-    fn from(unanswered: ProposalError) -> Self {
-        match unanswered {
+    fn from(error: ProposalError) -> Self {
+        match error {
             ProposalError::NotLeader(Some((leader, node))) => Self::NotLeader { leader, node },
             ProposalError::NotLeader(None) => Self::NoLeader,
             ProposalError::LeadershipLost => Self::LeadershipLost,

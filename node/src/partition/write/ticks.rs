@@ -16,8 +16,8 @@ const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end.
 /// No tick is needed if another entry has already advanced the log's time that far.
-pub(in crate::partition) async fn propose_ticks(group: RaftGroup, replica: Arc<Replica>) {
-    let mut state = group.watch();
+pub(in crate::partition) async fn propose_ticks(raft: RaftGroup, replica: Arc<Replica>) {
+    let mut state = raft.watch();
     let mut marks = replica.tail().watch();
     loop {
         let due_ms = replica.machine().view().next_due_ms();
@@ -35,7 +35,7 @@ pub(in crate::partition) async fn propose_ticks(group: RaftGroup, replica: Arc<R
                 };
                 // Whether the tick was applied or lost, the next iteration looks at the
                 // machine again.
-                match propose_tick(&group, &replica, stamp_ms).await {
+                match propose_tick(&raft, &replica, stamp_ms).await {
                     Ok(()) => continue,
                     Err(error) => {
                         tracing::debug!(partition = replica.log().id().0, %error, "a tick was not applied")
@@ -60,14 +60,14 @@ pub(in crate::partition) async fn propose_ticks(group: RaftGroup, replica: Arc<R
 
 /// Proposes an entry that only moves time, and waits until it is applied.
 async fn propose_tick(
-    group: &RaftGroup,
+    raft: &RaftGroup,
     replica: &Replica,
     stamp_ms: u64,
 ) -> Result<(), AdminError> {
     let entry = EntryBuilder::new(stamp_ms, replica.digest_check()).finish();
-    let (proposal, answered) = oneshot::channel();
-    group.propose(entry, proposal).await;
-    match answered.await.map_err(|_| Stopped::ended())? {
+    let (proposal, response) = oneshot::channel();
+    raft.propose(entry, proposal).await;
+    match response.await.map_err(|_| Stopped::ended())? {
         Ok(_) => Ok(()),
         Err(ProposalError::Stopped(stopped)) => Err(stopped.into()),
         Err(ProposalError::NotLeader(_) | ProposalError::LeadershipLost) => {
@@ -79,7 +79,7 @@ async fn propose_tick(
 /// Advances the log's time to the nodes' wall-clock time, however large the jump. Fails if the
 /// clocks are past `until_ms`. Returns the log's time, and whether this call has moved it.
 pub(in crate::partition) async fn accept_time(
-    group: &RaftGroup,
+    raft: &RaftGroup,
     replica: &Replica,
     until_ms: u64,
 ) -> Result<(u64, bool), AdminError> {
@@ -89,6 +89,6 @@ pub(in crate::partition) async fn accept_time(
     }
     let stamp = replica.clock().accept(replica.log().id(), until_ms);
     let stamp_ms = replica.announced_time_ms(stamp.map_err(AdminError::ClocksPast)?);
-    propose_tick(group, replica, stamp_ms).await?;
+    propose_tick(raft, replica, stamp_ms).await?;
     Ok((log_ms(), true))
 }

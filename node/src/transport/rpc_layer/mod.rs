@@ -150,7 +150,7 @@ fn wrong_cluster(
 }
 
 pin_project! {
-    /// A request being answered.
+    /// A request in progress.
     pub(crate) struct GuardedCall<F> {
         #[pin]
         inner: Option<F>,

@@ -103,8 +103,8 @@ fn counted(metrics: &Metrics, code: &str) -> bool {
 }
 
 async fn call(canned: Canned, layer: &Layers) -> Response<OpenBody<CountedBody>> {
-    let answered = layer.layer(canned).call(request()).await;
-    answered.unwrap_or_else(|never| match never {})
+    let response = layer.layer(canned).call(request()).await;
+    response.unwrap_or_else(|never| match never {})
 }
 
 async fn read_to_end(response: Response<OpenBody<CountedBody>>) {
@@ -169,7 +169,7 @@ fn a_node_without_a_cluster_admits_no_stream_that_names_one() {
     assert!(refusal("/huntlog.v1.AdminService/Status", &headers).is_none());
 }
 
-/// A request for another cluster reaches no service, and every answer names the node's own
+/// A request for another cluster reaches no service, and every response names the node's own
 /// cluster.
 #[tokio::test]
 async fn what_another_cluster_is_meant_for_is_refused() {
@@ -184,8 +184,8 @@ async fn what_another_cluster_is_meant_for_is_refused() {
             let meant = meant.parse().expect("a header value");
             request.headers_mut().insert(CLUSTER_ID_HEADER, meant);
         }
-        let answered = layer.layer(canned.clone()).call(request).await;
-        let response = answered.unwrap_or_else(|never| match never {});
+        let response = layer.layer(canned.clone()).call(request).await;
+        let response = response.unwrap_or_else(|never| match never {});
         let header = |name| response.headers().get(name).expect("named");
         assert_eq!(header(GRPC_STATUS), code, "{meant:?}");
         assert_eq!(header(CLUSTER_ID_HEADER), OWN);

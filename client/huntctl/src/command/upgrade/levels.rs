@@ -45,15 +45,15 @@ impl Levels {
     /// Collects the levels from the nodes' reports. The active level is taken from partition 0,
     /// because the other partitions follow its level.
     pub(crate) fn of(reports: &[NodeReport]) -> Self {
-        let answers = || {
+        let responses = || {
             reports
                 .iter()
                 .filter_map(|report| report.status.as_ref().ok())
         };
         let active = reports.iter().filter_map(|report| report.partition(0));
-        let highest = answers().map(|node| range(node).1).max();
+        let highest = responses().map(|node| range(node).1).max();
         let highest = highest.unwrap_or(FIRST_LEVEL);
-        let below = answers()
+        let below = responses()
             .filter(|node| range(node).1 < highest)
             .map(|node| {
                 let levels = in_words(range(node));
@@ -119,13 +119,13 @@ pub(super) fn unreachable_members(partition: u32, reports: &[NodeReport]) -> Vec
         let all = unreachable.into_iter();
         return all.map(|(at, why)| format!("{at}: {why}")).collect();
     };
-    let answers = |id: u64| {
+    let responds = |id: u64| {
         let mut nodes = reports.iter().filter_map(|r| r.status.as_ref().ok());
         nodes.any(|node| node.node_id == id)
     };
     let members = latest.members.iter();
     members
-        .filter(|member| !answers(member.node_id))
+        .filter(|member| !responds(member.node_id))
         .map(|member| {
             let (id, at) = (member.node_id, member.client_address.as_str());
             let why = unreachable

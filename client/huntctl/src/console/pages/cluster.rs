@@ -4,7 +4,7 @@ use huntlog_client::proto::{GetStatusResponse, PartitionPlacement, Role};
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::{Page, View};
+use super::View;
 use crate::command::cluster::{role, typical_replica};
 use crate::command::placement::{describe_move, describe_progress, describe_settings, listed};
 use crate::command::pool::pool_of;
@@ -14,6 +14,7 @@ use crate::console::limits::CHART_SPAN;
 use crate::console::monitor::Checkups;
 use crate::console::problem::{Kind, Problem};
 use crate::console::query::Query;
+use crate::console::routes::Page;
 use crate::diagnose::overview::{Checkup, NodeState, Roster};
 use crate::output::counted;
 

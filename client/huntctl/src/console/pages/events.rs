@@ -13,7 +13,7 @@ use maud::{Markup, html};
 use serde_json::{Value, json};
 
 use super::event_search::search_before;
-use super::{Page, Sources, View};
+use super::{Sources, View};
 use crate::append::describe_effect;
 use crate::command::partitions::{end_offsets, extend_to_pools};
 use crate::console::html::{
@@ -22,6 +22,7 @@ use crate::console::html::{
 use crate::console::limits::{FIELD_CHARS_MAX, PAGE_ROWS, VIEW_LIFETIME};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
+use crate::console::routes::Page;
 use crate::failure::Failure;
 use crate::flags::{FilterArguments, parse_filter};
 

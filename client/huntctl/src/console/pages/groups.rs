@@ -6,7 +6,7 @@ use huntlog_client::proto;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::{Page, Sources, View};
+use super::{Sources, View};
 use crate::console::html::{
     Tone, badge, cells, command, figure, hunt_link, link, number, pager, panel, tab, table, text,
     time, token_pager,
@@ -14,6 +14,7 @@ use crate::console::html::{
 use crate::console::limits::PAGE_ROWS;
 use crate::console::problem::Problem;
 use crate::console::query::Query;
+use crate::console::routes::Page;
 use crate::failure::Failure;
 use crate::group::show::{differences, figures, losses, partition_of};
 

@@ -8,13 +8,14 @@ use tokio::time::timeout;
 
 use super::hunts::state_badge;
 use super::timeline::{self, Chosen, clock_of};
-use super::{Page, Sources, View};
+use super::{Sources, View};
 use crate::console::html::{
     Tone, badge, bar, cells, field, form, link, number, pager, panel, table, text, time,
 };
 use crate::console::limits::{PAGE_ROWS, PAST_WAIT};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
+use crate::console::routes::Page;
 use crate::output::counted;
 use crate::past::moment::Clock;
 

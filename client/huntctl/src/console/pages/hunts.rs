@@ -4,13 +4,14 @@ use huntlog_client::proto::{self, HuntState};
 use huntlog_json::hunt_state;
 use maud::{Markup, html};
 
-use super::{Page, Sources, View};
+use super::{Sources, View};
 use crate::console::html::{
     Tone, badge, cells, command, field, form, hunt_link, number, table, text, token_pager,
 };
 use crate::console::limits::PAGE_ROWS;
 use crate::console::problem::Problem;
 use crate::console::query::Query;
+use crate::console::routes::Page;
 
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
     let open = form(

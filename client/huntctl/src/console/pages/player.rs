@@ -6,13 +6,14 @@ use maud::{Markup, html};
 
 use super::hunt::{self, clues_of, named, page_of_clues};
 use super::timeline::Chosen;
-use super::{Page, Sources, View};
+use super::{Sources, View};
 use crate::command::player::describe_status;
 use crate::console::html::{
     Tone, badge, cells, figure, link, number, pager, panel, table, text, time,
 };
 use crate::console::problem::Problem;
 use crate::console::query::Query;
+use crate::console::routes::Page;
 
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, Problem> {
     let id = query.required("player")?;
@@ -24,9 +25,9 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
         at: chosen.moment,
         ..Default::default()
     };
-    let answer = sources.fold_client.player(request).await?;
-    let shown = chosen.time(answer.as_of.unwrap_or_default());
-    let player = answer.player.unwrap_or_default();
+    let response = sources.fold_client.player(request).await?;
+    let shown = chosen.time(response.as_of.unwrap_or_default());
+    let player = response.player.unwrap_or_default();
 
     let head = html! {
         .title {

@@ -10,13 +10,14 @@ use huntlog_json::time::{format_time, ns_of};
 use maud::{Markup, html};
 use prost_types::Timestamp;
 
-use super::{Page, Sources};
+use super::Sources;
 use crate::console::chart::{Chart, Line};
 use crate::console::html::{field, form, link, tab, time};
 use crate::console::limits::{CHART_PLAYERS, SLIDER_STEPS};
 use crate::console::pasts::Past;
 use crate::console::problem::Problem;
 use crate::console::query::Query;
+use crate::console::routes::Page;
 use crate::past::moment::{At, Clock, resolve_by};
 
 /// The widest name in the chart, in columns.
@@ -63,7 +64,7 @@ impl Chosen {
         Ok(Self { moment, at, past })
     }
 
-    /// Returns the moment's time by the chosen clock, given the answer for that moment.
+    /// Returns the moment's time by the chosen clock, given the response for that moment.
     pub(super) fn time(&self, as_of: proto::AsOf) -> Option<Timestamp> {
         let timeline = self.past.as_ref().and_then(|it| it.timeline.as_ref());
         match (timeline, self.moment?.moment?) {

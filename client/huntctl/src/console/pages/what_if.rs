@@ -7,13 +7,14 @@ use huntlog_json::text::fitted;
 use maud::{Markup, html};
 
 use super::hunt::{self, clues_of};
-use super::{Page, Sources, View};
+use super::{Sources, View};
 use crate::console::html::{
     cells, command, field, figure, form, hunt_link, link, number, pager, panel, table, text,
 };
 use crate::console::limits::PAGE_ROWS;
 use crate::console::problem::Problem;
 use crate::console::query::Query;
+use crate::console::routes::Page;
 use crate::past::what_if::verdict;
 
 /// The widest title in the list of clues, in columns.

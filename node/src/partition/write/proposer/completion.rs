@@ -13,7 +13,7 @@ use crate::partition::read::fill_outcomes_from_log;
 use crate::partition::replica::Replica;
 use crate::telemetry::{PartitionMetrics, ProposalResult, Stage};
 
-/// A proposed entry, which passes Raft's answer on to the callers of its commands.
+/// A proposed entry, which passes Raft's response on to the callers of its commands.
 pub(super) struct ProposedEntry {
     pub(super) number: u64,
     pub(super) since: Instant,
@@ -38,19 +38,19 @@ impl Proposal for ProposedEntry {
         }
     }
 
-    fn ended(self, answered: Result<EntryResults, ProposalError>) {
+    fn ended(self, response: Result<EntryResults, ProposalError>) {
         let proposed = self.shared.proposed.lock().remove(&self.number);
         // If the entry is no longer listed, its callers have already received an error.
         if let Some(Proposed { batch, .. }) = proposed {
-            match answered {
-                Ok(answered) => answer(batch, answered, &self.replica, &self.shared.metrics),
-                Err(unanswered) => refuse(batch, &unanswered.into(), &self.shared.metrics),
+            match response {
+                Ok(response) => respond(batch, response, &self.replica, &self.shared.metrics),
+                Err(error) => refuse(batch, &error.into(), &self.shared.metrics),
             }
         }
     }
 }
 
-pub(super) fn answer(
+pub(super) fn respond(
     batch: Vec<Submission>,
     EntryResults { log_index, applied }: EntryResults,
     replica: &Arc<Replica>,
@@ -71,18 +71,18 @@ pub(super) fn answer(
             CommandResult::Batch(dropped @ BatchResult::DuplicateDropped { .. }) => {
                 to_look_up.push((submission, dropped));
             }
-            result => submission.answer(committed(result), metrics),
+            result => submission.respond(committed(result), metrics),
         }
     }
     if to_look_up.is_empty() {
         return;
     }
-    // Read outcomes from disk in a separate task, so that other answers are not delayed.
+    // Read outcomes from disk in a separate task, so that other responses are not delayed.
     let (replica, metrics) = (replica.clone(), metrics.clone());
     tokio::spawn(async move {
         for (submission, mut dropped) in to_look_up {
             fill_outcomes_from_log(&mut dropped, &submission.command, &replica).await;
-            submission.answer(committed(CommandResult::Batch(dropped)), &metrics);
+            submission.respond(committed(CommandResult::Batch(dropped)), &metrics);
         }
     });
 }
@@ -118,6 +118,6 @@ pub(super) fn refuse(
     };
     for mut submission in batch {
         submission.count_result(result, None, metrics);
-        let _ = submission.answer.send(Err(error.clone()));
+        let _ = submission.response.send(Err(error.clone()));
     }
 }

@@ -44,13 +44,13 @@ pub struct Committed {
     trace: Option<Box<AppendTrace>>,
 }
 
-/// Answer to a waiting caller.
+/// The response to a waiting caller.
 pub(crate) type WriteResult = Result<Committed, WriteError>;
 
 struct Submission {
     command: EncodedCommand,
-    answer: oneshot::Sender<WriteResult>,
-    /// Held until the answer is given.
+    response: oneshot::Sender<WriteResult>,
+    /// Held until the response is given.
     budget: AppendRoom,
     submitted: Instant,
     trace: Option<Box<AppendTrace>>,
@@ -75,7 +75,7 @@ impl Submission {
         }
     }
 
-    fn answer(mut self, mut committed: Committed, metrics: &PartitionMetrics) {
+    fn respond(mut self, mut committed: Committed, metrics: &PartitionMetrics) {
         let now = Instant::now();
         metrics
             .proposer
@@ -84,7 +84,7 @@ impl Submission {
         self.enter_stage(Stage::Answer, now);
         committed.trace = self.trace;
         // The caller may have gone away.
-        let _ = self.answer.send(Ok(committed));
+        let _ = self.response.send(Ok(committed));
         drop(self.budget);
     }
 }
@@ -92,13 +92,13 @@ impl Submission {
 struct Shared {
     queue: Mutex<Queue>,
     wake: Notify,
-    /// The commands of entries that are proposed and not answered, oldest first.
+    /// The commands of entries that are proposed and not resolved, oldest first.
     proposed: Mutex<BTreeMap<u64, Proposed>>,
     has_proposed: Notify,
     /// Permits: one for each entry that is proposed but not applied yet.
     in_flight: Arc<Semaphore>,
     commits: Mutex<CommitTimes>,
-    /// True once the proposer is closed and every command answered.
+    /// True once the proposer is closed and every command resolved.
     drained: watch::Sender<bool>,
     budget: PartitionAppends,
     metrics: PartitionMetrics,
@@ -128,7 +128,7 @@ pub(crate) struct Proposer {
 
 /// The parts of its partition that the proposer needs.
 pub(in crate::partition) struct ProposerParts {
-    pub group: RaftGroup,
+    pub raft: RaftGroup,
     pub replica: Arc<Replica>,
     pub quorum: QuorumContact,
 }
@@ -165,7 +165,7 @@ impl Proposer {
         })
     }
 
-    /// Queues `command`. The receiver gets the answer once the command is applied or has
+    /// Queues `command`. The receiver gets the response once the command is applied or has
     /// failed. Commands are proposed in the order of these calls.
     ///
     /// # Errors
@@ -186,14 +186,14 @@ impl Proposer {
         command: EncodedCommand,
         patience: Duration,
     ) -> WriteResult {
-        let mut answer = self.enqueue(command, None)?;
+        let mut response = self.enqueue(command, None)?;
         if !patience.is_zero()
-            && let Ok(answer) = tokio::time::timeout(patience, &mut answer).await
+            && let Ok(response) = tokio::time::timeout(patience, &mut response).await
         {
-            return answer.unwrap_or(Err(WriteError::NodeFailed));
+            return response.unwrap_or(Err(WriteError::NodeFailed));
         }
         self.shared.wake.notify_one();
-        answer.await.unwrap_or(Err(WriteError::NodeFailed))
+        response.await.unwrap_or(Err(WriteError::NodeFailed))
     }
 
     /// Queues `command` without waking the proposer.
@@ -203,11 +203,11 @@ impl Proposer {
         trace: Option<Box<AppendTrace>>,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
         let budget = self.reserve_append(command.bytes().len())?;
-        let (answer, receiver) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         let submitted = Instant::now();
         let mut submission = Submission {
             command,
-            answer,
+            response,
             budget,
             submitted,
             trace,
@@ -227,7 +227,7 @@ impl Proposer {
         self.shared.wake.notify_one();
     }
 
-    /// Waits until everything queued before [`Self::close`] is answered.
+    /// Waits until everything queued before [`Self::close`] has a response.
     pub(crate) async fn drained(&self) {
         let mut drained = self.shared.drained.subscribe();
         // The sender lives as long as this proposer.
@@ -256,7 +256,7 @@ impl Proposer {
     pub(in crate::partition) async fn run(self, parts: ProposerParts) {
         tokio::select! {
             () = self.propose_all(&parts) => {}
-            () = self.give_up_unanswered(&parts.quorum) => {}
+            () = self.give_up_in_flight(&parts.quorum) => {}
         }
     }
 
@@ -282,9 +282,9 @@ impl Proposer {
 
     /// Times out proposed commands while this node has no quorum. After
     /// [`QuorumContact::silence_max`], their callers are told that the outcome is unknown.
-    /// openraft itself answers only when it hears of another leader. Until it does, the entries
+    /// openraft itself responds only when it hears of another leader. Until it does, the entries
     /// still count as in flight.
-    async fn give_up_unanswered(&self, quorum: &QuorumContact) {
+    async fn give_up_in_flight(&self, quorum: &QuorumContact) {
         let mut is_silent = false;
         loop {
             let oldest = self
@@ -322,7 +322,7 @@ impl Proposer {
 
     /// Waits for the permits to put another entry in flight.
     ///
-    /// If a leader is cut off while all permits are taken, none is released: openraft answers
+    /// If a leader is cut off while all permits are taken, none is released: openraft responds
     /// the entries in flight only once it hears of another leader. Meanwhile queued commands
     /// are refused as not appended, so that callers can go elsewhere.
     async fn next_place(&self, parts: &ProposerParts, places: u32) -> OwnedSemaphorePermit {
@@ -393,6 +393,6 @@ impl Proposer {
             replica: parts.replica.clone(),
             _place: place,
         };
-        parts.group.propose(builder.finish(), entry).await;
+        parts.raft.propose(builder.finish(), entry).await;
     }
 }

@@ -4,8 +4,6 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::load::args::{PlayArguments, ReplayArguments, destination_parser};
-use crate::load::bench::args::{BenchCommand, ClusterCommand::Connect};
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
@@ -25,6 +23,8 @@ use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
 use crate::group::args::GroupCommand;
 use crate::group::handler::VARIABLES;
+use crate::load::args::{PlayArguments, ReplayArguments, destination_parser};
+use crate::load::bench::args::{BenchCommand, ClusterCommand::Connect};
 use crate::local::args::LocalCommand;
 use crate::output::Format;
 use crate::plan::{PlanArguments, ProfileArguments};

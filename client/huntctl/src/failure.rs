@@ -3,7 +3,6 @@
 use std::io;
 use std::process::ExitCode;
 
-use crate::load::LoadError;
 use huntlog_client::{
     AppendError, CallError, Cause, ConfigError, Disposition, TimelineError, proto::ErrorReason,
 };
@@ -86,6 +85,11 @@ impl Failure {
         move |source| Self::Usage(format!("{context}: {source}; nothing was sent"))
     }
 
+    /// Converts the panic of a task.
+    pub(crate) fn task(name: &str) -> impl FnOnce(tokio::task::JoinError) -> Self {
+        move |error| Self::Other(format!("{name} failed: {error}"))
+    }
+
     /// Puts the operation that failed in front of the message.
     pub(crate) fn during(self, context: &str) -> Self {
         match self {
@@ -104,6 +108,11 @@ impl Failure {
             },
         }
     }
+}
+
+/// Fails for wrong arguments or input.
+pub(crate) fn usage<T>(words: &str) -> Result<T, Failure> {
+    Err(Failure::Usage(words.to_owned()))
 }
 
 impl From<CallError> for Failure {
@@ -141,22 +150,6 @@ impl From<TimelineError> for Failure {
         match error {
             TimelineError::Call(error) => error.into(),
             error => Self::Refused(format!("--clock occurred: {error}")),
-        }
-    }
-}
-
-impl From<LoadError> for Failure {
-    fn from(error: LoadError) -> Self {
-        match error {
-            LoadError::Usage(why) => Self::Usage(why),
-            LoadError::Failed(why) => Self::Refused(why),
-            LoadError::Unavailable(why) => Self::Unavailable(why),
-            LoadError::Io(context, source) => Self::Io { context, source },
-            LoadError::Task(..) => Self::Other(error.to_string()),
-            LoadError::Config(error) => error.into(),
-            LoadError::Call(error) => error.into(),
-            LoadError::Append(error) => error.into(),
-            LoadError::During(context, error) => Self::from(*error).during(&context),
         }
     }
 }

@@ -13,7 +13,7 @@ use huntlog_tls::issue::{Authority, valid_for};
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use crate::exposition::Scraper;
-use crate::load::LoadError;
+use crate::failure::Failure;
 
 /// The validity of the certificates, in days: long enough that no node warns of their expiry.
 const CERTIFICATE_DAYS: u16 = 365;
@@ -63,9 +63,9 @@ impl LocalNode {
     }
 
     /// Returns the command that runs the node with `binary`.
-    pub(crate) fn command(&self, binary: &Path) -> Result<Command, LoadError> {
+    pub(crate) fn command(&self, binary: &Path) -> Result<Command, Failure> {
         let log = File::options().create(true).append(true).open(self.log());
-        let log = log.map_err(LoadError::io(format!("opening {}", self.log().display())))?;
+        let log = log.map_err(Failure::io(format!("opening {}", self.log().display())))?;
         let mut command = Command::new(binary);
         command
             .args(["run", "--config"])
@@ -77,7 +77,7 @@ impl LocalNode {
             .stderr(log)
             // A Ctrl-C at the terminal does not reach the node. The caller decides when it ends.
             .process_group(0);
-        inherit_only_stdio(&mut command).map_err(LoadError::io("listing open descriptors"))?;
+        inherit_only_stdio(&mut command).map_err(Failure::io("listing open descriptors"))?;
         Ok(command)
     }
 
@@ -87,20 +87,20 @@ impl LocalNode {
     }
 
     /// Fails if the node's `process` has ended.
-    pub(crate) fn must_run(&self, process: &mut Child) -> Result<(), LoadError> {
+    pub(crate) fn must_run(&self, process: &mut Child) -> Result<(), Failure> {
         match process.try_wait() {
             Ok(None) => Ok(()),
             Ok(Some(status)) => Err(self.failed(&format!("node {} ended: {status}", self.id))),
-            Err(error) => Err(LoadError::io(format!("watching node {}", self.id))(error)),
+            Err(error) => Err(Failure::io(format!("watching node {}", self.id))(error)),
         }
     }
 
     /// Creates a failure with the last lines of the node's output.
-    pub(crate) fn failed(&self, words: &str) -> LoadError {
+    pub(crate) fn failed(&self, words: &str) -> Failure {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(10)..].join("\n");
-        LoadError::Unavailable(format!("{words}; its last lines:\n{last}"))
+        Failure::Unavailable(format!("{words}; its last lines:\n{last}"))
     }
 
     fn configuration(&self, members: &[Self], settings: &str) -> String {
@@ -142,13 +142,13 @@ pub(crate) fn inherit_only_stdio(command: &mut Command) -> std::io::Result<()> {
 
 /// Returns the path of `huntlog-node` in the directory of this binary. Both are of the same
 /// build.
-pub(crate) fn node_binary() -> Result<PathBuf, LoadError> {
-    let own = std::env::current_exe().map_err(LoadError::io("locating this executable"))?;
+pub(crate) fn node_binary() -> Result<PathBuf, Failure> {
+    let own = std::env::current_exe().map_err(Failure::io("locating this executable"))?;
     let binary = own.with_file_name("huntlog-node");
     if binary.is_file() {
         Ok(binary)
     } else {
-        Err(LoadError::Usage(format!(
+        Err(Failure::Usage(format!(
             "starting nodes needs {}, which is not there; build or install it beside huntctl",
             binary.display()
         )))
@@ -161,10 +161,10 @@ pub(crate) fn write_files(
     nodes: &[LocalNode],
     settings: &str,
     certs: Option<&Path>,
-) -> Result<(), LoadError> {
+) -> Result<(), Failure> {
     if let Some(certs) = certs {
         write_certificates(certs, nodes).map_err(|error| {
-            LoadError::io("writing the certificates")(std::io::Error::other(error))
+            Failure::io("writing the certificates")(std::io::Error::other(error))
         })?;
     }
     for node in nodes {
@@ -174,7 +174,7 @@ pub(crate) fn write_files(
         }
         fs::create_dir(&node.directory)
             .and_then(|()| fs::write(node.directory.join("node.toml"), text))
-            .map_err(LoadError::io("writing a node's configuration"))?;
+            .map_err(Failure::io("writing a node's configuration"))?;
     }
     Ok(())
 }

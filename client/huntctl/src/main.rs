@@ -39,8 +39,9 @@ use command::{
 };
 use destination::Destination;
 use diagnose::{Sampler, debug, doctor, top};
-use failure::Failure;
+use failure::{Failure, usage};
 use interrupt::interruptible;
+use load::bench::Cluster;
 use security::{access, audit, cert, contexts, token};
 
 /// The allocator that nodes use. It suits huntctl as well, because a load of many sessions
@@ -108,6 +109,17 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
     let client = || destination()?.client();
     let sampler =
         || destination().and_then(|it| Ok(Sampler::new(it.client()?.known_nodes(), it.options)));
+    // Of a cluster that is to be spawned, only the time limits are known.
+    let cluster = |spawn: Option<u16>| match spawn {
+        None => destination()?.into_cluster(),
+        Some(_) if endpoints_given => {
+            usage("--spawn starts a cluster of its own: leave --endpoints out")
+        }
+        Some(_) => Ok(Cluster {
+            options: options.clone(),
+            ..Cluster::default()
+        }),
+    };
     match arguments.command {
         Command::Event(command) => event::run(&destination()?, format, command).await,
         Command::Hunt(HuntCommand::Check { file }) => hunt::check(format, &file),
@@ -151,35 +163,28 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         }
         Command::Debug(command) => interruptible(debug::run(sampler()?, format, command)).await,
         Command::Replay(replay) => {
-            interruptible(load::command::replay(&client()?, format, replay)).await
+            interruptible(load::replay::run(&client()?, format, replay)).await
         }
-        Command::Play(play) => interruptible(load::command::play(&client()?, format, play)).await,
+        Command::Play(play) => interruptible(load::play::run(&client()?, format, play)).await,
         Command::Plan(plan) => {
-            interruptible(plan::run(
-                destination,
-                endpoints_given,
-                &options,
-                format,
-                plan,
-            ))
-            .await
+            interruptible(plan::run(cluster, endpoints_given, format, plan)).await
         }
         Command::Bench(AnyBenchCommand::Profile(profile)) => {
-            interruptible(plan::profile(
-                destination,
-                endpoints_given,
-                &options,
-                format,
-                profile,
-            ))
-            .await
+            interruptible(plan::profile(cluster, format, profile)).await
         }
         Command::Bench(AnyBenchCommand::Figures(bench)) => {
-            let work =
-                load::command::bench::run(destination, endpoints_given, &options, format, bench);
-            interruptible(work).await
+            interruptible(load::bench::run(cluster, endpoints_given, format, bench)).await
         }
-        Command::Verify { ledger } => load::command::verify(&destination()?, format, &ledger).await,
+        Command::Verify { ledger } => {
+            let destination = destination()?;
+            load::verify::run(
+                &destination.client()?,
+                &destination.options,
+                format,
+                &ledger,
+            )
+            .await
+        }
         Command::Completions { shell } => output::write(args::completions(shell).trim_end()),
         Command::Manual { dir } => clap_mangen::generate_to(Arguments::command(), dir)
             .map_err(Failure::io("writing the manual pages")),

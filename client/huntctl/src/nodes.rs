@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use huntlog_client::{CallError, Client, ClientOptions, ConfigError, Reason, proto};
 
-use crate::load::LoadError;
+use crate::failure::Failure;
 
 /// The status of one node, or the reason why it is missing.
 pub(crate) struct NodeReport {
@@ -55,11 +55,11 @@ impl NodeReport {
 
 /// Fails if every node that answers refuses the caller. Such refusals say nothing about the nodes'
 /// health.
-pub(crate) fn check_admitted(reports: &[NodeReport]) -> Result<(), LoadError> {
+pub(crate) fn check_admitted(reports: &[NodeReport]) -> Result<(), Failure> {
     let refusals = Vec::from_iter(reports.iter().filter_map(NodeReport::refusal));
     match refusals.is_empty() || reports.iter().any(|report| report.status.is_ok()) {
         true => Ok(()),
-        false => Err(LoadError::Failed(refusals.join("\n"))),
+        false => Err(Failure::Refused(refusals.join("\n"))),
     }
 }
 
@@ -152,11 +152,11 @@ fn without_aliases(mut reports: Vec<NodeReport>) -> Vec<NodeReport> {
 }
 
 /// Returns the partition that is `chosen`, or else all `count`.
-pub(crate) fn choose_partitions(count: u32, chosen: Option<u32>) -> Result<Range<u32>, LoadError> {
+pub(crate) fn choose_partitions(count: u32, chosen: Option<u32>) -> Result<Range<u32>, Failure> {
     match chosen {
         None => Ok(0..count),
         Some(partition) if partition < count => Ok(partition..partition + 1),
-        Some(partition) => Err(LoadError::Usage(format!(
+        Some(partition) => Err(Failure::Usage(format!(
             "there is no partition {partition}: the cluster has {count}, numbered from 0"
         ))),
     }

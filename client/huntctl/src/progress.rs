@@ -3,16 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use crate::load::Feedback;
 use indicatif::{ProgressBar, ProgressStyle};
-
-use crate::output;
-
-/// Shows the progress and the notices of the load tools on standard error.
-pub(crate) const FEEDBACK: Feedback = Feedback {
-    bar,
-    notice: output::print_message,
-};
 
 /// Creates a bar over `total` units on standard error, hidden where that is not a
 /// terminal. The bar appears with its first redraw, so that short operations show none.

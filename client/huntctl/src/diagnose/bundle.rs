@@ -7,7 +7,6 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::nodes::NodeReport;
 use flate2::{Compression, write::GzEncoder};
 use futures::future::{OptionFuture, join_all};
 use huntlog_client::{CallError, Client, proto};
@@ -23,6 +22,7 @@ use super::sample::{NodeSample, Sample, Sampler};
 use crate::command::cluster::node_json;
 use crate::command::placement::placement_json;
 use crate::failure::Failure;
+use crate::nodes::NodeReport;
 use crate::output::{self, Format};
 
 /// The pause before each sample.

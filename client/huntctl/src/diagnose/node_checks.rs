@@ -4,12 +4,12 @@
 //! in which a single pause would dominate that percentile, so the checks use
 //! [`typical_seconds`] instead.
 
-use crate::exposition::Exposition;
 use huntlog_conditions::Condition;
 use huntlog_conditions::thresholds::*;
 
 use super::partitions::about_partitions;
 use super::sample::{NodeSample, Sample, in_seconds};
+use crate::exposition::Exposition;
 use crate::output;
 
 /// The typical latency above which appends count as slow. It is higher than [`APPEND_SECONDS`],

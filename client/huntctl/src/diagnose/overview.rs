@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::exposition::Exposition;
-use crate::nodes::only;
 use futures::future::join_all;
 use huntlog_client::{Client, ClientOptions, proto};
 use serde_json::Value;
@@ -15,7 +13,9 @@ use super::checks::examine_sample;
 use super::cluster_checks::failure_tolerance;
 use super::finding::Finding;
 use super::sample::{NodeSample, Replicas, Sample, Sampler};
+use crate::exposition::Exposition;
 use crate::failure::Failure;
+use crate::nodes::only;
 
 /// The members and leaders at one moment.
 pub(crate) struct Roster {

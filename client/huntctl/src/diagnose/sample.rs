@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::exposition::Exposition;
-use crate::nodes::{NodeReport, only, survey_from};
 use futures::future::join_all;
 use huntlog_client::{CallError, Client, ClientOptions, Reason, proto};
 use huntlog_conditions::Condition;
@@ -14,7 +12,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::partitions::about_partitions;
 use crate::command::partitions::total;
+use crate::exposition::Exposition;
 use crate::failure::Failure;
+use crate::nodes::{NodeReport, only, survey_from};
 
 /// A source of samples. It compares each sample with the previous one.
 pub(crate) struct Sampler {

@@ -1,7 +1,6 @@
 //! Tests with fabricated answers, for cases that cannot be provoked on real nodes. All other
 //! checks are tested in `jepsen-tests/tests/cluster/monitoring`.
 
-use crate::exposition::Exposition;
 use huntlog_client::proto;
 use huntlog_conditions::Condition;
 use serde_json::json;
@@ -10,6 +9,7 @@ use super::checks::examine_sample;
 use super::partitions::about_partitions;
 use super::redact::Redactor;
 use super::sample::{NodeSample, Sample};
+use crate::exposition::Exposition;
 
 fn healthy_sample() -> Sample {
     let member = |node_id| proto::Member {

@@ -1,10 +1,5 @@
 //! The arguments of `replay` and `play`.
 
-#![expect(
-    missing_docs,
-    reason = "doc comments here are help texts, and commands have their own"
-)]
-
 use std::convert::Infallible;
 use std::path::PathBuf;
 

@@ -29,6 +29,11 @@ impl Latencies {
         self.0.record(micros).expect("the histogram resizes itself");
     }
 
+    /// Returns a quantile in milliseconds.
+    pub(crate) fn millis_at(&self, quantile: f64) -> f64 {
+        self.0.value_at_quantile(quantile) as f64 / 1e3
+    }
+
     pub(crate) fn merge(&mut self, other: &Self) {
         self.0.add(&other.0).expect("the histogram resizes itself");
     }

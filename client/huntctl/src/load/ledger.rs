@@ -10,7 +10,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 
 /// One line of a ledger.
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,9 +85,9 @@ pub(super) struct LedgerWriter {
 
 impl LedgerWriter {
     /// Creates a ledger, replacing an existing file.
-    pub(super) fn create(path: &Path, hunt: &str, partition: u32) -> Result<Self, LoadError> {
+    pub(super) fn create(path: &Path, hunt: &str, partition: u32) -> Result<Self, Failure> {
         let name = path.display().to_string();
-        let file = File::create(path).map_err(LoadError::io(format!("creating {name}")))?;
+        let file = File::create(path).map_err(Failure::io(format!("creating {name}")))?;
         let mut writer = Self { file, name };
         writer.write(&Record::Run {
             version: 1,
@@ -98,28 +98,28 @@ impl LedgerWriter {
     }
 
     /// Adds a line.
-    pub(super) fn write(&mut self, record: &Record) -> Result<(), LoadError> {
+    pub(super) fn write(&mut self, record: &Record) -> Result<(), Failure> {
         let mut line = serde_json::to_vec(record).expect("records have string keys only");
         line.push(b'\n');
         self.file
             .write_all(&line)
-            .map_err(LoadError::io(format!("writing {}", self.name)))
+            .map_err(Failure::io(format!("writing {}", self.name)))
     }
 }
 
 /// Reads a ledger.
-pub(super) fn read(path: &Path) -> Result<Vec<Record>, LoadError> {
+pub(super) fn read(path: &Path) -> Result<Vec<Record>, Failure> {
     let name = path.display();
-    let file = File::open(path).map_err(LoadError::io(format!("opening {name}")))?;
+    let file = File::open(path).map_err(Failure::io(format!("opening {name}")))?;
     let mut records = Vec::new();
     for (index, line) in BufReader::new(file).lines().enumerate() {
-        let line = line.map_err(LoadError::io(format!("reading {name}")))?;
+        let line = line.map_err(Failure::io(format!("reading {name}")))?;
         let record = serde_json::from_str(&line)
-            .map_err(|e| LoadError::Usage(format!("{name}, line {}: {e}", index + 1)))?;
+            .map_err(|e| Failure::Usage(format!("{name}, line {}: {e}", index + 1)))?;
         records.push(record);
     }
     if !matches!(records.first(), Some(Record::Run { version: 1, .. })) {
-        return Err(LoadError::Usage(format!(
+        return Err(Failure::Usage(format!(
             "{name} is not a ledger, or is of an unsupported version"
         )));
     }

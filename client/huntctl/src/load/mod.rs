@@ -1,16 +1,12 @@
 //! Load on a huntlog cluster, and the checks of its results: benchmarks ([`mod@bench`]), replayed
 //! and generated hunts ([`replay`], [`play`]), and the comparison of all nodes with a run's ledger
 //! ([`verify`]). [`plan`] predicts what a load will cost.
-//!
-//! Each tool returns a report, which [`command`] prints.
 
 pub(crate) mod args;
 pub(crate) mod bench;
-pub(crate) mod command;
-mod error;
-mod feedback;
 mod latency;
 mod ledger;
+mod lock;
 mod monitor;
 mod pace;
 pub(crate) mod plan;
@@ -20,6 +16,4 @@ pub(crate) mod replay;
 mod run;
 pub(crate) mod verify;
 
-pub(crate) use error::LoadError;
-pub(crate) use feedback::Feedback;
-pub(crate) use recording::{EXPORT_HEADER, Layout};
+pub(crate) use recording::EXPORT_HEADER;

@@ -2,17 +2,18 @@
 //! and the recovery from a fault that a script injected.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use huntlog_client::Appended;
 use huntlog_json::time::wall_ns;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
+use crate::failure::Failure;
 use crate::load::args::RunArguments;
-use crate::load::error::LoadError;
 use crate::load::latency::Latencies;
 use crate::load::ledger::offset;
+use crate::output::{self, Format};
 
 #[derive(Debug, Default, serde::Serialize)]
 struct Counts {
@@ -26,12 +27,6 @@ struct Counts {
     batches: u64,
 }
 
-#[derive(Debug)]
-struct Signal {
-    after_events: u64,
-    file: PathBuf,
-}
-
 /// The measurements of a run.
 #[derive(Debug)]
 pub(super) struct Monitor {
@@ -42,7 +37,9 @@ pub(super) struct Monitor {
     /// The send time and the acknowledgement time of each acknowledged attempt, in ns since
     /// 1970.
     acks: Vec<(u64, u64)>,
-    signal: Option<Signal>,
+    /// The number of events after which the signal file is due.
+    signal_after: u64,
+    signal_file: Option<PathBuf>,
     mark_file: Option<PathBuf>,
     bar: ProgressBar,
 }
@@ -51,23 +48,16 @@ impl Monitor {
     /// Creates the monitor of a run of `total_events` events.
     pub(super) fn new(total_events: u64, arguments: &RunArguments, bar: ProgressBar) -> Self {
         let share = arguments.signal_at.unwrap_or(1.0);
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            clippy::cast_precision_loss,
-            reason = "a share of a count, to be reached roughly"
-        )]
-        let after_events = (total_events as f64 * share) as u64;
+        #[expect(clippy::cast_possible_truncation, reason = "a share of a count")]
+        let signal_after = (total_events as f64 * share) as u64;
         Self {
             started: Instant::now(),
             started_ns: wall_ns(),
             counts: Counts::default(),
             latency_us: Latencies::default(),
             acks: Vec::new(),
-            signal: arguments
-                .signal_file
-                .clone()
-                .map(|file| Signal { after_events, file }),
+            signal_after,
+            signal_file: arguments.signal_file.clone(),
             mark_file: arguments.mark_file.clone(),
             bar,
         }
@@ -86,7 +76,7 @@ impl Monitor {
 
     /// Counts events that were applied in an earlier run. Returns true if this call created
     /// the signal file.
-    pub(super) fn recovered(&mut self, events: u64) -> Result<bool, LoadError> {
+    pub(super) fn recovered(&mut self, events: u64) -> Result<bool, Failure> {
         self.counts.recovered += events;
         self.bar.inc(events);
         self.signal_if_due()
@@ -99,7 +89,7 @@ impl Monitor {
         events: u64,
         submitted: Instant,
         acked: Instant,
-    ) -> Result<bool, LoadError> {
+    ) -> Result<bool, Failure> {
         let counts = &mut self.counts;
         counts.batches += 1;
         counts.acknowledged += events;
@@ -119,52 +109,72 @@ impl Monitor {
         self.signal_if_due()
     }
 
-    fn signal_if_due(&mut self) -> Result<bool, LoadError> {
+    fn signal_if_due(&mut self) -> Result<bool, Failure> {
         let done = self.counts.acknowledged + self.counts.recovered;
-        let Some(signal) = self.signal.take_if(|signal| done >= signal.after_events) else {
+        let Some(file) = self.signal_file.take_if(|_| done >= self.signal_after) else {
             return Ok(false);
         };
         let text = json!({"acknowledged": done, "wall_ns": wall_ns()}).to_string();
-        let name = signal.file.display();
+        let name = file.display();
         // Write a draft and rename it, so that a waiting script never sees a partial file.
-        let draft = signal.file.with_extension("draft");
+        let draft = file.with_extension("draft");
         std::fs::write(&draft, text)
-            .and_then(|()| std::fs::rename(&draft, &signal.file))
-            .map_err(LoadError::io(format!("writing {name}")))?;
+            .and_then(|()| std::fs::rename(&draft, &file))
+            .map_err(Failure::io(format!("writing {name}")))?;
         Ok(true)
     }
 
-    /// Ends the run and returns its summary.
-    pub(super) fn finish(mut self) -> Result<Value, LoadError> {
+    /// Ends the run, and prints its measurements after the tool's own `report` or `lines`.
+    pub(super) fn finish(
+        &mut self,
+        format: Format,
+        mut report: Value,
+        lines: &[String],
+    ) -> Result<(), Failure> {
         self.bar.finish_and_clear();
-        let elapsed = self.started.elapsed();
+        let (elapsed, counts) = (self.started.elapsed(), &self.counts);
+        let (batches, elapsed_ms) = (counts.batches, elapsed.as_millis());
+        let rate = u128::from(counts.acknowledged) * 1_000_000 / elapsed.as_micros().max(1);
+        let [p50, p99] = [0.5, 0.99].map(|it| self.latency_us.value_at_quantile(it));
+        let max = self.latency_us.max();
         self.acks.sort_unstable_by_key(|(_, acked)| *acked);
         let marks = self.mark_file.as_deref().map(read_marks).transpose()?;
-        let marks = marks.flatten();
-        let counts = &self.counts;
-        Ok(json!({
-            "events": counts,
-            "batches": counts.batches,
-            "elapsed_ms": millis(elapsed),
-            "events_per_second": per_second(counts.acknowledged, elapsed),
-            "ack_latency_us": {
-                "p50": self.latency_us.value_at_quantile(0.5),
-                "p99": self.latency_us.value_at_quantile(0.99),
-                "max": self.latency_us.max(),
-            },
-            "longest_gap": longest_gap(&self.acks),
-            "mark": marks.map(|marks| recovery(&self.acks, marks)),
-        }))
+        let mark = marks.flatten().map(|marks| recovery(&self.acks, marks));
+        let gap = longest_gap(&self.acks);
+        if format == Format::Json {
+            report["events"] = json!(counts);
+            report["batches"] = json!(batches);
+            report["elapsed_ms"] = json!(elapsed_ms);
+            report["events_per_second"] = json!(rate);
+            report["ack_latency_us"] = json!({"p50": p50, "p99": p99, "max": max});
+            report["longest_gap"] = gap;
+            report["mark"] = json!(mark);
+            return output::json(&report);
+        }
+        lines.iter().try_for_each(|line| output::line(line))?;
+        output::line(&format!(
+            "events: {} sent, {} acknowledged, {} retried, {} acknowledged as duplicates, {} rejected by the rules",
+            counts.sent, counts.acknowledged, counts.retried, counts.duplicates, counts.rejected,
+        ))?;
+        output::line(&format!(
+            "{batches} batches in {elapsed_ms} ms, {rate} events/s; acknowledged after p50 {p50} us, p99 {p99} us, max {max} us"
+        ))?;
+        if let count @ 1.. = counts.recovered {
+            output::line(&format!(
+                "{count} events were applied by an earlier run already"
+            ))?;
+        }
+        if let Some(ms) = gap["ms"].as_u64() {
+            output::line(&format!("longest time without an acknowledgement: {ms} ms"))?;
+        }
+        match mark.map(|mark| mark["to_next_ack_ms"].as_u64()) {
+            Some(Some(ms)) => output::line(&format!(
+                "from the mark to the next acknowledged append: {ms} ms"
+            )),
+            Some(None) => output::line("no append sent after the mark was acknowledged"),
+            None => Ok(()),
+        }
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn per_second(events: u64, elapsed: Duration) -> u64 {
-    let micros = elapsed.as_micros().max(1);
-    u64::try_from(u128::from(events) * 1_000_000 / micros).unwrap_or(u64::MAX)
 }
 
 /// Finds the longest time between two acknowledgements.
@@ -179,18 +189,18 @@ fn longest_gap(acks: &[(u64, u64)]) -> Value {
 
 /// Reads the wall times just before and just after a fault. None while the file does not
 /// exist.
-fn read_marks(path: &Path) -> Result<Option<(u64, u64)>, LoadError> {
+fn read_marks(path: &Path) -> Result<Option<(u64, u64)>, Failure> {
     let name = path.display();
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(LoadError::io(format!("reading {name}"))(source)),
+        Err(source) => return Err(Failure::io(format!("reading {name}"))(source)),
     };
     let numbers: Result<Vec<u64>, _> = text.split_whitespace().map(str::parse).collect();
     match numbers.as_deref() {
         Ok([at]) => Ok(Some((*at, *at))),
         Ok([before, after]) if before <= after => Ok(Some((*before, *after))),
-        _ => Err(LoadError::Usage(format!(
+        _ => Err(Failure::Usage(format!(
             "{name} must hold one time, or two ascending times, in ns since 1970"
         ))),
     }

@@ -1,7 +1,7 @@
 //! Submission of planned batches under fixed sequences, with their measurements and their
 //! ledger.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Instant;
 
 use futures::StreamExt;
@@ -10,11 +10,13 @@ use huntlog_client::{AppendError, Appended, Client, Disposition, Producer, proto
 use indicatif::ProgressBar;
 use serde_json::Value;
 
+use crate::failure::Failure;
 use crate::load::args::RunArguments;
-use crate::load::error::LoadError;
 use crate::load::ledger::{AcknowledgedBatch, LedgerWriter, Record, fingerprint, offset};
+use crate::load::lock::lock;
 use crate::load::monitor::Monitor;
 use crate::load::pace::Pace;
+use crate::output::Format;
 
 /// The maximum number of unanswered batches in each session. It exceeds the client library's
 /// in-flight limit, so that the library always has another batch to send.
@@ -58,7 +60,7 @@ impl Run {
         total_events: u64,
         arguments: &RunArguments,
         bar: ProgressBar,
-    ) -> Result<Self, LoadError> {
+    ) -> Result<Self, Failure> {
         let ledger = arguments
             .ledger
             .as_deref()
@@ -78,8 +80,8 @@ impl Run {
         &self,
         producer: &Producer,
         batches: impl IntoIterator<Item = PlannedBatch<T>>,
-        mut done: impl FnMut(&T, &Appended) -> Result<(), LoadError>,
-    ) -> Result<(), LoadError> {
+        mut done: impl FnMut(&T, &Appended) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let mut batches = batches.into_iter().peekable();
         let mut next = batches.next();
         let mut outstanding = FuturesOrdered::new();
@@ -115,11 +117,12 @@ impl Run {
         &self,
         producer: &Producer,
         batch: PlannedBatch<T>,
-    ) -> Result<(Submitted<T>, huntlog_client::Ticket<Appended>), LoadError> {
+    ) -> Result<(Submitted<T>, huntlog_client::Ticket<Appended>), Failure> {
+        let recorded = batch.events.iter().filter(|_| self.ledger.is_some());
         let submitted = Submitted {
             sequence: batch.sequence,
             events: batch.events.len(),
-            fingerprints: self.fingerprints(&batch.events),
+            fingerprints: recorded.map(fingerprint).collect(),
             submitted: Instant::now(),
             tag: batch.tag,
         };
@@ -130,23 +133,25 @@ impl Run {
         Ok((submitted, ticket))
     }
 
-    fn fingerprints(&self, events: &[proto::Event]) -> Vec<String> {
-        match &self.ledger {
-            Some(_) => events.iter().map(fingerprint).collect(),
-            None => Vec::new(),
-        }
-    }
-
     fn settle<T>(
         &self,
         producer: &Producer,
         batch: &Submitted<T>,
         result: Result<Appended, AppendError>,
-        done: &mut impl FnMut(&T, &Appended) -> Result<(), LoadError>,
-    ) -> Result<(), LoadError> {
+        done: &mut impl FnMut(&T, &Appended) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (session, sequence) = (producer.session(), batch.sequence);
         let appended = match result {
             Ok(appended) => appended,
-            Err(error) => return Err(self.failed(producer, batch.sequence, error)?),
+            Err(error) => {
+                self.record(|| Record::Failed {
+                    session: session.to_owned(),
+                    sequence,
+                    not_applied: error.disposition() == Disposition::NotApplied,
+                })?;
+                let context = format!("hunt {}, session {session}, batch {sequence}", self.hunt);
+                return Err(Failure::from(error).during(&context));
+            }
         };
         let acked = Instant::now();
         let outcomes = appended.outcomes.as_deref().unwrap_or_default();
@@ -161,8 +166,8 @@ impl Run {
         self.record(|| {
             let prints = batch.fingerprints.iter();
             Record::Batch(AcknowledgedBatch {
-                session: producer.session().to_owned(),
-                sequence: batch.sequence,
+                session: session.to_owned(),
+                sequence,
                 log_index: appended.log_index,
                 events: batch.events,
                 accepted: outcomes
@@ -180,51 +185,31 @@ impl Run {
         done(&batch.tag, &appended)
     }
 
-    fn failed(
-        &self,
-        producer: &Producer,
-        sequence: u64,
-        error: AppendError,
-    ) -> Result<LoadError, LoadError> {
-        let session = producer.session();
-        self.record(|| Record::Failed {
-            session: session.to_owned(),
-            sequence,
-            not_applied: error.disposition() == Disposition::NotApplied,
-        })?;
-        let context = format!("hunt {}, session {session}, batch {sequence}", self.hunt);
-        Ok(LoadError::from(error).during(&context))
-    }
-
     /// Records a batch that was applied in an earlier run, and adds `counted` events to the
     /// run's progress.
-    pub(super) fn recovered(
-        &self,
-        counted: u64,
-        batch: AcknowledgedBatch,
-    ) -> Result<(), LoadError> {
+    pub(super) fn recovered(&self, counted: u64, batch: AcknowledgedBatch) -> Result<(), Failure> {
         if lock(&self.monitor).recovered(counted)? {
             self.pace.signalled();
         }
         self.record(|| Record::Batch(batch))
     }
 
-    fn record(&self, record: impl FnOnce() -> Record) -> Result<(), LoadError> {
+    fn record(&self, record: impl FnOnce() -> Record) -> Result<(), Failure> {
         match &self.ledger {
             Some(ledger) => lock(ledger).write(&record()),
             None => Ok(()),
         }
     }
 
-    /// Ends the run and returns its summary.
-    pub(super) fn finish(self) -> Result<Value, LoadError> {
-        let monitor = self.monitor.into_inner();
-        monitor.unwrap_or_else(PoisonError::into_inner).finish()
+    /// Ends the run, and prints its measurements after the tool's own `report` or `lines`.
+    pub(super) fn finish(
+        self,
+        format: Format,
+        report: Value,
+        lines: &[String],
+    ) -> Result<(), Failure> {
+        lock(&self.monitor).finish(format, report, lines)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Derives a session name from the content to submit. The same command thus finds its session

@@ -12,24 +12,27 @@
 //! - all nodes have the same content, and equal digests at an equal applied index (I7).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use huntlog_client::{Client, ClientOptions, proto};
+use huntlog_client::{CallError, Client, ClientOptions, proto};
 use prost::Message;
 use serde::Serialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
+use crate::failure::Failure;
 use crate::load::ledger::{self, AcknowledgedBatch, Record, fingerprint};
 use crate::nodes::{NodeReport, check_admitted, only, survey};
+use crate::output::{self, Format};
+use crate::progress;
 
 /// The maximum number of faults to list for each node.
 const TOLD: usize = 10;
 
 /// The ledger, indexed for comparison.
+#[derive(Default)]
 struct Ledger {
     hunt: String,
     partition: u32,
@@ -41,15 +44,8 @@ struct Ledger {
 }
 
 impl Ledger {
-    fn read(path: &Path) -> Result<Self, LoadError> {
-        let mut ledger = Self {
-            hunt: String::new(),
-            partition: 0,
-            events: BTreeMap::new(),
-            batches: Vec::new(),
-            by_name: HashMap::new(),
-            not_applied: HashSet::new(),
-        };
+    fn read(path: &Path) -> Result<Self, Failure> {
+        let mut ledger = Self::default();
         for record in ledger::read(path)? {
             match record {
                 Record::Run {
@@ -80,66 +76,25 @@ impl Ledger {
         }
         Ok(ledger)
     }
-
-    fn acknowledged(&self) -> u64 {
-        self.batches.iter().map(|batch| batch.events as u64).sum()
-    }
-}
-
-/// The result of comparing all nodes with a ledger.
-#[derive(Debug, Serialize)]
-pub(crate) struct Report {
-    /// The ledger's hunt.
-    pub hunt: String,
-    /// The number of events that the ledger records as acknowledged.
-    pub acknowledged: u64,
-    /// The offset up to which the nodes were read.
-    pub end_offset: u64,
-    /// The sums over all nodes.
-    #[serde(flatten)]
-    pub violations: Violations,
-    /// Whether all nodes returned the same events.
-    pub same_content: bool,
-    /// The nodes' state digests at one `log_index`, and whether they are `equal`.
-    pub digests: Value,
-    /// The result for each node.
-    pub nodes: Vec<Findings>,
-}
-
-/// Counts of events that contradict the ledger.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Violations {
-    /// Acknowledged events that are missing or changed.
-    pub lost: u64,
-    /// Events that are in the log twice, or out of order.
-    pub duplicated: u64,
-    /// Events that are in the log although they were reported as not applied.
-    pub unexpected: u64,
 }
 
 /// The result of checking one node's copy.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Findings {
+struct Findings {
     /// The node's client address.
-    pub address: String,
+    address: String,
     /// The number of events read.
-    pub events: u64,
-    /// The events that contradict the ledger.
-    #[serde(flatten)]
-    pub violations: Violations,
+    events: u64,
+    /// Acknowledged events that are missing or changed.
+    lost: u64,
+    /// Events that are in the log twice, or out of order.
+    duplicated: u64,
+    /// Events that are in the log although they were reported as not applied.
+    unexpected: u64,
     /// The SHA-256 of all events read.
-    pub content_sha256: String,
+    content_sha256: String,
     /// Descriptions of the first violations.
-    pub faults: Vec<String>,
-}
-
-impl Report {
-    /// Whether every node holds exactly what was acknowledged.
-    pub(crate) fn is_ok(&self) -> bool {
-        self.violations == Violations::default()
-            && self.same_content
-            && self.digests["equal"] == true
-    }
+    faults: Vec<String>,
 }
 
 impl Findings {
@@ -154,43 +109,77 @@ impl Findings {
 pub(crate) async fn run(
     client: &Client,
     options: &ClientOptions,
+    format: Format,
     path: &Path,
-    feedback: Feedback,
-) -> Result<Report, LoadError> {
+) -> Result<(), Failure> {
     let ledger = Ledger::read(path)?;
     let reports = survey(client, options).await?;
     check_admitted(&reports)?;
     let reports = replicas_of(reports, ledger.partition);
-    for report in &reports {
-        if let Err(error) = &report.status {
-            return Err(LoadError::Unavailable(format!(
-                "{}: {error}",
-                report.address
-            )));
+    for NodeReport { address, status } in &reports {
+        if let Err(error) = status {
+            return Err(Failure::Unavailable(format!("{address}: {error}")));
         }
     }
     let end = common_end(client, &ledger).await?;
     let mut nodes = Vec::new();
     for report in &reports {
-        nodes.push(examine(&report.address, options, &ledger, end, feedback).await?);
+        nodes.push(examine(&report.address, options, &ledger, end).await?);
     }
     let digests = compare_digests(client, options, ledger.partition).await?;
-    let sum = |of: fn(&Violations) -> u64| nodes.iter().map(|it| of(&it.violations)).sum();
-    Ok(Report {
-        acknowledged: ledger.acknowledged(),
-        hunt: ledger.hunt,
-        end_offset: end,
-        violations: Violations {
-            lost: sum(|it| it.lost),
-            duplicated: sum(|it| it.duplicated),
-            unexpected: sum(|it| it.unexpected),
-        },
-        same_content: nodes
-            .iter()
-            .all(|it| it.content_sha256 == nodes[0].content_sha256),
-        digests,
-        nodes,
-    })
+    report(format, &ledger, end, &nodes, &digests)
+}
+
+/// Prints the findings, and fails unless every node holds exactly what was acknowledged.
+fn report(
+    format: Format,
+    ledger: &Ledger,
+    end: u64,
+    nodes: &[Findings],
+    digests: &Value,
+) -> Result<(), Failure> {
+    let acknowledged: usize = ledger.batches.iter().map(|batch| batch.events).sum();
+    let lost: u64 = nodes.iter().map(|it| it.lost).sum();
+    let duplicated: u64 = nodes.iter().map(|it| it.duplicated).sum();
+    let unexpected: u64 = nodes.iter().map(|it| it.unexpected).sum();
+    let same_content = nodes
+        .iter()
+        .all(|it| it.content_sha256 == nodes[0].content_sha256);
+    let (same_digests, index) = (digests["equal"] == true, &digests["log_index"]);
+    if format == Format::Json {
+        output::json(&json!({
+            "hunt": ledger.hunt,
+            "acknowledged": acknowledged,
+            "end_offset": end,
+            "lost": lost,
+            "duplicated": duplicated,
+            "unexpected": unexpected,
+            "same_content": same_content,
+            "digests": digests,
+            "nodes": nodes,
+        }))?;
+    } else {
+        for node in nodes {
+            output::line(&format!(
+                "{}: {} events read back, lost = {}, duplicated = {}",
+                node.address, node.events, node.lost, node.duplicated
+            ))?;
+            for fault in &node.faults {
+                output::line(&format!("  {fault}"))?;
+            }
+        }
+        let [content, digests] =
+            [same_content, same_digests].map(|is| if is { "equal" } else { "DIFFERENT" });
+        output::lines(&format!(
+            "acknowledged {acknowledged}, lost = {lost}, duplicated = {duplicated}, unexpected = {unexpected}\n\
+             content {content}, digests {digests} at log index {index}"
+        ))?;
+    }
+    if lost + duplicated + unexpected > 0 || !same_content || !same_digests {
+        let words = "the nodes do not hold exactly what was acknowledged";
+        return Err(Failure::Refused(words.to_owned()));
+    }
+    Ok(())
 }
 
 /// Leaves out the nodes that placement has given no replica of `partition`: they would relay
@@ -217,7 +206,7 @@ fn replicas_of(mut reports: Vec<NodeReport>, partition: u32) -> Vec<NodeReport> 
 }
 
 /// Returns the end of the log, below which every node must have every event.
-async fn common_end(client: &Client, ledger: &Ledger) -> Result<u64, LoadError> {
+async fn common_end(client: &Client, ledger: &Ledger) -> Result<u64, Failure> {
     let acknowledged = ledger
         .events
         .last_key_value()
@@ -236,13 +225,38 @@ async fn common_end(client: &Client, ledger: &Ledger) -> Result<u64, LoadError> 
             .max(acknowledged)),
         // The cluster's log ends before the last acknowledged event. Each node is read to
         // its end, and the missing events are then counted as lost.
-        Err(huntlog_client::CallError::Refused(refusal))
-            if refusal.reason == proto::ErrorReason::OutOfRange =>
-        {
+        Err(CallError::Refused(refusal)) if refusal.reason == proto::ErrorReason::OutOfRange => {
             Ok(acknowledged)
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Reads a node's own copy from the first of `offsets`, once that copy has them all. Reads to its
+/// end if `max_events` is 0.
+pub(super) async fn read_back(
+    node: &Client,
+    offsets: Range<u64>,
+    max_events: u64,
+    visit: &mut impl FnMut(&proto::CommittedEvent),
+) -> Result<(), CallError> {
+    let min_offset = offsets.end;
+    let level = Some(proto::consistency::Level::Stale(proto::Stale {
+        min_offset,
+    }));
+    let mut reader = node.read(proto::ReadRequest {
+        from_offset: offsets.start,
+        max_events,
+        consistency: Some(proto::Consistency { level }),
+        ..Default::default()
+    });
+    let bar = progress::bar(offsets.end - offsets.start, "verify");
+    while let Some(page) = reader.next_page().await? {
+        bar.inc(page.len() as u64);
+        page.iter().for_each(&mut *visit);
+    }
+    bar.finish_and_clear();
+    Ok(())
 }
 
 async fn examine(
@@ -250,8 +264,7 @@ async fn examine(
     options: &ClientOptions,
     ledger: &Ledger,
     end: u64,
-    feedback: Feedback,
-) -> Result<Findings, LoadError> {
+) -> Result<Findings, Failure> {
     let mut findings = Findings {
         address: address.to_owned(),
         ..Findings::default()
@@ -260,34 +273,18 @@ async fn examine(
         return Ok(findings);
     }
     let node = only(address, options)?.at(ledger.partition);
-    let stale = proto::Stale { min_offset: end };
-    let mut reader = node.read(proto::ReadRequest {
-        max_events: end,
-        consistency: Some(proto::Consistency {
-            level: Some(proto::consistency::Level::Stale(stale)),
-        }),
-        ..Default::default()
-    });
-    let bar = (feedback.bar)(end, "verify");
     let mut content = Sha256::new();
     let mut sessions: HashMap<String, (u64, u64)> = HashMap::new();
     let mut seen = vec![0_usize; ledger.batches.len()];
-    loop {
-        let page = reader.next_page().await;
-        let page = page.map_err(|error| LoadError::from(error).during(address))?;
-        let Some(page) = page else {
-            break;
-        };
-        bar.inc(page.len() as u64);
-        for event in page {
-            findings.events += 1;
-            content.update(event.encode_to_vec());
-            compare(ledger, &event, &mut seen, &mut sessions, &mut findings);
-        }
-    }
-    bar.finish_and_clear();
+    let mut visit = |event: &proto::CommittedEvent| {
+        findings.events += 1;
+        content.update(event.encode_to_vec());
+        compare(ledger, event, &mut seen, &mut sessions, &mut findings);
+    };
+    let read = read_back(&node, 0..end, end, &mut visit).await;
+    read.map_err(|error| Failure::from(error).during(address))?;
     for (offset, _) in ledger.events.range(findings.events..) {
-        findings.violations.lost += 1;
+        findings.lost += 1;
         findings.add_fault(format!("offset {offset}: lost, the node ends before it"));
     }
     for (batch, seen) in ledger.batches.iter().zip(seen) {
@@ -297,7 +294,7 @@ async fn examine(
             batch.events
         };
         if seen > most {
-            findings.violations.duplicated += (seen - most) as u64;
+            findings.duplicated += (seen - most) as u64;
             findings.add_fault(format!(
                 "session {}, batch {}: {seen} events in the log, {most} accepted",
                 batch.session, batch.sequence
@@ -322,7 +319,7 @@ fn compare(
             && batch.sequence == sequence
             && event.event.as_ref().map(fingerprint).as_ref() == Some(print);
         if !same {
-            findings.violations.lost += 1;
+            findings.lost += 1;
             findings.add_fault(format!(
                 "offset {offset}: acknowledged as of session {}, batch {}; the log has another event of session {session}, batch {sequence}",
                 batch.session, batch.sequence
@@ -337,7 +334,7 @@ fn compare(
         // Count a duplicate if the session's sequence goes backwards, or repeats in another log
         // entry.
         Some(last) if sequence <= last.0 && place != *last => {
-            findings.violations.duplicated += 1;
+            findings.duplicated += 1;
             findings.add_fault(format!(
                 "offset {offset}: session {session}, batch {sequence} after batch {}",
                 last.0
@@ -352,7 +349,7 @@ fn compare(
     if let Some(batch) = ledger.by_name.get(&name) {
         seen[*batch] += 1;
     } else if ledger.not_applied.contains(&name) {
-        findings.violations.unexpected += 1;
+        findings.unexpected += 1;
         findings.add_fault(format!(
             "offset {offset}: session {session}, batch {sequence} was reported as not applied"
         ));
@@ -364,14 +361,15 @@ async fn compare_digests(
     client: &Client,
     options: &ClientOptions,
     partition: u32,
-) -> Result<Value, LoadError> {
+) -> Result<Value, Failure> {
     let deadline = Instant::now() + options.timeout;
     let mut observed: BTreeMap<u64, BTreeMap<u64, String>> = BTreeMap::new();
     loop {
         let reports = replicas_of(survey(client, options).await?, partition);
         for report in &reports {
-            if let Some((node, index, digest)) = digest_of(report, partition) {
-                observed.entry(index).or_default().insert(node, digest);
+            if let (Ok(node), Some(replica)) = (&report.status, report.partition(partition)) {
+                let digests = observed.entry(replica.digest_log_index).or_default();
+                digests.insert(node.node_id, hex::encode(&replica.digest));
             }
         }
         let complete = observed
@@ -384,7 +382,7 @@ async fn compare_digests(
             return Ok(json!({"log_index": index, "equal": equal, "nodes": nodes}));
         }
         if Instant::now() >= deadline {
-            return Err(LoadError::Unavailable(
+            return Err(Failure::Unavailable(
                 "the nodes did not reach the same applied index in time; is something still writing?"
                     .to_owned(),
             ));
@@ -392,11 +390,4 @@ async fn compare_digests(
         // A follower learns of the last commit with the next heartbeat.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-}
-
-fn digest_of(report: &NodeReport, partition: u32) -> Option<(u64, u64, String)> {
-    let node = report.status.as_ref().ok()?.node_id;
-    let partition = report.partition(partition)?;
-    let digest = hex::encode(&partition.digest);
-    Some((node, partition.digest_log_index, digest))
 }

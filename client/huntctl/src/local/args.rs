@@ -1,9 +1,9 @@
 //! The arguments of the commands for a local cluster.
 
-use crate::load::bench::args::parse_nodes;
 use clap::{Args, Subcommand};
 
 use crate::failure::Failure;
+use crate::load::bench::args::parse_nodes;
 
 const DEFAULT_NAME: &str = "dev";
 

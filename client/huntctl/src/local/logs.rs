@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::time::Duration;
 
-use crate::launch::LocalNode;
 use serde_json::json;
 
 use crate::failure::Failure;
+use crate::launch::LocalNode;
 use crate::output::{self, Format};
 
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);

@@ -8,8 +8,6 @@ mod store;
 
 use std::time::Duration;
 
-use crate::launch::{LocalNode, node_binary};
-use crate::nodes::only;
 use huntlog_client::{CallError, ClientOptions};
 use rustix::process::Signal;
 use serde_json::json;
@@ -17,6 +15,8 @@ use serde_json::json;
 use crate::context::{ContextsFile, locate_file};
 use crate::destination::Destination;
 use crate::failure::Failure;
+use crate::launch::{LocalNode, node_binary};
+use crate::nodes::only;
 use crate::output::{self, Format};
 use args::{LayoutArguments, LocalCommand, Which};
 use process::Process;

@@ -5,7 +5,6 @@ use std::process::Child;
 use std::time::Duration;
 use std::{fs, io};
 
-use crate::launch::LocalNode;
 use procfs::ProcError;
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
@@ -13,6 +12,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::POLL;
 use crate::failure::Failure;
+use crate::launch::LocalNode;
 use crate::output;
 
 /// The wait for a process to end after a signal. A node's shutdown takes at most 12 s.

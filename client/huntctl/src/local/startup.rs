@@ -5,13 +5,13 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Child;
 use std::time::Duration;
 
-use crate::launch::{LocalNode, node_binary};
 use tokio::time::Instant;
 
 use super::process::Process;
 use super::store::LocalCluster;
 use super::{POLL, leaders_seen_by};
 use crate::failure::Failure;
+use crate::launch::{LocalNode, node_binary};
 use crate::output;
 
 /// The default wait until nodes are ready. It allows for the recovery of a long log.
@@ -117,7 +117,7 @@ impl<'a> Startup<'a> {
         }
         if self.began.elapsed() > self.timeout {
             let words = format!("node {} is not ready within --timeout", awaited.id);
-            return Err(awaited.failed(&words).into());
+            return Err(awaited.failed(&words));
         }
         tokio::time::sleep(POLL).await;
         Ok(())

@@ -5,13 +5,13 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::launch::{LocalNode, write_files};
 use serde::{Deserialize, Serialize};
 
 use super::POLL;
 use super::args::LayoutArguments;
 use crate::context::{Context, ContextsFile, user_directory};
 use crate::failure::Failure;
+use crate::launch::{LocalNode, write_files};
 
 const LAYOUT_FILE: &str = "cluster.toml";
 
@@ -203,11 +203,7 @@ impl LocalCluster {
         let (name, partitions) = (&self.name, self.layout.partitions);
         let settings =
             format!("name = \"{name}\"\npartitions = {partitions}\n\n[log]\nformat = \"human\"\n");
-        Ok(write_files(
-            &self.nodes,
-            &settings,
-            self.certs().as_deref(),
-        )?)
+        write_files(&self.nodes, &settings, self.certs().as_deref())
     }
 
     /// Deletes the cluster's directory, and huntlog's directories above it if they are then empty.

@@ -8,23 +8,18 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::load::LoadError;
-use crate::load::args::destination_parser;
-use crate::load::bench::args::TargetArguments;
-use crate::load::bench::{self, Cluster, TrialOptions};
-use crate::load::plan::{HuntLoad, Plan, Profile};
 use clap::Args;
-use huntlog_client::ClientOptions;
 use huntlog_json::input;
 use huntlog_json::path::inherit_owner;
-use huntlog_json::time::parse_duration;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use crate::destination::Destination;
-use crate::failure::Failure;
+use crate::failure::{Failure, usage};
+use crate::load::args::destination_parser;
+use crate::load::bench::args::{TargetArguments, TrialArguments, duration_from};
+use crate::load::bench::{self, Cluster};
+use crate::load::plan::{HuntLoad, Plan, Profile};
 use crate::output::{self, Format};
-use crate::progress::FEEDBACK;
 
 #[derive(Debug, Args)]
 pub(crate) struct ProfileArguments {
@@ -57,59 +52,20 @@ pub(crate) struct PlanArguments {
     /// Run it on the cluster of the context instead, where its events stay. --endpoints implies this.
     #[arg(long, requires = "verify", conflicts_with = "spawn")]
     running: bool,
-    /// How long to run it, from 1s to 1h.
-    #[arg(long, requires = "verify", default_value = "30s", value_parser = |text: &str| duration_from(1, text))]
-    duration: Duration,
-    /// Kill the spawned cluster's leader half way.
-    #[arg(long, requires = "verify", conflicts_with = "find_limit")]
-    kill_leader: bool,
-    /// Then overload the cluster in steps, to find its highest rate and its bottleneck.
-    #[arg(long, requires = "verify")]
-    find_limit: bool,
+    #[command(flatten)]
+    trial: TrialArguments,
     #[command(flatten)]
     target: TargetArguments,
 }
 
-fn duration_from(seconds_min: u64, text: &str) -> Result<Duration, String> {
-    let duration = parse_duration(text).map_err(|error| error.to_string())?;
-    let fits = (Duration::from_secs(seconds_min)..=Duration::from_hours(1)).contains(&duration);
-    fits.then_some(duration)
-        .ok_or(format!("it must be from {seconds_min}s to 1h"))
-}
-
-fn usage<T>(words: &str) -> Result<T, Failure> {
-    Err(Failure::Usage(words.to_owned()))
-}
-
-fn read<T>(path: &Path, parse: fn(&[u8]) -> Result<T, LoadError>) -> Result<T, Failure> {
+fn read<T>(path: &Path, parse: fn(&[u8]) -> Result<T, Failure>) -> Result<T, Failure> {
     let name = path.display().to_string();
     let bytes = input::read(path).map_err(Failure::input(&name))?;
-    parse(&bytes).map_err(|error| Failure::from(error).during(&name))
-}
-
-/// Returns the running cluster, or only the time limits if one is to be spawned.
-fn cluster_of(
-    target: &TargetArguments,
-    destination: impl FnOnce() -> Result<Destination, Failure>,
-    endpoints_given: bool,
-    options: &ClientOptions,
-) -> Result<Cluster, Failure> {
-    match target.spawn {
-        None => destination()?.into_cluster(),
-        Some(_) if endpoints_given => {
-            usage("--spawn starts a cluster of its own: leave --endpoints out")
-        }
-        Some(_) => Ok(Cluster {
-            options: options.clone(),
-            ..Cluster::default()
-        }),
-    }
+    parse(&bytes).map_err(|failure| failure.during(&name))
 }
 
 pub(crate) async fn profile(
-    destination: impl FnOnce() -> Result<Destination, Failure>,
-    endpoints_given: bool,
-    options: &ClientOptions,
+    cluster: impl FnOnce(Option<u16>) -> Result<Cluster, Failure>,
     format: Format,
     ProfileArguments {
         out,
@@ -128,8 +84,7 @@ pub(crate) async fn profile(
     let staged = NamedTempFile::new_in(out.with_file_name("."));
     let mut file = staged.map_err(unwritten())?;
     inherit_owner(file.path()).map_err(unwritten())?;
-    let cluster = cluster_of(&target, destination, endpoints_given, options)?;
-    let profile = bench::profile(&target, cluster, duration, FEEDBACK).await?;
+    let profile = bench::profile(&target, cluster(target.spawn)?, duration).await?;
     writeln!(file, "{:#}", json!(profile)).map_err(unwritten())?;
     file.persist(&out).map_err(|it| unwritten()(it.error))?;
     match format {
@@ -139,9 +94,8 @@ pub(crate) async fn profile(
 }
 
 pub(crate) async fn run(
-    destination: impl FnOnce() -> Result<Destination, Failure>,
+    cluster: impl FnOnce(Option<u16>) -> Result<Cluster, Failure>,
     endpoints_given: bool,
-    options: &ClientOptions,
     format: Format,
     mut arguments: PlanArguments,
 ) -> Result<(), Failure> {
@@ -162,7 +116,7 @@ pub(crate) async fn run(
             .spawn
             .get_or_insert([1, 3, 5][plan.deployment.survives() as usize]);
     }
-    if arguments.kill_leader && target.spawn < Some(3) {
+    if arguments.trial.kill_leader && target.spawn < Some(3) {
         return usage("--kill-leader needs a spawned cluster of at least 3 nodes");
     }
 
@@ -187,13 +141,8 @@ pub(crate) async fn run(
         json["written"] = files.iter().map(|file| file.to_string_lossy()).collect();
     }
     if arguments.verify {
-        let cluster = cluster_of(target, destination, endpoints_given, options)?;
-        let options = TrialOptions {
-            duration: arguments.duration,
-            kills_leader: arguments.kill_leader,
-            finds_limit: arguments.find_limit,
-        };
-        let trial = bench::trial(&plan, target, cluster, options, FEEDBACK).await?;
+        let (cluster, options) = (cluster(target.spawn)?, arguments.trial);
+        let trial = bench::trial(&plan, target, cluster, options).await?;
         if format == Format::Table {
             report::print_trial(&plan, &trial, options)?;
         }

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use crate::load::bench::{Compared, Trial, TrialOptions};
-use crate::load::plan::{Deployment, Limit, Plan, Profile, Resource, Terms, Use};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
+use crate::load::bench::args::TrialArguments;
+use crate::load::bench::{Compared, Trial};
+use crate::load::plan::{Deployment, Limit, Plan, Profile, Resource, Terms, Use};
 use crate::output::{self, bytes, counted};
 
 const DAY_SECONDS: f64 = 86_400.0;
@@ -280,7 +281,7 @@ pub(super) fn print_plan(plan: &Plan, is_built_in: bool) -> Result<(), Failure> 
 pub(super) fn print_trial(
     plan: &Plan,
     trial: &Trial,
-    options: TrialOptions,
+    options: TrialArguments,
 ) -> Result<(), Failure> {
     let place = if trial.is_shared {
         ", which share this machine with the load"
@@ -327,14 +328,14 @@ pub(super) fn print_trial(
         ],
     ];
     output::table(&["FIGURE", "PREDICTED#", "MEASURED#", "ERROR#"], rows)?;
-    if options.finds_limit && trial.measured.limit_per_second.is_none() {
+    if options.find_limit && trial.measured.limit_per_second.is_none() {
         output::line("The highest rate is not within a factor of 4 of the prediction.")?;
     }
     let target = plan
         .load
         .p99
         .map_or("no target".to_owned(), |it| format!("target {it:?}"));
-    let killed = if options.kills_leader {
+    let killed = if options.kill_leader {
         ", with the leader killed half way"
     } else {
         ""

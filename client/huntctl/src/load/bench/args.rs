@@ -1,10 +1,5 @@
 //! The command line of `huntctl bench`, and its checks.
 
-#![expect(
-    missing_docs,
-    reason = "doc comments here are help texts, and commands have their own"
-)]
-
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,11 +8,11 @@ use clap::{Args, Subcommand};
 use huntlog_client::limits;
 use huntlog_json::time::parse_duration;
 
-use super::assertion::{Assertions, parse_assertions};
+use super::assertion::{Assertion, parse_assertions};
 use super::figures::{self, Kind};
 use super::payload::STAMP_BYTES;
+use crate::failure::{Failure, usage};
 use crate::load::args::destination_parser;
-use crate::load::error::LoadError;
 
 /// The maximum total size of the appends in flight, in bytes. The load generator holds them in
 /// memory.
@@ -144,6 +139,20 @@ impl TargetArguments {
             assert: None,
         }
     }
+}
+
+/// The options of a trial.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct TrialArguments {
+    /// How long to run it, from 1s to 1h.
+    #[arg(long, requires = "verify", default_value = "30s", value_parser = |text: &str| duration_from(1, text))]
+    pub duration: Duration,
+    /// Kill the spawned cluster's leader half way.
+    #[arg(long, requires = "verify", conflicts_with = "find_limit")]
+    pub kill_leader: bool,
+    /// Then overload the cluster in steps, to find its highest rate and its bottleneck.
+    #[arg(long, requires = "verify")]
+    pub find_limit: bool,
 }
 
 /// The load: the events, and how they are appended.
@@ -395,16 +404,11 @@ impl BenchCommand {
         }
     }
 
-    /// Whether the benchmark runs against an existing cluster.
-    pub(crate) fn needs_cluster(&self) -> bool {
-        matches!(self, Self::Cluster(command) if command.common().spawn.is_none())
-    }
-
     /// Checks everything that can be checked before anything is started.
-    pub(crate) fn check(&self, endpoints_given: bool) -> Result<Assertions, LoadError> {
+    pub(super) fn check(&self, endpoints_given: bool) -> Result<Vec<Assertion>, Failure> {
         let asserted = match self {
             Self::Cluster(command) => {
-                command.check(endpoints_given)?;
+                command.check()?;
                 &command.common().assert
             }
             Self::Disk(_) if endpoints_given => {
@@ -412,11 +416,9 @@ impl BenchCommand {
             }
             Self::Disk(arguments) => &arguments.assert,
         };
-        match asserted {
-            Some(text) => parse_assertions(text, &self.kinds())
-                .map_err(|error| LoadError::Usage(format!("--assert: {error}"))),
-            None => Ok(Assertions::default()),
-        }
+        let parse = |text| parse_assertions(text, &self.kinds());
+        let assertions = asserted.as_deref().map_or(Ok(Vec::new()), parse);
+        assertions.map_err(|why| Failure::Usage(format!("--assert: {why}")))
     }
 }
 
@@ -433,21 +435,6 @@ impl ClusterCommand {
             Self::Connect(arguments) => &arguments.common,
             Self::Group(arguments) => &arguments.common,
             Self::Past(arguments) => &arguments.common,
-        }
-    }
-
-    /// Returns the load that the benchmark appends while it measures, if any.
-    pub(crate) fn load(&self) -> Option<&LoadArguments> {
-        match self {
-            Self::Append(arguments) => Some(&arguments.load),
-            Self::E2e(arguments) => Some(&arguments.load),
-            Self::Mix(arguments) => Some(&arguments.delivery.load),
-            Self::Read(_)
-            | Self::Failover(_)
-            | Self::Restart(_)
-            | Self::Connect(_)
-            | Self::Group(_)
-            | Self::Past(_) => None,
         }
     }
 
@@ -471,11 +458,8 @@ impl ClusterCommand {
         sets.iter().copied().flatten().collect()
     }
 
-    fn check(&self, endpoints_given: bool) -> Result<(), LoadError> {
+    fn check(&self) -> Result<(), Failure> {
         let common = self.common();
-        if common.spawn.is_some() && endpoints_given {
-            return usage("--spawn starts a cluster of its own: leave --endpoints out");
-        }
         if let (Some(port), Some(nodes)) = (common.spawn_port, common.spawn)
             && (port == 0 || port.checked_add(nodes * PORTS_PER_NODE - 1).is_none())
         {
@@ -508,7 +492,7 @@ impl LoadArguments {
         self.in_flight.unwrap_or(16)
     }
 
-    fn check(&self, least_event_bytes: usize) -> Result<(), LoadError> {
+    fn check(&self, least_event_bytes: usize) -> Result<(), Failure> {
         check_batch(self.batch, self.event_bytes)?;
         if (self.event_bytes as usize) < least_event_bytes {
             return usage(&format!(
@@ -553,11 +537,7 @@ impl LoadArguments {
     }
 }
 
-fn usage<T>(words: &str) -> Result<T, LoadError> {
-    Err(LoadError::Usage(words.to_owned()))
-}
-
-fn check_batch(batch: u16, event_bytes: u32) -> Result<(), LoadError> {
+fn check_batch(batch: u16, event_bytes: u32) -> Result<(), Failure> {
     if batch > most_in_a_batch(event_bytes) {
         return usage("--batch x --event-bytes is above 4 MiB, the most a request may have");
     }
@@ -571,7 +551,7 @@ pub(crate) fn most_in_a_batch(event_bytes: u32) -> u16 {
     u16::try_from(limits::BATCH_BYTES / event_bytes).unwrap_or(u16::MAX)
 }
 
-fn need_spawn(what: &str, common: &CommonArguments, least: u16) -> Result<(), LoadError> {
+fn need_spawn(what: &str, common: &CommonArguments, least: u16) -> Result<(), Failure> {
     match common.spawn {
         None => usage(&format!(
             "{what}, so it needs --spawn to start its own cluster"
@@ -595,6 +575,13 @@ pub(crate) fn parse_nodes(text: &str) -> Result<u16, String> {
         Ok(nodes @ (1 | 3 | 5)) => Ok(nodes),
         _ => Err("a cluster of 1, 3 or 5 nodes can be spawned".to_owned()),
     }
+}
+
+pub(crate) fn duration_from(seconds_min: u64, text: &str) -> Result<Duration, String> {
+    let duration = parse_duration(text).map_err(|error| error.to_string())?;
+    let fits = (Duration::from_secs(seconds_min)..=Duration::from_hours(1)).contains(&duration);
+    fits.then_some(duration)
+        .ok_or(format!("it must be from {seconds_min}s to 1h"))
 }
 
 fn parse_warm_up(text: &str) -> Result<Duration, String> {

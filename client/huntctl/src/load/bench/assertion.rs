@@ -2,72 +2,36 @@
 
 use super::figures::{Figures, Kind, Unit};
 
-/// An error in parsing the conditions.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum AssertionError {
-    #[error("'{0}' is not a condition; write NAME<VALUE, or with <=, >, >=, =, such as p99<50ms")]
-    Form(String),
-    #[error("this benchmark has no figure '{name}'; it has {known}")]
-    Name { name: String, known: String },
-    #[error("'{value}' is not a value of {name}; give {expected}")]
-    Value {
-        name: &'static str,
-        value: String,
-        expected: &'static str,
-    },
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Comparison {
-    Less,
-    AtMost,
-    More,
-    AtLeast,
-    Equal,
-}
+type Comparison = fn(f64, f64) -> bool;
 
 /// The comparison operators. Longer ones come first, so that `<=` is not parsed as `<` followed
 /// by `=`.
 const SIGNS: [(&str, Comparison); 5] = [
-    ("<=", Comparison::AtMost),
-    (">=", Comparison::AtLeast),
-    ("<", Comparison::Less),
-    (">", Comparison::More),
-    ("=", Comparison::Equal),
+    ("<=", |a, b| a <= b),
+    (">=", |a, b| a >= b),
+    ("<", |a, b| a < b),
+    (">", |a, b| a > b),
+    ("=", |a, b| a == b),
 ];
 
-#[derive(Debug, Clone, PartialEq)]
-struct Assertion {
+/// A condition on a figure.
+#[derive(Debug)]
+pub(super) struct Assertion {
     words: String,
-    name: &'static str,
-    unit: Unit,
-    comparison: Comparison,
+    kind: &'static Kind,
+    holds: Comparison,
     value: f64,
 }
 
-/// Conditions on figures; none by default.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Assertions(Vec<Assertion>);
-
-impl Assertions {
-    /// Describes the conditions that do not hold; empty when all do.
-    pub(crate) fn violated(&self, figures: &Figures) -> Vec<String> {
-        let broken = self.0.iter().filter_map(|assertion| {
-            let Some(actual) = figures.get(assertion.name) else {
-                return Some(format!("{}: it was not measured", assertion.words));
-            };
-            let holds = match assertion.comparison {
-                Comparison::Less => *actual < assertion.value,
-                Comparison::AtMost => *actual <= assertion.value,
-                Comparison::More => *actual > assertion.value,
-                Comparison::AtLeast => *actual >= assertion.value,
-                #[expect(clippy::float_cmp, reason = "meant for counts, which are exact")]
-                Comparison::Equal => *actual == assertion.value,
-            };
-            let shown = assertion.unit.show(*actual);
-            (!holds).then(|| format!("{}: it is {shown}", assertion.words))
-        });
-        broken.collect()
+impl Assertion {
+    /// Describes the condition if it does not hold.
+    pub(super) fn violation(&self, figures: &Figures) -> Option<String> {
+        let (words, kind) = (&self.words, self.kind);
+        match figures.get(kind.name) {
+            None => Some(format!("{words}: it was not measured")),
+            Some(actual) if (self.holds)(*actual, self.value) => None,
+            Some(actual) => Some(format!("{words}: it is {}", kind.unit.show(*actual))),
+        }
     }
 }
 
@@ -75,38 +39,35 @@ impl Assertions {
 pub(super) fn parse_assertions(
     text: &str,
     kinds: &[&'static Kind],
-) -> Result<Assertions, AssertionError> {
+) -> Result<Vec<Assertion>, String> {
     let parsed = text.split(',').map(|words| parse_one(words.trim(), kinds));
-    Ok(Assertions(parsed.collect::<Result<_, _>>()?))
+    parsed.collect()
 }
 
-fn parse_one(words: &str, kinds: &[&'static Kind]) -> Result<Assertion, AssertionError> {
+fn parse_one(words: &str, kinds: &[&'static Kind]) -> Result<Assertion, String> {
     let split = words.find(['<', '>', '=']).and_then(|at| {
         let (name, rest) = words.split_at(at);
-        let sign = SIGNS.iter().find(|(sign, _)| rest.starts_with(sign))?;
+        let sign = SIGNS.into_iter().find(|(sign, _)| rest.starts_with(sign))?;
         Some((name.trim(), sign.1, rest[sign.0.len()..].trim()))
     });
-    let Some((name, comparison, value)) = split.filter(|(name, _, _)| !name.is_empty()) else {
-        return Err(AssertionError::Form(words.to_owned()));
+    let Some((name, holds, value)) = split.filter(|(name, _, _)| !name.is_empty()) else {
+        return Err(format!(
+            "'{words}' is not a condition; write NAME<VALUE, or with <=, >, >=, =, such as p99<50ms"
+        ));
     };
-    let Some(kind) = kinds.iter().find(|kind| kind.name == name) else {
-        let known: Vec<_> = kinds.iter().map(|kind| kind.name).collect();
-        return Err(AssertionError::Name {
-            name: name.to_owned(),
-            known: known.join(", "),
-        });
+    let Some(&kind) = kinds.iter().find(|kind| kind.name == name) else {
+        let known = Vec::from_iter(kinds.iter().map(|kind| kind.name)).join(", ");
+        return Err(format!(
+            "this benchmark has no figure '{name}'; it has {known}"
+        ));
     };
     let (expected, units) = units(kind.unit);
-    let value = parse_value(value, units).ok_or_else(|| AssertionError::Value {
-        name: kind.name,
-        value: value.to_owned(),
-        expected,
-    })?;
+    let value = parse_value(value, units)
+        .ok_or_else(|| format!("'{value}' is not a value of {name}; give {expected}"))?;
     Ok(Assertion {
         words: words.to_owned(),
-        name: kind.name,
-        unit: kind.unit,
-        comparison,
+        kind,
+        holds,
         value,
     })
 }
@@ -154,9 +115,11 @@ mod tests {
             ("cpu", 6.0),
             ("errors", 0.0),
         ]);
-        parse_assertions(text, &kinds())
-            .expect(text)
-            .violated(&figures)
+        let assertions = parse_assertions(text, &kinds()).expect(text);
+        assertions
+            .iter()
+            .filter_map(|it| it.violation(&figures))
+            .collect()
     }
 
     #[test]
@@ -187,11 +150,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_understood_says_why() {
-        let error = |text| {
-            parse_assertions(text, &kinds())
-                .expect_err(text)
-                .to_string()
-        };
+        let error = |text| parse_assertions(text, &kinds()).expect_err(text);
         for text in ["", "p99", "<5ms", "p99<5ms,", "p99~5ms"] {
             assert!(error(text).contains("is not a condition"), "{text}");
         }

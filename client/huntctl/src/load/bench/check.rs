@@ -5,17 +5,17 @@ use std::collections::HashMap;
 
 use huntlog_client::{Client, proto};
 
-use super::recorder::{Offsets, raise_offsets};
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
+use super::recorder::{Offsets, Tally, raise_offsets};
+use crate::failure::Failure;
+use crate::load::verify::read_back;
 
 /// The acknowledged batches of a benchmark.
 #[derive(Debug)]
 pub(super) struct Acknowledged {
     /// The index of each session, by name. Each name is used in one partition.
     sessions: HashMap<String, usize>,
-    /// For each session, the sequences of its acknowledged batches, ascending.
-    sequences: Vec<Vec<u64>>,
+    /// The session and the sequence of each batch.
+    batches: Vec<(usize, u64)>,
     /// The number of events in each batch.
     batch: u64,
     /// The offsets at which reading starts in each partition; they precede the first batches.
@@ -35,6 +35,14 @@ pub(crate) struct Findings {
     pub duplicated: u64,
 }
 
+/// A batch as the log has it.
+#[derive(Debug, Clone)]
+struct Logged {
+    sequence: u64,
+    log_index: u64,
+    events: u64,
+}
+
 impl Acknowledged {
     /// Creates an empty record of batches with `batch` events each.
     pub(super) fn new(
@@ -42,130 +50,74 @@ impl Acknowledged {
         batch: u16,
         from_offsets: Offsets,
     ) -> Self {
-        let sessions: HashMap<String, usize> = sessions.into_iter().zip(0..).collect();
         Self {
-            sequences: vec![Vec::new(); sessions.len()],
-            sessions,
+            sessions: sessions.into_iter().zip(0..).collect(),
+            batches: Vec::new(),
             batch: batch.into(),
             end_offsets: from_offsets.clone(),
             from_offsets,
         }
     }
 
-    /// Adds batches, each as (session, sequence). `end_offsets` are the offsets just after the
-    /// batches' last events.
-    pub(super) fn add(
-        &mut self,
-        batches: impl IntoIterator<Item = (usize, u64)>,
-        end_offsets: Offsets,
-    ) {
-        for (session, sequence) in batches {
-            self.sequences[session].push(sequence);
-        }
-        raise_offsets(&mut self.end_offsets, end_offsets);
+    /// Takes the batches of a run.
+    pub(super) fn add(&mut self, tally: &mut Tally) {
+        self.batches.append(&mut tally.acknowledged);
+        raise_offsets(&mut self.end_offsets, tally.end_offsets.clone());
     }
 
-    /// Compares the batches with the log that `client` reads. The read is stale, so a client
-    /// that is pinned to one node checks that node's own copy.
+    /// Compares the batches with the log that `client` reads, and adds to `found`. The read is
+    /// stale, so a client that is pinned to one node checks that node's own copy.
     pub(super) async fn compare(
-        &mut self,
+        &self,
         client: &Client,
-        feedback: Feedback,
-    ) -> Result<Findings, LoadError> {
-        self.sequences.iter_mut().for_each(|s| s.sort_unstable());
-        let mut comparison = Comparison::new(self);
-        for (&partition, &from_offset) in &self.from_offsets {
-            let min_offset = self.end_offsets[&partition];
-            let stale = proto::Stale { min_offset };
-            let mut reader = client.at(partition).read(proto::ReadRequest {
-                from_offset,
-                consistency: Some(proto::Consistency {
-                    level: Some(proto::consistency::Level::Stale(stale)),
-                }),
-                ..Default::default()
-            });
-            let bar = (feedback.bar)(min_offset - from_offset, "verify");
-            while let Some(page) = reader.next_page().await? {
-                bar.inc(page.len() as u64);
-                page.iter()
-                    .for_each(|event| comparison.compare_event(event));
-            }
-            bar.finish_and_clear();
+        found: &mut Findings,
+    ) -> Result<(), Failure> {
+        let mut logged = vec![Vec::new(); self.sessions.len()];
+        let mut visit = |event: &proto::CommittedEvent| self.note(event, &mut logged, found);
+        for (&partition, &from) in &self.from_offsets {
+            let offsets = from..self.end_offsets[&partition];
+            read_back(&client.at(partition), offsets, 0, &mut visit).await?;
         }
-        Ok(comparison.finish())
-    }
-}
-
-/// The position of the reader in a session.
-#[derive(Debug, Clone, Default)]
-struct ReaderPosition {
-    sequence: u64,
-    log_index: u64,
-    events: u64,
-    /// The number of the session's acknowledged batches that the reader has reached or
-    /// passed.
-    passed: usize,
-}
-
-struct Comparison<'a> {
-    acknowledged: &'a Acknowledged,
-    places: Vec<ReaderPosition>,
-    findings: Findings,
-}
-
-impl<'a> Comparison<'a> {
-    fn new(acknowledged: &'a Acknowledged) -> Self {
-        Self {
-            places: vec![ReaderPosition::default(); acknowledged.sequences.len()],
-            acknowledged,
-            findings: Findings::default(),
-        }
+        found.lost += self.lost(&logged);
+        Ok(())
     }
 
-    fn compare_event(&mut self, event: &proto::CommittedEvent) {
-        let Some(&session) = self.acknowledged.sessions.get(&event.session) else {
+    /// Adds an event to the batches of its session, unless it is out of order.
+    fn note(
+        &self,
+        event: &proto::CommittedEvent,
+        logged: &mut [Vec<Logged>],
+        found: &mut Findings,
+    ) {
+        let Some(&session) = self.sessions.get(&event.session) else {
             return;
         };
-        self.findings.events += 1;
-        let place = &mut self.places[session];
-        if (event.sequence, event.log_index) == (place.sequence, place.log_index) {
-            place.events += 1;
-            // Events beyond the batch's size are duplicates.
-            self.findings.duplicated += u64::from(place.events > self.acknowledged.batch);
-            return;
-        }
-        if event.sequence <= place.sequence {
-            self.findings.duplicated += 1;
-            return;
-        }
-        self.leave(session, event.sequence);
-        let place = &mut self.places[session];
-        place.sequence = event.sequence;
-        place.log_index = event.log_index;
-        place.events = 1;
-    }
-
-    /// Counts a session's lost events: they belong to acknowledged batches, and are missing
-    /// from the log. Only batches with sequences below `next` are checked.
-    fn leave(&mut self, session: usize, next: u64) {
-        let place = &mut self.places[session];
-        let sequences = &self.acknowledged.sequences[session];
-        while let Some(&sequence) = sequences.get(place.passed).filter(|s| **s < next) {
-            let there = if sequence == place.sequence {
-                place.events
-            } else {
-                0
-            };
-            self.findings.lost += self.acknowledged.batch.saturating_sub(there);
-            place.passed += 1;
+        found.events += 1;
+        let (sequence, log_index) = (event.sequence, event.log_index);
+        match logged[session].last_mut() {
+            Some(last) if (sequence, log_index) == (last.sequence, last.log_index) => {
+                last.events += 1;
+                // Events beyond the batch's size are duplicates.
+                found.duplicated += u64::from(last.events > self.batch);
+            }
+            Some(last) if sequence <= last.sequence => found.duplicated += 1,
+            _ => logged[session].push(Logged {
+                sequence,
+                log_index,
+                events: 1,
+            }),
         }
     }
 
-    fn finish(mut self) -> Findings {
-        for session in 0..self.places.len() {
-            self.leave(session, u64::MAX);
-        }
-        self.findings
+    /// Counts the events of acknowledged batches that are not `logged`.
+    fn lost(&self, logged: &[Vec<Logged>]) -> u64 {
+        let missing = self.batches.iter().map(|(session, sequence)| {
+            let logged = &logged[*session];
+            let place = logged.binary_search_by_key(sequence, |it| it.sequence);
+            let there = place.map_or(0, |at| logged[at].events);
+            self.batch.saturating_sub(there)
+        });
+        missing.sum()
     }
 }
 
@@ -178,17 +130,19 @@ mod tests {
     fn findings(acknowledged: &[(usize, u64)], log: &[(&str, u64, u64)]) -> Findings {
         let names = ["a", "b"].map(str::to_owned);
         let mut all = Acknowledged::new(names, 2, Offsets::new());
-        all.add(acknowledged.iter().copied(), Offsets::new());
-        let mut comparison = Comparison::new(&all);
+        all.batches = acknowledged.to_vec();
+        let (mut logged, mut found) = (vec![Vec::new(); 2], Findings::default());
         for (session, sequence, log_index) in log {
-            comparison.compare_event(&proto::CommittedEvent {
+            let event = proto::CommittedEvent {
                 session: (*session).to_owned(),
                 sequence: *sequence,
                 log_index: *log_index,
                 ..Default::default()
-            });
+            };
+            all.note(&event, &mut logged, &mut found);
         }
-        comparison.finish()
+        found.lost = all.lost(&logged);
+        found
     }
 
     fn found(events: u64, lost: u64, duplicated: u64) -> Findings {

@@ -9,25 +9,26 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::args::ConnectArguments;
 use super::figures::Figures;
-use super::report::{Report, RunReport};
+use super::report::Report;
 use super::target::Target;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 use crate::nodes::only;
+use crate::output;
 
 /// The file descriptors that this process needs besides those of the storm.
 const DESCRIPTORS_RESERVED: u64 = 64;
 
 /// Raises the limit of open files, which is often 1,024, so that `connections` fit.
-pub(super) fn reserve_descriptors(connections: u16) -> Result<(), LoadError> {
+pub(super) fn reserve_descriptors(connections: u16) -> Result<(), Failure> {
     let needed = u64::from(connections) + DESCRIPTORS_RESERVED;
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.current.map(|current| current.max(needed));
     setrlimit(Resource::Nofile, limit).map_err(|_| {
-        LoadError::Usage(format!("this process cannot have {needed} open files; raise `ulimit -Hn`, or give fewer --connections"))
+        Failure::Usage(format!("this process cannot have {needed} open files; raise `ulimit -Hn`, or give fewer --connections"))
     })
 }
 
-pub(super) async fn run(target: &Target, bench: &ConnectArguments) -> Result<Report, LoadError> {
+pub(super) async fn run(target: &Target, bench: &ConnectArguments) -> Result<Report, Failure> {
     // This one process performs the handshakes of all clients. With the usual time limits per
     // attempt, it would abandon handshakes that are only waiting for its own CPU.
     let options = ClientOptions {
@@ -55,7 +56,7 @@ pub(super) async fn run(target: &Target, bench: &ConnectArguments) -> Result<Rep
         }
         let total = began.elapsed().as_secs_f64();
         for (why, count) in &errors {
-            (target.feedback.notice)(&format!("{count} connections failed: {why}"));
+            output::print_message(&format!("{count} connections failed: {why}"));
         }
         let failures = f64::from(errors.values().sum::<u32>());
         let connected = f64::from(bench.connections) - failures;
@@ -66,10 +67,7 @@ pub(super) async fn run(target: &Target, bench: &ConnectArguments) -> Result<Rep
         ]);
         let memory = target.observer.observe().await.largest_memory();
         figures.extend(memory.map(|bytes| ("memory", bytes)));
-        report.runs.push(RunReport {
-            figures,
-            ..RunReport::default()
-        });
+        report.add(figures);
     }
     Ok(report)
 }

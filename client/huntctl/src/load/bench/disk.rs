@@ -12,9 +12,9 @@ use rustix::fs::{FallocateFlags, fallocate};
 use tempfile::NamedTempFile;
 
 use super::args::DiskArguments;
-use super::figures::{Figures, add_latencies};
-use super::report::{Report, RunReport};
-use crate::load::error::LoadError;
+use super::figures::{Figures, SYNCS, add_latencies};
+use super::report::Report;
+use crate::failure::Failure;
 use crate::load::latency::Latencies;
 
 /// The size to which each file is preallocated, the same as for the segments of a node's log.
@@ -24,23 +24,14 @@ const FILE_BYTES: u64 = 64 << 20;
 const STALL: Duration = Duration::from_millis(50);
 
 /// Measures syncs in the directory, once for each run.
-pub(super) async fn run(arguments: &DiskArguments) -> Result<Report, LoadError> {
+pub(super) async fn run(arguments: &DiskArguments) -> Result<Report, Failure> {
     let mut report = Report::default();
     for _ in 0..arguments.runs {
         let directory = arguments.directory.clone();
         let (bytes, duration) = (arguments.bytes, arguments.duration);
-        let measured = tokio::task::spawn_blocking(move || {
-            let measured = measure(&directory, bytes, duration);
-            measured.map_err(LoadError::io(format!(
-                "measuring the disk of {}",
-                directory.display()
-            )))
-        });
-        let figures = measured.await.expect("it does not panic")?;
-        report.runs.push(RunReport {
-            figures,
-            ..RunReport::default()
-        });
+        let failed = Failure::io(format!("measuring the disk of {}", directory.display()));
+        let measured = tokio::task::spawn_blocking(move || measure(&directory, bytes, duration));
+        report.add(measured.await.expect("it does not panic").map_err(failed)?);
     }
     Ok(report)
 }
@@ -70,8 +61,7 @@ fn measure(directory: &Path, bytes: u32, duration: Duration) -> io::Result<Figur
     }
     let rate = times_us.len() as f64 / start.elapsed().as_secs_f64();
     let mut figures = Figures::from([("rate", rate), ("stalls", f64::from(stalls))]);
-    let names = ["mean", "p50", "p90", "p99", "p99.9", "max"];
-    add_latencies(&mut figures, names, &times_us);
+    add_latencies(&mut figures, SYNCS, "", &times_us);
     Ok(figures)
 }
 

@@ -1,25 +1,27 @@
 //! Benchmark of failovers: leaders are killed while a writer appends in each partition.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use huntlog_client::{ClientOptions, Producer};
+use huntlog_client::Producer;
 use rand::RngExt;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::args::FailoverArguments;
 use super::check::{Acknowledged, Findings};
-use super::figures::{Figures, median};
+use super::figures::spread;
 use super::load::AFTER_FAILURE;
 use super::payload::Payloads;
 use super::recorder::{Recorder, Window};
 use super::report::{Report, RunReport};
 use super::target::Target;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
+use crate::load::lock::lock;
 use crate::nodes::only;
+use crate::progress;
 
 /// The longest wait for the next acknowledgement.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -39,12 +41,12 @@ struct Watch(Mutex<Option<(Instant, oneshot::Sender<Instant>)>>);
 impl Watch {
     fn arm(&self, killed: Instant) -> oneshot::Receiver<Instant> {
         let (sender, receiver) = oneshot::channel();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((killed, sender));
+        *lock(&self.0) = Some((killed, sender));
         receiver
     }
 
     fn acknowledged(&self, sent: Instant) {
-        let mut armed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut armed = lock(&self.0);
         if let Some((_, done)) = armed.take_if(|(killed, _)| sent > *killed) {
             let _ = done.send(Instant::now());
         }
@@ -68,10 +70,7 @@ impl Writer {
             let began = Instant::now();
             let events = self.payloads.batch(request, 0, Duration::ZERO);
             request += 1;
-            let result = match self.producer.append_batch(events).await {
-                Ok(ticket) => ticket.await,
-                Err(error) => Err(error),
-            };
+            let result = async { self.producer.append_batch(events).await?.await }.await;
             recorder.answered(session, began, &result);
             let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
             self.longest_us.fetch_max(took_us, Ordering::Relaxed);
@@ -83,17 +82,10 @@ impl Writer {
     }
 }
 
-pub(super) async fn run(
-    target: &mut Target,
-    bench: &FailoverArguments,
-) -> Result<Report, LoadError> {
+pub(super) async fn run(target: &mut Target, bench: &FailoverArguments) -> Result<Report, Failure> {
     let (hunts, from_offsets) = target.create_hunts(1, 0).await?;
     let client = target.client()?;
-    let start = Instant::now();
-    let window = Window {
-        start,
-        end: start + WINDOW,
-    };
+    let window = Window::new(Instant::now(), Duration::ZERO, WINDOW);
     let recorder = Arc::new(Recorder::new(window, true));
     let (mut writers, mut tasks) = (Vec::new(), JoinSet::new());
     for (partition, hunts) in target.partitions.iter().copied().zip(hunts) {
@@ -110,7 +102,7 @@ pub(super) async fn run(
         }
         writers.push(writer);
     }
-    let bar = (target.feedback.bar)(bench.kills.into(), "failover");
+    let bar = progress::bar(bench.kills.into(), "failover");
     let (mut times_ms, mut others_us) = (Vec::new(), None);
     for _ in 0..bench.kills {
         let (recovery, longest_us) = fail_over(target, &writers).await?;
@@ -123,24 +115,28 @@ pub(super) async fn run(
         writer.stop.store(true, Ordering::Relaxed);
     }
     while let Some(ended) = tasks.join_next().await {
-        ended.map_err(|error| LoadError::Task("a writer", error))?;
+        ended.map_err(Failure::task("a writer"))?;
     }
-    let recorder = Arc::into_inner(recorder).expect("all writers have ended");
     let mut tally = recorder.finish();
     let sessions = writers.iter().map(|it| it.producer.session().to_owned());
     let mut acknowledged = Acknowledged::new(sessions, bench.batch, from_offsets);
-    let batches = tally.acknowledged.take().unwrap_or_default();
-    acknowledged.add(batches, tally.end_offsets.clone());
-    let found = compare_all(target, &mut acknowledged).await?;
+    acknowledged.add(&mut tally);
 
-    let mut figures = Figures::new();
-    tally.add_to(&mut figures, &window);
-    times_ms.sort_by(f64::total_cmp);
+    // Compare each node's own copy of the log with the acknowledged events.
+    let cluster = target.spawned.as_mut().expect("failover needs --spawn");
+    cluster.wait_ready().await?;
+    let mut found = Findings::default();
+    for endpoint in &target.endpoints {
+        let node = only(endpoint, &target.options)?;
+        acknowledged.compare(&node, &mut found).await?;
+    }
+
+    let (mut figures, [median, _, max]) = (tally.figures(&window), spread(times_ms));
     figures.extend([
         ("kills", f64::from(bench.kills)),
         ("acknowledged", tally.events as f64),
-        ("recovery_median", median(&times_ms)),
-        ("recovery_max", times_ms[times_ms.len() - 1]),
+        ("recovery_median", median),
+        ("recovery_max", max),
         ("lost", found.lost as f64),
         ("duplicated", found.duplicated as f64),
     ]);
@@ -161,11 +157,10 @@ pub(super) async fn run(
 async fn fail_over(
     target: &mut Target,
     writers: &[Arc<Writer>],
-) -> Result<(Duration, Option<u64>), LoadError> {
-    let options = ClientOptions::clone(&target.options);
+) -> Result<(Duration, Option<u64>), Failure> {
     let cluster = target.spawned.as_mut().expect("failover needs --spawn");
     cluster.wait_ready().await?;
-    let leaders = cluster.even_leaders(&options).await?;
+    let leaders = cluster.even_leaders(&target.options).await?;
     let victim = leaders[0];
     let (mut hit, mut others) = (Vec::new(), Vec::new());
     for (writer, leader) in writers.iter().zip(leaders) {
@@ -194,32 +189,14 @@ async fn fail_over(
 
 /// Waits until each writer has an acknowledgement of a request sent from now on. Returns the
 /// time of the last.
-async fn await_acknowledgements(writers: &[&Writer]) -> Result<Instant, LoadError> {
+async fn await_acknowledgements(writers: &[&Writer]) -> Result<Instant, Failure> {
     let now = Instant::now();
     let next = try_join_all(writers.iter().map(|writer| writer.watch.arm(now)));
     let Ok(Ok(times)) = tokio::time::timeout(PATIENCE, next).await else {
         let words = "nothing was acknowledged within 30 s after the leader was killed";
-        return Err(LoadError::Unavailable(words.to_owned()));
+        return Err(Failure::Unavailable(words.to_owned()));
     };
     Ok(times.into_iter().fold(now, Instant::max))
-}
-
-/// Compares each node's own copy of the log with the acknowledged events.
-async fn compare_all(
-    target: &mut Target,
-    acknowledged: &mut Acknowledged,
-) -> Result<Findings, LoadError> {
-    let cluster = target.spawned.as_mut().expect("failover needs --spawn");
-    cluster.wait_ready().await?;
-    let mut all = Findings::default();
-    for endpoint in cluster.endpoints() {
-        let node = only(&endpoint, &target.options)?;
-        let found = acknowledged.compare(&node, target.feedback).await?;
-        all.events += found.events;
-        all.lost += found.lost;
-        all.duplicated += found.duplicated;
-    }
-    Ok(all)
 }
 
 #[cfg(test)]

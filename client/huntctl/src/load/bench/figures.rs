@@ -6,7 +6,6 @@ use crate::load::latency::Latencies;
 
 /// The unit of a figure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the variants name their units")]
 pub(crate) enum Unit {
     PerSecond,
     Millis,
@@ -207,42 +206,38 @@ pub(super) fn summarise(runs: &[Figures]) -> BTreeMap<&'static str, [f64; 3]> {
     for (name, value) in runs.iter().flatten() {
         values.entry(name).or_default().push(*value);
     }
-    values
-        .into_iter()
-        .map(|(name, mut values)| {
-            values.sort_by(f64::total_cmp);
-            let (least, most) = (values[0], values[values.len() - 1]);
-            (name, [median(&values), least, most])
-        })
-        .collect()
+    let spreads = values.into_iter().map(|(name, it)| (name, spread(it)));
+    spreads.collect()
 }
 
-/// Returns the median of sorted values, of which there is at least one.
-pub(super) fn median(sorted: &[f64]) -> f64 {
-    let middle = sorted.len() / 2;
-    if sorted.len().is_multiple_of(2) {
-        f64::midpoint(sorted[middle - 1], sorted[middle])
-    } else {
-        sorted[middle]
-    }
+/// Returns the median, minimum and maximum of `values`, of which there is at least one.
+pub(super) fn spread(mut values: Vec<f64>) -> [f64; 3] {
+    values.sort_by(f64::total_cmp);
+    let last = values.len() - 1;
+    let median = f64::midpoint(values[last / 2], values[last.div_ceil(2)]);
+    [median, values[0], values[last]]
 }
 
-/// Adds the mean, p50, p90, p99, p99.9 and maximum of a histogram of microseconds. The figures'
-/// names are given in that order. An empty histogram adds nothing.
-pub(super) fn add_latencies(figures: &mut Figures, names: [&'static str; 6], times_us: &Latencies) {
-    if times_us.is_empty() {
-        return;
+/// Adds the statistics of a histogram that `kinds` have a figure for: those named `prefix` and
+/// then `mean`, `max` or a percentile. An empty histogram adds nothing.
+pub(super) fn add_latencies(
+    figures: &mut Figures,
+    kinds: &[Kind],
+    prefix: &str,
+    times_us: &Latencies,
+) {
+    for kind in kinds.iter().filter(|_| !times_us.is_empty()) {
+        let millis = match kind.name.strip_prefix(prefix) {
+            Some("mean") => times_us.mean() / 1e3,
+            Some("p50") => times_us.millis_at(0.5),
+            Some("p90") => times_us.millis_at(0.9),
+            Some("p99") => times_us.millis_at(0.99),
+            Some("p99.9") => times_us.millis_at(0.999),
+            Some("max") => times_us.millis_at(1.0),
+            _ => continue,
+        };
+        figures.insert(kind.name, millis);
     }
-    let millis = |us: u64| us as f64 / 1e3;
-    let values = [
-        times_us.mean() / 1e3,
-        millis(times_us.value_at_quantile(0.5)),
-        millis(times_us.value_at_quantile(0.9)),
-        millis(times_us.value_at_quantile(0.99)),
-        millis(times_us.value_at_quantile(0.999)),
-        millis(times_us.max()),
-    ];
-    figures.extend(names.into_iter().zip(values));
 }
 
 #[cfg(test)]
@@ -256,6 +251,6 @@ mod tests {
         let summary = summarise(&runs);
         assert_eq!(summary["rate"], [2.0, 1.0, 3.0]);
         assert_eq!(summary["p99"], [20.0, 10.0, 30.0]);
-        assert_eq!(median(&[1.0, 2.0, 3.0, 5.0]), 2.5);
+        assert_eq!(spread(vec![1.0, 2.0, 3.0, 5.0])[0], 2.5);
     }
 }

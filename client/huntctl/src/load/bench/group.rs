@@ -1,23 +1,23 @@
 //! Benchmark of a group: its workers consume a backlog, or follow a steady load.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use huntlog_client::proto::log_position::Position;
-use huntlog_client::{Client, Delivery, Done, NotDone, Notice, WorkerOptions, event, proto};
-use tokio::sync::{Notify, watch};
+use huntlog_client::{Delivery, Done, NotDone, Notice, WorkerOptions, event, proto};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::args::GroupArguments;
-use super::figures::{Figures, median};
-use super::observe::Usages;
+use super::figures::{Figures, GROUPS, add_latencies, spread};
 use super::payload::{Payloads, due_of};
-use super::report::{Report, RunReport};
-use super::target::{NEIGHBOURS, Target};
-use crate::load::error::LoadError;
+use super::report::Report;
+use super::target::Target;
+use super::workers::{Workers, with_groups};
+use crate::failure::Failure;
 use crate::load::latency::Latencies;
+use crate::load::lock::lock;
 
 /// The events in a request of the load.
 const BATCH: u16 = 128;
@@ -46,10 +46,6 @@ struct Seen {
 }
 
 impl Tally {
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn handle(&self, bench: &GroupArguments, delivery: &Delivery) -> Result<Done, NotDone> {
         let Some(first) = delivery
             .events
@@ -59,7 +55,7 @@ impl Tally {
             return Err(NotDone::retry("this key fails forever"));
         };
         if bench.kills > 0 || bench.rate.is_some() {
-            let (mut seen, now) = (self.seen(), Instant::now());
+            let (mut seen, now) = (lock(&self.seen), Instant::now());
             let (last, longest) = &mut seen.begun[first.partition as usize];
             *longest = (now - std::mem::replace(last, now)).max(*longest);
             for event in &delivery.events {
@@ -86,10 +82,10 @@ impl Tally {
     }
 
     /// Waits until `count` events are confirmed.
-    async fn wait_for(&self, count: u64) -> Result<(), LoadError> {
+    async fn wait_for(&self, count: u64) -> Result<(), Failure> {
         while self.confirmed.load(Relaxed) < count {
             let stuck =
-                |_| LoadError::Unavailable("the workers have settled nothing for 30 s".to_owned());
+                |_| Failure::Unavailable("the workers have settled nothing for 30 s".to_owned());
             tokio::time::timeout(PATIENCE, self.progress.notified())
                 .await
                 .map_err(stuck)?;
@@ -124,7 +120,7 @@ impl Load {
         &mut self,
         bench: &GroupArguments,
         due: Duration,
-    ) -> Result<huntlog_client::Ticket<huntlog_client::Appended>, LoadError> {
+    ) -> Result<huntlog_client::Ticket<huntlog_client::Appended>, Failure> {
         let count = self.producers.len() as u64;
         let (producer, payloads) =
             &self.producers[usize::try_from(self.requests % count).expect("below a length")];
@@ -149,7 +145,7 @@ impl Load {
         bench: &GroupArguments,
         rate: u64,
         tally: &Tally,
-    ) -> Result<Latencies, LoadError> {
+    ) -> Result<Latencies, Failure> {
         let mut times_us = Latencies::default();
         let step = Duration::from_secs_f64(f64::from(bench.batch()) / rate as f64);
         let (began, mut tickets) = (Instant::now(), JoinSet::new());
@@ -187,7 +183,7 @@ impl GroupArguments {
     }
 }
 
-pub(super) async fn run(target: &mut Target, bench: &GroupArguments) -> Result<Report, LoadError> {
+pub(super) async fn run(target: &mut Target, bench: &GroupArguments) -> Result<Report, Failure> {
     let (hunts, _) = target.create_hunts(bench.hunts, 0).await?;
     let client = target.client()?;
     let mut load = Load {
@@ -204,84 +200,45 @@ pub(super) async fn run(target: &mut Target, bench: &GroupArguments) -> Result<R
     }
     let mut report = Report::default();
     for run in 0..bench.common.runs {
-        let names = Vec::from_iter(
-            (0..=bench.idle_groups).map(|number| format!("{}-{run}-{number}", target.name)),
-        );
-        let measured = measure(target, bench, &client, &mut load, &names).await;
-        for group in names {
-            client
-                .delete_group(proto::DeleteGroupRequest {
-                    group,
-                    partitions: Vec::new(),
-                })
-                .await?;
-        }
-        report.runs.push(RunReport {
-            figures: measured?,
-            ..RunReport::default()
-        });
+        // Group 0 is measured, and the others are idle.
+        let numbers = u16::from(bench.workers == 0)..=bench.idle_groups;
+        let groups = Vec::from_iter(numbers.map(|number| {
+            let name = format!("{}-{run}-{number}", target.name);
+            (name, policy(bench, number > 0))
+        }));
+        let measuring = measure(target, bench, &mut load, &groups);
+        report.add(with_groups(&client, &groups, measuring).await?);
     }
     Ok(report)
 }
 
-/// Creates the group that is measured, or one on a kind of event that does not occur.
-async fn create_group(
-    client: &Client,
-    bench: &GroupArguments,
-    name: &str,
-    is_idle: bool,
-) -> Result<(), LoadError> {
-    let filter = match is_idle {
-        true => proto::Filter {
-            effects: vec![proto::EffectType::HuntWon.into()],
-            ..Default::default()
-        },
-        false => proto::Filter {
-            players: super::payload::players(PLAYERS).collect(),
-            ..Default::default()
-        },
+/// Returns the policy of the group that is measured, or of one on a kind of event that does not occur.
+fn policy(bench: &GroupArguments, is_idle: bool) -> proto::GroupPolicy {
+    let mut filter = proto::Filter::default();
+    match is_idle {
+        true => filter.effects.push(proto::EffectType::HuntWon.into()),
+        false => filter.players.extend(super::payload::players(PLAYERS)),
+    }
+    let ordering = match bench.failing {
+        Some(_) => proto::KeyOrdering::Player,
+        None => proto::KeyOrdering::Hunt,
     };
-    let policy = proto::GroupPolicy {
+    proto::GroupPolicy {
         filter: Some(filter),
-        ordering: if bench.failing.is_some() {
-            proto::KeyOrdering::Player
-        } else {
-            proto::KeyOrdering::Hunt
-        }
-        .into(),
+        ordering: ordering.into(),
         max_deliveries: Some(0),
         max_in_flight: bench.credit,
         key_batch: bench.key_batch,
         ..Default::default()
-    };
-    let start = Some(proto::LogPosition {
-        position: Some(Position::End(())),
-    });
-    client
-        .create_group(proto::CreateGroupRequest {
-            group: name.to_owned(),
-            policy: Some(policy),
-            start,
-            partitions: Vec::new(),
-        })
-        .await?;
-    Ok(())
+    }
 }
 
 async fn measure(
     target: &mut Target,
     bench: &GroupArguments,
-    client: &Client,
     load: &mut Load,
-    names: &[String],
-) -> Result<Figures, LoadError> {
-    for (number, name) in names
-        .iter()
-        .enumerate()
-        .skip(usize::from(bench.workers == 0))
-    {
-        create_group(client, bench, name, number > 0).await?;
-    }
+    groups: &[(String, proto::GroupPolicy)],
+) -> Result<Figures, Failure> {
     load.healthy = 0;
     if bench.rate.is_none() {
         let mut tickets = Vec::new();
@@ -305,8 +262,7 @@ async fn measure(
         }),
     });
     let before = target.observer.observe().await;
-    let (stop, stopped) = watch::channel(());
-    let mut workers = start_workers(target, bench, names, &tally, &stopped)?;
+    let workers = start_workers(target, bench, groups, &tally)?;
     let mut figures = Figures::new();
     let consume = async {
         match bench.rate {
@@ -315,54 +271,28 @@ async fn measure(
                     load.keep_up(bench, rate, &tally),
                     kill_leaders(target, bench, &tally, &mut figures)
                 )?;
-                add_percentiles(&mut figures, ["p50", "p99"], &times_us);
+                add_latencies(&mut figures, GROUPS, "", &times_us);
             }
             None => kill_leaders(target, bench, &tally, &mut figures).await?,
         }
-        tally
-            .wait_for(if bench.workers == 0 { 0 } else { load.healthy })
-            .await
+        let expected = if bench.workers == 0 { 0 } else { load.healthy };
+        tally.wait_for(expected).await?;
+        Ok((origin.elapsed(), target.observer.since(before).await))
     };
-    tokio::select! {
-        consumed = consume => consumed?,
-        Some(Ok(Err(error))) = workers.join_next() => return Err(error.into()),
-    }
-    let (took, after) = (origin.elapsed(), target.observer.observe().await);
-    drop(stop);
-    workers.join_all().await;
+    let (took, usages) = workers.beside(consume).await?;
 
-    figures.insert(
-        "settled",
-        tally.confirmed.load(Relaxed) as f64 / took.as_secs_f64(),
-    );
-    add_percentiles(
+    let settled = tally.confirmed.load(Relaxed) as f64 / took.as_secs_f64();
+    figures.insert("settled", settled);
+    add_latencies(
         &mut figures,
-        ["delivery_p50", "delivery_p99"],
-        &tally.seen().delivery_us,
+        GROUPS,
+        "delivery_",
+        &lock(&tally.seen).delivery_us,
     );
     if bench.kills == 0 {
-        Usages {
-            before: &before,
-            after: &after,
-            events: load.healthy,
-        }
-        .add_to(&mut figures);
+        usages.add_to(&mut figures, load.healthy);
     }
     Ok(figures)
-}
-
-pub(super) fn add_percentiles(
-    figures: &mut Figures,
-    names: [&'static str; 2],
-    times_us: &Latencies,
-) {
-    let values = [0.5, 0.99].map(|quantile| times_us.value_at_quantile(quantile) as f64 / 1e3);
-    figures.extend(
-        names
-            .into_iter()
-            .zip(values)
-            .filter(|_| !times_us.is_empty()),
-    );
 }
 
 /// Starts the workers of the first group, each with connections of its own, and one worker for each
@@ -370,45 +300,34 @@ pub(super) fn add_percentiles(
 fn start_workers(
     target: &Target,
     bench: &GroupArguments,
-    names: &[String],
+    groups: &[(String, proto::GroupPolicy)],
     tally: &Arc<Tally>,
-    stopped: &watch::Receiver<()>,
-) -> Result<JoinSet<Result<(), huntlog_client::CallError>>, LoadError> {
-    let _entered = NEIGHBOURS.enter();
-    let (mut workers, idle_client) = (JoinSet::new(), target.client()?);
-    let groups = std::iter::repeat_n(&names[0], bench.workers.into()).chain(&names[1..]);
-    for group in groups {
-        let client = if *group == names[0] {
-            target.client()?
-        } else {
-            idle_client.clone()
-        };
+) -> Result<Workers, Failure> {
+    let (mut workers, idle_client) = (Workers::default(), target.neighbour()?);
+    let mut clients = Vec::new();
+    for _ in 0..bench.workers {
+        clients.push((target.neighbour()?, &groups[0].0));
+    }
+    let idle = &groups[usize::from(bench.workers > 0)..];
+    clients.extend(idle.iter().map(|(name, _)| (idle_client.clone(), name)));
+    for (client, group) in clients {
         let options = WorkerOptions {
             concurrency: bench.credit as usize,
             credit: Some(bench.credit),
             ..WorkerOptions::default()
         };
         // The number of events of each delivery that is done and not confirmed yet.
-        let sizes = Arc::new(Mutex::new(std::collections::HashMap::new()));
-        let (mut stopped, counted, known) = (stopped.clone(), tally.clone(), sizes.clone());
-        let worker = client
-            .worker(group, options)
-            .until(async move { _ = stopped.changed().await });
+        let sizes = Arc::new(Mutex::new(HashMap::new()));
+        let (counted, known) = (tally.clone(), sizes.clone());
+        let worker = workers.worker(&client, group, options);
         let worker = worker.observe(move |partition, notice| {
             if let Notice::Confirmed(settlement) = notice
                 && let (proto::SettlementOutcome::Done, Some(receipt)) =
                     (settlement.outcome(), &settlement.receipt)
             {
-                let size = || {
-                    known
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .remove(&(partition, receipt.last_offset))
-                };
-                let events = if receipt.first_offset == receipt.last_offset {
-                    Some(1)
-                } else {
-                    size()
+                let events = match receipt.first_offset == receipt.last_offset {
+                    true => Some(1),
+                    false => lock(&known).remove(&(partition, receipt.last_offset)),
                 };
                 counted.confirmed.fetch_add(events.unwrap_or(0), Relaxed);
                 counted.progress.notify_one();
@@ -417,8 +336,7 @@ fn start_workers(
         let (tally, bench) = (tally.clone(), bench.clone());
         workers.spawn(worker.run(move |delivery: Delivery| {
             if let [_, .., last] = &delivery.events[..] {
-                let mut sizes = sizes.lock().unwrap_or_else(PoisonError::into_inner);
-                sizes.insert((last.partition, last.offset), delivery.events.len() as u64);
+                lock(&sizes).insert((last.partition, last.offset), delivery.events.len() as u64);
             }
             std::future::ready(tally.handle(&bench, &delivery))
         }));
@@ -433,18 +351,13 @@ async fn kill_leaders(
     bench: &GroupArguments,
     tally: &Tally,
     figures: &mut Figures,
-) -> Result<(), LoadError> {
-    let (mut pauses_ms, mut beyond_ms, options) = (Vec::new(), Vec::new(), target.options.clone());
-    let probe = match bench.kills {
-        0 => return Ok(()),
-        _ => {
-            target
-                .client()?
-                .at(0)
-                .session(&format!("{}-probe", target.name))
-                .await?
-        }
-    };
+) -> Result<(), Failure> {
+    if bench.kills == 0 {
+        return Ok(());
+    }
+    let (mut pauses_ms, mut beyond_ms) = (Vec::new(), Vec::new());
+    let name = format!("{}-probe", target.name);
+    let probe = target.client()?.at(0).session(&name).await?;
     let count = target.layout.original;
     let hunt = (0..)
         .map(|number| format!("probe-{number}"))
@@ -453,36 +366,30 @@ async fn kill_leaders(
     let cluster = target.spawned.as_mut().expect("--kills needs --spawn");
     for _ in 0..bench.kills {
         cluster.wait_ready().await?;
-        let victim = cluster.even_leaders(&options).await?[0];
+        let victim = cluster.even_leaders(&target.options).await?[0];
         tally
             .wait_for(tally.confirmed.load(Relaxed) + 2_000)
             .await?;
         probe.append(nothing.clone()).await?.await?;
-        tally.seen().begun[0].1 = Duration::ZERO;
+        lock(&tally.seen).begun[0].1 = Duration::ZERO;
         let killed = Instant::now();
         cluster.kill(victim)?;
         probe.append(nothing.clone()).await?.await?;
         let failover = killed.elapsed();
-        while tally.seen().begun[0].0 < killed + PAUSE_MIN {
+        while lock(&tally.seen).begun[0].0 < killed + PAUSE_MIN {
             tally.wait_for(tally.confirmed.load(Relaxed) + 1).await?;
         }
-        let pause_ms = tally.seen().begun[0].1.as_secs_f64() * 1e3;
+        let pause_ms = lock(&tally.seen).begun[0].1.as_secs_f64() * 1e3;
         pauses_ms.push(pause_ms);
         beyond_ms.push(pause_ms - failover.as_secs_f64() * 1e3);
         cluster.restart(victim)?;
     }
     cluster.wait_ready().await?;
-    for (names, mut times_ms) in [
-        (["pause_median", "pause_max"], pauses_ms),
-        (["beyond_failover_median", "beyond_failover_max"], beyond_ms),
-    ] {
-        times_ms.sort_by(f64::total_cmp);
-        figures.extend(
-            names
-                .into_iter()
-                .zip([median(&times_ms), times_ms[times_ms.len() - 1]]),
-        );
-    }
-    figures.insert("redelivered", tally.seen().redelivered as f64);
+    let [median, _, max] = spread(pauses_ms);
+    figures.extend([("pause_median", median), ("pause_max", max)]);
+    let [median, _, max] = spread(beyond_ms);
+    figures.insert("beyond_failover_median", median);
+    figures.insert("beyond_failover_max", max);
+    figures.insert("redelivered", lock(&tally.seen).redelivered as f64);
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! Benchmarks of existing history: reading it, and restarting a node with it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -8,13 +7,13 @@ use futures::future::try_join_all;
 use huntlog_client::{Client, proto};
 
 use super::args::{HistoryArguments, ReadArguments, RestartArguments, most_in_a_batch};
-use super::figures::{Figures, median};
-use super::observe::Usages;
+use super::figures::{Figures, spread};
 use super::payload::Payloads;
 use super::readers::{Range, read_all};
 use super::report::{Report, RunReport};
 use super::target::Target;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
+use crate::progress;
 
 /// The number of events per batch when filling a cluster. Batches are large, and many are in
 /// flight.
@@ -23,7 +22,7 @@ const FILL_SESSIONS: usize = 2;
 const FILL_IN_FLIGHT: usize = 8;
 
 /// Measures reads of a cluster's history. A spawned cluster is filled first.
-pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Report, LoadError> {
+pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Report, Failure> {
     if target.spawned.is_some() {
         append_history(target, &bench.history).await?;
     }
@@ -34,22 +33,17 @@ pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Repor
     for _ in 0..bench.common.runs {
         let before = target.observer.observe().await;
         let total = bench.history.events * u64::from(bench.readers);
-        let bar = (target.feedback.bar)(total, "read");
+        let bar = progress::bar(total, "read");
         let began = Instant::now();
         let events = read_all(&clients, &ranges, &bar).await?;
         let took = began.elapsed();
         bar.finish_and_clear();
-        let after = target.observer.observe().await;
+        let usages = target.observer.since(before).await;
         let mut figures = Figures::from([("read", events as f64 / took.as_secs_f64())]);
-        let usages = Usages {
-            before: &before,
-            after: &after,
-            events,
-        };
-        usages.add_to(&mut figures);
+        usages.add_to(&mut figures, events);
         report.runs.push(RunReport {
             figures,
-            nodes: usages.nodes(&target.observer),
+            nodes: usages.nodes(&target.observer, events),
             ..RunReport::default()
         });
     }
@@ -58,7 +52,7 @@ pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Repor
 
 /// Plans the ranges to read, taking events from one partition after another. Fails if the cluster
 /// has too few events.
-async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range>, LoadError> {
+async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range>, Failure> {
     let (from, stale) = (bench.from, bench.stale);
     let (mut ranges, mut left) = (Vec::new(), bench.history.events);
     for partition in 0..client.layout().await?.total() {
@@ -80,7 +74,7 @@ async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range
         left -= events;
     }
     if left > 0 {
-        return Err(LoadError::Usage(format!(
+        return Err(Failure::Usage(format!(
             "the log ends {left} events too early; read fewer --events, or append some first"
         )));
     }
@@ -92,14 +86,14 @@ async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range
 pub(super) async fn restart(
     target: &mut Target,
     bench: &RestartArguments,
-) -> Result<Report, LoadError> {
+) -> Result<Report, Failure> {
     let began = Instant::now();
     let filled = append_history(target, &bench.history).await?;
     let rate = filled as f64 / began.elapsed().as_secs_f64();
     let before = target.observer.observe().await;
     let cluster = target.spawned.as_mut().expect("restart needs --spawn");
-    let nodes = cluster.len();
-    let bar = (target.feedback.bar)(bench.common.runs.into(), "restart");
+    let nodes = cluster.nodes.len();
+    let bar = progress::bar(bench.common.runs.into(), "restart");
     let mut times_ms = Vec::new();
     for number in 0..usize::from(bench.common.runs) {
         let position = number % nodes;
@@ -109,26 +103,22 @@ pub(super) async fn restart(
         bar.inc(1);
     }
     bar.finish_and_clear();
-    times_ms.sort_by(f64::total_cmp);
+    let [median, _, max] = spread(times_ms);
     let mut figures = Figures::from([
         ("filled", rate),
-        ("ready_median", median(&times_ms)),
-        ("ready_max", times_ms[times_ms.len() - 1]),
+        ("ready_median", median),
+        ("ready_max", max),
     ]);
     figures.extend(before.largest_log().map(|bytes| ("log", bytes)));
     figures.extend(before.largest_memory().map(|bytes| ("memory", bytes)));
-    Ok(Report {
-        runs: vec![RunReport {
-            figures,
-            ..RunReport::default()
-        }],
-        verified: None,
-    })
+    let mut report = Report::default();
+    report.add(figures);
+    Ok(report)
 }
 
 /// Appends at least the requested number of events, as fast as possible. Returns the actual
 /// number.
-async fn append_history(target: &Target, history: &HistoryArguments) -> Result<u64, LoadError> {
+async fn append_history(target: &Target, history: &HistoryArguments) -> Result<u64, Failure> {
     let (hunts, _) = target.create_hunts(1, 0).await?;
     let client = target.client()?;
     let batch = most_in_a_batch(history.event_bytes).min(FILL_BATCH);
@@ -136,18 +126,18 @@ async fn append_history(target: &Target, history: &HistoryArguments) -> Result<u
     let payloads = Vec::from_iter(hunts.into_iter().map(payloads));
     let requests = history.events.div_ceil(batch.into());
     let next = AtomicU64::new(0);
-    let bar = (target.feedback.bar)(requests * u64::from(batch), "fill");
+    let bar = progress::bar(requests * u64::from(batch), "fill");
     let mut producers = Vec::new();
     for session in 0..FILL_SESSIONS {
         let name = format!("{}-fill-{session}", target.name);
-        producers.push(Arc::new(client.session(&name).await?));
+        producers.push(client.session(&name).await?);
     }
     let callers = (0..FILL_SESSIONS * FILL_IN_FLIGHT).map(async |caller| {
         let session = caller % FILL_SESSIONS;
         loop {
             let request = next.fetch_add(1, Ordering::Relaxed);
             if request >= requests {
-                return Ok::<_, LoadError>(());
+                return Ok::<_, Failure>(());
             }
             let turn = usize::try_from(request % payloads.len() as u64).expect("below a length");
             let events = payloads[turn].batch(request, session, Duration::ZERO);

@@ -1,21 +1,20 @@
 //! Appending in a closed or an open loop, over any number of sessions.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt};
-use huntlog_client::{Appended, Producer, Ticket};
+use huntlog_client::{Appended, Producer, Ticket, proto};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::args::LoadArguments;
 use super::payload::Payloads;
-use super::recorder::{Recorder, Window};
+use super::recorder::Recorder;
 use super::schedule::Schedule;
 use super::target::Target;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 
 /// The maximum number of sessions to open at once.
 const OPENINGS: usize = 256;
@@ -27,6 +26,8 @@ pub(super) const AFTER_FAILURE: Duration = Duration::from_millis(50);
 /// The grace period after the measurement window, in which an open loop still submits overdue
 /// requests. Such requests remain if the cluster stalls near the window's end.
 const OVERTIME: Duration = Duration::from_secs(10);
+
+const TASK: &str = "a part of the benchmark";
 
 /// The sessions of a load.
 #[derive(Debug)]
@@ -42,17 +43,16 @@ pub(super) struct Load {
 }
 
 /// One run of a load.
-pub(super) struct LoadRun {
-    pub origin: Instant,
-    pub window: Window,
+struct LoadRun {
     /// The events for each partition of the load.
-    pub payloads: Vec<Payloads>,
-    pub recorder: Arc<Recorder>,
+    payloads: Vec<Payloads>,
+    recorder: Arc<Recorder>,
 }
 
 impl LoadRun {
-    fn payloads_of(&self, session: usize) -> &Payloads {
-        &self.payloads[session % self.payloads.len()]
+    fn batch(&self, request: u64, session: usize, due: Instant) -> Vec<proto::Event> {
+        let payloads = &self.payloads[session % self.payloads.len()];
+        payloads.batch(request, session, due - self.recorder.window.origin)
     }
 }
 
@@ -62,7 +62,7 @@ impl Load {
         target: &Target,
         prefix: &str,
         arguments: &LoadArguments,
-    ) -> Result<Self, LoadError> {
+    ) -> Result<Self, Failure> {
         let client = target.client()?;
         let (sessions, partitions) = (arguments.sessions as usize, target.partitions.len());
         let spread = if sessions < partitions { partitions } else { 1 };
@@ -85,17 +85,23 @@ impl Load {
 
     /// Appends from the run's origin to the end of its window, and waits for
     /// the last answers.
-    pub(super) async fn run(&self, run: LoadRun) -> Result<(), LoadError> {
-        match self.rate {
-            Some(rate) => {
-                let schedule = Schedule::new(run.origin, rate, self.arguments.batch);
-                self.run_open(Arc::new(run), schedule).await
-            }
-            None => self.run_closed(Arc::new(run)).await,
+    pub(super) async fn run(
+        &self,
+        payloads: Vec<Payloads>,
+        recorder: Arc<Recorder>,
+    ) -> Result<(), Failure> {
+        let run = Arc::new(LoadRun { payloads, recorder });
+        let mut tasks = match self.rate {
+            Some(rate) => self.run_open(run, rate).await?,
+            None => self.start_callers(&run),
+        };
+        while let Some(ended) = tasks.join_next().await {
+            ended.map_err(Failure::task(TASK))?;
         }
+        Ok(())
     }
 
-    async fn run_closed(&self, run: Arc<LoadRun>) -> Result<(), LoadError> {
+    fn start_callers(&self, run: &Arc<LoadRun>) -> JoinSet<()> {
         let mut callers = JoinSet::new();
         let spread = self.spread;
         for first in (0..self.producers.len()).step_by(spread) {
@@ -104,44 +110,23 @@ impl Load {
                 let turns = (first as u64..)
                     .flat_map(move |request| (first..first + spread).map(move |it| (request, it)))
                     .skip(callers.len() % spread);
-                let caller = call_in_turn(Arc::clone(&self.producers), turns, Arc::clone(&run));
+                let caller = call_in_turn(Arc::clone(&self.producers), turns, Arc::clone(run));
                 callers.spawn(caller);
             }
         }
-        join_all(callers).await
+        callers
     }
 
-    async fn run_open(&self, run: Arc<LoadRun>, schedule: Schedule) -> Result<(), LoadError> {
-        let stop = Arc::new(AtomicBool::new(false));
-        // Stops the submitting thread when `run_open` ends, even if it is cancelled.
-        let _stop = StopOnDrop(Arc::clone(&stop));
-        let producers = Arc::clone(&self.producers);
-        let runtime = Handle::current();
+    async fn run_open(&self, run: Arc<LoadRun>, rate: f64) -> Result<JoinSet<()>, Failure> {
+        let schedule = Schedule::new(run.recorder.window.origin, rate, self.arguments.batch);
+        // Dropping the receiver stops the submitting thread, even if `run_open` is cancelled.
+        let (stop, _running) = oneshot::channel();
+        let (producers, runtime) = (Arc::clone(&self.producers), Handle::current());
         let submitting = tokio::task::spawn_blocking(move || {
             submit_on_time(&runtime, &producers, &run, schedule, &stop)
         });
-        let answers = submitting.await.map_err(panicked)?;
-        join_all(answers).await
+        submitting.await.map_err(Failure::task(TASK))
     }
-}
-
-struct StopOnDrop(Arc<AtomicBool>);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-fn panicked(error: tokio::task::JoinError) -> LoadError {
-    LoadError::Task("a part of the benchmark", error)
-}
-
-async fn join_all(mut tasks: JoinSet<()>) -> Result<(), LoadError> {
-    while let Some(ended) = tasks.join_next().await {
-        ended.map_err(panicked)?;
-    }
-    Ok(())
 }
 
 /// Runs one caller of a closed loop, which sends the next request when the last is
@@ -153,16 +138,11 @@ async fn call_in_turn(
 ) {
     for (request, session) in turns {
         let began = Instant::now();
-        if began >= run.window.end {
+        if began >= run.recorder.window.end {
             return;
         }
-        let events = run
-            .payloads_of(session)
-            .batch(request, session, began - run.origin);
-        let result = match producers[session].append_batch(events).await {
-            Ok(ticket) => ticket.await,
-            Err(error) => Err(error),
-        };
+        let events = run.batch(request, session, began);
+        let result = async { producers[session].append_batch(events).await?.await }.await;
         run.recorder.answered(session, began, &result);
         if result.is_err() {
             tokio::time::sleep(AFTER_FAILURE).await;
@@ -180,7 +160,7 @@ fn submit_on_time(
     producers: &Arc<[Producer]>,
     run: &Arc<LoadRun>,
     schedule: Schedule,
-    stop: &AtomicBool,
+    stop: &oneshot::Sender<()>,
 ) -> JoinSet<()> {
     let mut waiting = JoinSet::new();
     let submitted: Vec<_> = (0..producers.len())
@@ -190,22 +170,21 @@ fn submit_on_time(
             sender
         })
         .collect();
+    let end = run.recorder.window.end;
     for request in 0.. {
         let due = schedule.due(request);
-        if due >= run.window.end || stop.load(Ordering::Relaxed) {
+        if due >= end || stop.is_closed() {
             break;
         }
         Schedule::wait(due);
-        if Instant::now() > run.window.end + OVERTIME {
-            let left = (request..).take_while(|r| schedule.due(*r) < run.window.end);
+        if Instant::now() > end + OVERTIME {
+            let left = (request..).take_while(|r| schedule.due(*r) < end);
             run.recorder.unsent(left.count() as u64);
             break;
         }
         let session = usize::try_from(request % producers.len() as u64).expect("below a length");
         let round = request / run.payloads.len() as u64;
-        let events = run
-            .payloads_of(session)
-            .batch(round, session, due - run.origin);
+        let events = run.batch(round, session, due);
         // This waits while the library's buffer is full. The next requests are then late,
         // and their latencies show it.
         match runtime.block_on(producers[session].append_batch(events)) {

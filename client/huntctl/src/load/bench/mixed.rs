@@ -5,21 +5,19 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use huntlog_client::proto::log_position::Position;
-use huntlog_client::{CallError, Done, WorkerOptions, proto};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use huntlog_client::{Done, WorkerOptions, proto};
+use tokio::time::sleep_until;
 
 use super::args::LoadArguments;
 use super::figures::Figures;
-use super::load::{Load, LoadRun};
-use super::observe::Usages;
+use super::load::Load;
 use super::payload::Payloads;
 use super::recorder::{Offsets, Recorder, Window, raise_offsets};
 use super::subscribers::Subscribers;
-use super::target::{NEIGHBOURS, Target};
+use super::target::Target;
+use super::workers::{Workers, with_groups};
 use crate::exposition::Exposition;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 use crate::load::latency::Latencies;
 use crate::load::plan::{EventKind, Group, HuntLoad};
 
@@ -41,7 +39,7 @@ impl Hunts {
         target: &Target,
         kinds: usize,
         per_partition: usize,
-    ) -> Result<Self, LoadError> {
+    ) -> Result<Self, Failure> {
         let count = kinds * per_partition * target.partitions.len();
         let (created, _) = target
             .create_hunts(u32::try_from(count).expect("a few thousand at most"), 0)
@@ -83,6 +81,15 @@ pub(super) struct Step {
 struct Handled {
     events: AtomicU64,
     busy_us: AtomicU64,
+}
+
+/// The counts of a step at one moment.
+struct Counts {
+    at: Instant,
+    /// The acknowledged events of each kind.
+    events: Vec<u64>,
+    /// The fields of each group's [`Handled`].
+    handled: Vec<[u64; 2]>,
 }
 
 /// The result of a step.
@@ -134,7 +141,6 @@ fn arguments_of(kind: &EventKind, rate: Option<f64>, partitions: usize) -> LoadA
         batch: kind.batch,
         sessions: sessions.next_multiple_of(partitions) as u32,
         in_flight: Some(32),
-
         ..LoadArguments::default()
     }
 }
@@ -145,58 +151,30 @@ pub(super) async fn run(
     hunts: &Hunts,
     load: &HuntLoad,
     step: Step,
-) -> Result<Measured, LoadError> {
+) -> Result<Measured, Failure> {
     let client = target.client()?;
-    let names =
-        Vec::from_iter((0..load.groups.len()).map(|number| format!("{}-{number}", target.name)));
-    let measuring = async {
-        for (group, name) in load.groups.iter().zip(&names) {
-            let ordering = if group.is_by_hunt {
-                proto::KeyOrdering::Hunt
-            } else {
-                proto::KeyOrdering::Player
-            };
-            let policy = proto::GroupPolicy {
-                filter: hunts.filter(&group.kinds),
-                ordering: ordering.into(),
-                max_in_flight: 2 * group.concurrency,
-                ..Default::default()
-            };
-            let start = Some(proto::LogPosition {
-                position: Some(Position::End(())),
-            });
-            let request = proto::CreateGroupRequest {
-                group: name.clone(),
-                policy: Some(policy),
-                start,
-                partitions: Vec::new(),
-            };
-            client.create_group(request).await?;
-        }
-        let (stop, stopped) = watch::channel(());
-        let (mut workers, mut handled) = (JoinSet::new(), Vec::new());
-        for (group, name) in load.groups.iter().zip(&names) {
-            handled.push(start_workers(target, group, name, &stopped, &mut workers)?);
-        }
-        let measured = tokio::select! {
-            measured = measure(target, hunts, load, step, &handled) => measured,
-            Some(Ok(Err(error))) = workers.join_next() => Err(error.into()),
+    let groups = Vec::from_iter(load.groups.iter().enumerate().map(|(number, group)| {
+        let ordering = match group.is_by_hunt {
+            true => proto::KeyOrdering::Hunt,
+            false => proto::KeyOrdering::Player,
         };
-        drop(stop);
-        workers.join_all().await;
-        measured
+        let policy = proto::GroupPolicy {
+            filter: hunts.filter(&group.kinds),
+            ordering: ordering.into(),
+            max_in_flight: 2 * group.concurrency,
+            ..Default::default()
+        };
+        (format!("{}-{number}", target.name), policy)
+    }));
+    let measuring = async {
+        let (mut workers, mut handled) = (Workers::default(), Vec::new());
+        for (group, (name, _)) in load.groups.iter().zip(&groups) {
+            handled.push(start_workers(target, group, name, &mut workers)?);
+        }
+        let measuring = measure(target, hunts, load, step, &handled);
+        workers.beside(measuring).await
     };
-    let mut measured = measuring.await;
-    for group in names.iter().cloned() {
-        let deleted = client
-            .delete_group(proto::DeleteGroupRequest {
-                group,
-                partitions: Vec::new(),
-            })
-            .await;
-        measured = measured.and_then(|measured| Ok(deleted.map(|_| measured)?));
-    }
-    measured
+    with_groups(&client, &groups, measuring).await
 }
 
 /// Starts workers whose handlers only wait.
@@ -204,10 +182,9 @@ fn start_workers(
     target: &Target,
     group: &Group,
     name: &str,
-    stopped: &watch::Receiver<()>,
-    workers: &mut JoinSet<Result<(), CallError>>,
-) -> Result<Arc<Handled>, LoadError> {
-    let (_entered, handled, time) = (NEIGHBOURS.enter(), Arc::<Handled>::default(), group.handler);
+    workers: &mut Workers,
+) -> Result<Arc<Handled>, Failure> {
+    let (handled, time) = (Arc::<Handled>::default(), group.handler);
     for _ in 0..group.workers.unwrap_or(1) {
         let options = WorkerOptions {
             concurrency: group.concurrency as usize,
@@ -216,9 +193,8 @@ fn start_workers(
                 .saturating_add(time),
             ..WorkerOptions::default()
         };
-        let (mut stopped, stopping, handled) = (stopped.clone(), stopped.clone(), handled.clone());
-        let worker = target.client()?.worker(name, options);
-        let worker = worker.until(async move { _ = stopped.changed().await });
+        let (stopping, handled) = (workers.stop.subscribe(), handled.clone());
+        let worker = workers.worker(&target.neighbour()?, name, options);
         workers.spawn(worker.run(move |_| {
             let (handled, mut stopping, began) =
                 (handled.clone(), stopping.clone(), Instant::now());
@@ -242,7 +218,7 @@ async fn measure(
     load: &HuntLoad,
     step: Step,
     handled: &[Arc<Handled>],
-) -> Result<Measured, LoadError> {
+) -> Result<Measured, Failure> {
     let mut loads = Vec::new();
     for (number, kind) in load.kinds.iter().enumerate() {
         let rate = step.multiple.map(|multiple| kind.peak * multiple);
@@ -259,26 +235,11 @@ async fn measure(
     // Subscriptions have begun after a second at most, and the first handlers have to finish.
     let has_subscribers = load.kinds.iter().any(|kind| kind.subscribers > 0);
     let origin = Instant::now() + Duration::from_secs(has_subscribers.into());
-    let slowest = load
-        .groups
-        .iter()
-        .map(|it| it.handler)
-        .max()
-        .unwrap_or_default();
-    let start = origin + (step.duration / 4).min(Duration::from_secs(2)) + slowest;
-    let window = Window {
-        start,
-        end: start + step.duration,
-    };
+    let slowest = load.groups.iter().map(|it| it.handler).max();
+    let warm_up = (step.duration / 4).min(Duration::from_secs(2)) + slowest.unwrap_or_default();
+    let window = Window::new(origin, warm_up, step.duration);
     let subscribing = load.kinds.iter().enumerate().map(|(number, kind)| {
-        Subscribers::start(
-            kind.subscribers,
-            target,
-            hunts.filter(&[number]),
-            0,
-            origin,
-            window,
-        )
+        Subscribers::start(kind.subscribers, target, hunts.filter(&[number]), 0, window)
     });
     let subscribers = try_join_all(subscribing).await?;
 
@@ -292,83 +253,59 @@ async fn measure(
         let payloads =
             |hunts| Payloads::new(hunts, players, kind.batch, kind.bytes, None).by_players();
         let payloads = hunts.iter().cloned().map(payloads).collect();
-        appender.run(LoadRun {
-            origin,
-            window,
-            payloads,
-            recorder: recorders[number].clone(),
-        })
+        appender.run(payloads, recorders[number].clone())
     });
+    let counts = || Counts {
+        at: Instant::now(),
+        events: recorders.iter().map(|it| it.events()).collect(),
+        handled: handled
+            .iter()
+            .map(|it| [&it.events, &it.busy_us].map(|it| it.load(Relaxed)))
+            .collect(),
+    };
     let observing = async {
-        let counts = || {
-            let groups = handled
-                .iter()
-                .map(|it| [&it.events, &it.busy_us].map(|it| it.load(Relaxed) as f64));
-            (
-                Instant::now(),
-                Vec::from_iter(recorders.iter().map(|it| it.events() as f64)),
-                Vec::from_iter(groups),
-            )
-        };
-        tokio::time::sleep_until(start.into()).await;
-        let before = (target.observer.observe().await, counts());
-        tokio::time::sleep_until(
-            (start + step.duration / if victim.is_some() { 2 } else { 1 }).into(),
-        )
-        .await;
-        let after = (target.observer.observe().await, counts());
+        sleep_until(window.start.into()).await;
+        let (before, first) = (target.observer.observe().await, counts());
+        let observed_for = step.duration / if victim.is_some() { 2 } else { 1 };
+        sleep_until((window.start + observed_for).into()).await;
+        let (usages, observed) = (target.observer.since(before).await, counts());
         if let Some((cluster, victim)) = target.spawned.as_mut().zip(victim) {
             cluster.kill(victim)?;
         }
-        tokio::time::sleep_until(window.end.into()).await;
-        Ok((before, after, counts()))
+        sleep_until(window.end.into()).await;
+        Ok::<_, Failure>((usages, [first, observed, counts()]))
     };
-    let (_, ((before, (began, events_before, groups_before)), (after, observed), last)) =
+    let (_, (usages, [first, observed, last])) =
         futures::try_join!(try_join_all(appending), observing)?;
 
     // Events count until the window's end, and the metrics arrive a little later.
-    let rates_until = |(at, events, _): &(Instant, Vec<f64>, _)| {
-        let counted = window
-            .end
-            .min(*at)
-            .saturating_duration_since(began)
-            .as_secs_f64();
-        let counts = events.iter().zip(&events_before);
-        Vec::from_iter(counts.map(|(after, before)| (after - before) / counted.max(1e-3)))
+    let rates_until = |until: &Counts| {
+        let counted = window.end.min(until.at).saturating_duration_since(first.at);
+        let seconds = counted.as_secs_f64().max(1e-3);
+        let counts = until.events.iter().zip(&first.events);
+        Vec::from_iter(counts.map(|(after, before)| (after - before) as f64 / seconds))
     };
-    let (rates, seconds, groups) = (rates_until(&last), (last.0 - began).as_secs_f64(), &last.2);
-    let groups = Vec::from_iter(groups.iter().zip(groups_before).zip(&load.groups).map(
-        |((after, before), group)| {
-            let handlers = f64::from(group.workers.unwrap_or(1) * group.concurrency);
-            (
-                (after[0] - before[0]) / seconds,
-                (after[1] - before[1]) / 1e6 / seconds / handlers,
-            )
-        },
-    ));
+    let (rates, seconds) = (rates_until(&last), (last.at - first.at).as_secs_f64());
+    let (mut groups, mut lagging_group) = (Vec::new(), None);
     // A request or two may fall just outside the window.
     let slack = |kind: &EventKind| 2.0 * f64::from(kind.batch);
-    let lagging_group = load
-        .groups
-        .iter()
-        .zip(&groups)
-        .position(|(group, (rate, _))| {
-            let slack: f64 = group
-                .kinds
-                .iter()
-                .map(|kind| slack(&load.kinds[*kind]))
-                .sum();
-            rate + slack / seconds < CARRIED * group.rate(&rates)
-        });
+    for (number, group) in load.groups.iter().enumerate() {
+        let (before, after) = (first.handled[number], last.handled[number]);
+        let [rate, busy_us] = [0, 1].map(|it| (after[it] - before[it]) as f64 / seconds);
+        let handlers = f64::from(group.workers.unwrap_or(1) * group.concurrency);
+        groups.push((rate, busy_us / 1e6 / handlers));
+        let slack: f64 = group.kinds.iter().map(|it| slack(&load.kinds[*it])).sum();
+        if rate + slack / seconds < CARRIED * group.rate(&rates) {
+            lagging_group.get_or_insert(number);
+        }
+    }
     let (mut is_carried, mut latencies_us, mut errors, mut ends) =
         (true, Latencies::default(), 0, Offsets::new());
-    for ((kind, recorder), subscribers) in load.kinds.iter().zip(recorders).zip(subscribers) {
-        let tally = Arc::into_inner(recorder)
-            .expect("all callers have ended")
-            .finish();
+    for ((kind, recorder), subscribers) in load.kinds.iter().zip(&recorders).zip(subscribers) {
+        let tally = recorder.finish();
         raise_offsets(&mut ends, tally.end_offsets.clone());
         let received = subscribers
-            .finish(ends.clone(), &window, &mut Figures::new())
+            .finish(ends.clone(), &mut Figures::new())
             .await? as f64;
         let due = kind.peak * step.multiple.unwrap_or(0.0) * step.duration.as_secs_f64();
         let least = CARRIED * due - slack(kind);
@@ -377,11 +314,6 @@ async fn measure(
         latencies_us.merge(&tally.times_us);
         errors += tally.errors.values().sum::<u64>();
     }
-    let usages = Usages {
-        before: &before,
-        after: &after,
-        events: 0,
-    };
     Ok(Measured {
         rates: rates_until(&observed),
         rate: rates.iter().sum(),
@@ -390,9 +322,9 @@ async fn measure(
         lagging_group,
         latencies_us,
         errors,
-        seconds: (observed.0 - began).as_secs_f64(),
+        seconds: (observed.at - first.at).as_secs_f64(),
         nodes: usages.increases(),
         generator_cpu_seconds: usages.generator_cpu_seconds(),
-        memory_bytes: after.largest_memory().unwrap_or_default(),
+        memory_bytes: usages.after.largest_memory().unwrap_or_default(),
     })
 }

@@ -30,71 +30,57 @@ mod subscribers;
 mod target;
 mod trial;
 mod under_load;
+mod workers;
 
-pub(crate) use crate::launch::{FIRST_ACCESS, tls_configuration};
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
+use crate::failure::Failure;
+use crate::output::{self, Format};
 
-use args::{BenchCommand, ClusterCommand, MixArguments};
-pub(crate) use assertion::Assertions;
-pub(crate) use check::Findings;
-pub(crate) use figures::{Kind, Unit};
-pub(crate) use observe::NodeUsage;
+use args::{BenchCommand, ClusterCommand};
 pub(crate) use profile::profile;
-pub(crate) use recorder::Interval;
-pub(crate) use report::{Report, RunReport};
+use report::Report;
 pub(crate) use spawn::Cluster;
 use target::Target;
-pub(crate) use trial::{Compared, Trial, TrialOptions, trial};
+pub(crate) use trial::{Compared, Trial, trial};
 
-/// Runs a benchmark. Unless it [needs a cluster](BenchCommand::needs_cluster), only the time limits
-/// in `cluster` are used.
+/// Runs a benchmark, prints its figures, and checks their conditions.
 pub(crate) async fn run(
-    command: &BenchCommand,
-    cluster: Cluster,
-    feedback: Feedback,
-) -> Result<Report, LoadError> {
-    command.check(false)?;
-    match command {
-        BenchCommand::Cluster(command) => of_cluster(command, cluster, feedback).await,
-        BenchCommand::Disk(bench) => disk::run(bench).await,
+    cluster: impl FnOnce(Option<u16>) -> Result<Cluster, Failure>,
+    endpoints_given: bool,
+    format: Format,
+    command: BenchCommand,
+) -> Result<(), Failure> {
+    let assertions = command.check(endpoints_given)?;
+    let report = match &command {
+        BenchCommand::Cluster(bench) => of_cluster(bench, cluster(bench.common().spawn)?).await?,
+        BenchCommand::Disk(bench) => disk::run(bench).await?,
+    };
+    match format {
+        Format::Json => output::json(&report.json(&command.kinds()))?,
+        Format::Table => report.print_tables(&command.kinds())?,
     }
+    report.judge(&assertions)
 }
 
-async fn of_cluster(
-    command: &ClusterCommand,
-    cluster: Cluster,
-    feedback: Feedback,
-) -> Result<Report, LoadError> {
+async fn of_cluster(command: &ClusterCommand, cluster: Cluster) -> Result<Report, Failure> {
     if let ClusterCommand::Connect(bench) = command {
         connect::reserve_descriptors(bench.connections)?;
     }
-    let mut target = Target::prepare(cluster, command.common(), feedback).await?;
-    if let Some(load) = command.load() {
-        target.aim(load).await?;
-        target.options.connections = usize::from(load.connections);
-        target.options.max_buffered_bytes = load.buffer_bytes();
-    }
+    let runs = command.common().runs;
+    let target = &mut Target::prepare(cluster, command.common()).await?;
     match command {
-        ClusterCommand::Append(bench) => {
-            under_load::run(&target, bench.common.runs, &bench.load, 0, 0).await
-        }
+        ClusterCommand::Append(bench) => under_load::run(target, runs, &bench.load, 0, 0).await,
         ClusterCommand::E2e(bench) => {
-            let (runs, subscribers) = (bench.common.runs, bench.subscribers);
-            under_load::run(&target, runs, &bench.load, subscribers, 0).await
+            under_load::run(target, runs, &bench.load, bench.subscribers, 0).await
         }
-        ClusterCommand::Mix(MixArguments {
-            delivery: bench,
-            readers,
-        }) => {
-            let (runs, subscribers) = (bench.common.runs, bench.subscribers);
-            under_load::run(&target, runs, &bench.load, subscribers, *readers).await
+        ClusterCommand::Mix(mix) => {
+            let bench = &mix.delivery;
+            under_load::run(target, runs, &bench.load, bench.subscribers, mix.readers).await
         }
-        ClusterCommand::Connect(bench) => connect::run(&target, bench).await,
-        ClusterCommand::Group(bench) => group::run(&mut target, bench).await,
-        ClusterCommand::Past(bench) => past::run(&mut target, bench).await,
-        ClusterCommand::Read(bench) => history::read(&target, bench).await,
-        ClusterCommand::Failover(bench) => failover::run(&mut target, bench).await,
-        ClusterCommand::Restart(bench) => history::restart(&mut target, bench).await,
+        ClusterCommand::Connect(bench) => connect::run(target, bench).await,
+        ClusterCommand::Group(bench) => group::run(target, bench).await,
+        ClusterCommand::Past(bench) => past::run(target, bench).await,
+        ClusterCommand::Read(bench) => history::read(target, bench).await,
+        ClusterCommand::Failover(bench) => failover::run(target, bench).await,
+        ClusterCommand::Restart(bench) => history::restart(target, bench).await,
     }
 }

@@ -1,20 +1,19 @@
 //! The resources that the nodes and this process use under load.
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use procfs::process::Process;
 use procfs::{CurrentSI as _, KernelStats};
 use serde::Serialize;
 
 use super::figures::Figures;
 use crate::exposition::{Exposition, Scraper};
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
+use crate::failure::Failure;
+use crate::output;
 
 /// The admin addresses at which the nodes' metrics are observed.
 pub(super) struct Observer {
     scraper: Scraper,
     addresses: Vec<String>,
-    feedback: Feedback,
 }
 
 /// The metrics at one moment.
@@ -76,48 +75,34 @@ fn tcp_segments_sent() -> Option<u64> {
 }
 
 impl Observer {
-    /// Creates an observer of the admin addresses that answer, with a notice about each other.
-    pub(super) async fn of_those_that_answer(
+    /// Creates an observer of these admin addresses. Unless it `needs_all`, one that does not
+    /// respond is left out, with a notice.
+    pub(super) async fn new(
         scraper: Scraper,
-        addresses: Vec<String>,
-        feedback: Feedback,
-    ) -> Self {
-        let answers = join_all(addresses.iter().map(|a| scraper.fetch_metrics(a))).await;
-        let mut answering = Vec::new();
-        for (address, answer) in addresses.iter().zip(answers) {
+        wanted: Vec<String>,
+        needs_all: bool,
+    ) -> Result<Self, Failure> {
+        let answers = join_all(wanted.iter().map(|a| scraper.fetch_metrics(a))).await;
+        let mut addresses = Vec::new();
+        for (address, answer) in wanted.into_iter().zip(answers) {
             match answer {
-                Ok(_) => answering.push(address.clone()),
-                Err(error) => (feedback.notice)(&format!(
+                Ok(_) => addresses.push(address),
+                Err(error) if needs_all => {
+                    let words = format!("cannot read the nodes' metrics: {error}");
+                    return Err(Failure::Unavailable(words));
+                }
+                Err(error) => output::print_message(&format!(
                     "this node's resource use is not measured: {error}"
                 )),
             }
         }
-        Self {
-            scraper,
-            addresses: answering,
-            feedback,
-        }
+        Ok(Self { scraper, addresses })
     }
 
-    /// Creates an observer of all these admin addresses.
-    ///
-    /// # Errors
-    /// When one does not answer.
-    pub(super) async fn of_all(
-        scraper: Scraper,
-        addresses: Vec<String>,
-        feedback: Feedback,
-    ) -> Result<Self, LoadError> {
-        try_join_all(addresses.iter().map(|a| scraper.fetch_metrics(a)))
-            .await
-            .map_err(|error| {
-                LoadError::Unavailable(format!("cannot read the nodes' metrics: {error}"))
-            })?;
-        Ok(Self {
-            scraper,
-            addresses,
-            feedback,
-        })
+    /// Observes again, and returns the resources used since `before`.
+    pub(super) async fn since(&self, before: Observation) -> Usages {
+        let after = self.observe().await;
+        Usages { before, after }
     }
 
     pub(super) fn addresses(&self) -> &[String] {
@@ -131,9 +116,7 @@ impl Observer {
         let nodes: Result<Vec<_>, String> = answers.into_iter().collect();
         Observation {
             nodes: nodes.unwrap_or_else(|error| {
-                (self.feedback.notice)(&format!(
-                    "the nodes' resource use is not measured: {error}"
-                ));
+                output::print_message(&format!("the nodes' resource use is not measured: {error}"));
                 Vec::new()
             }),
             generator: Usage::own(),
@@ -161,14 +144,12 @@ impl Observation {
 
 /// The resources used between two observations.
 #[derive(Debug)]
-pub(super) struct Usages<'a> {
-    pub before: &'a Observation,
-    pub after: &'a Observation,
-    /// The number of events that the load appended between the observations.
-    pub events: u64,
+pub(super) struct Usages {
+    before: Observation,
+    pub after: Observation,
 }
 
-impl Usages<'_> {
+impl Usages {
     fn pairs(&self) -> impl Iterator<Item = (&Exposition, &Exposition)> {
         let complete = self.before.nodes.len() == self.after.nodes.len();
         let nodes = self.before.nodes.iter().zip(&self.after.nodes);
@@ -185,66 +166,40 @@ impl Usages<'_> {
         self.after.generator.cpu_seconds - self.before.generator.cpu_seconds
     }
 
-    /// Adds the figures of the nodes and of this process.
-    pub(super) fn add_to(&self, figures: &mut Figures) {
-        let events = self.events as f64;
+    /// Adds the figures of the nodes and of this process, for a load of `events`.
+    pub(super) fn add_to(&self, figures: &mut Figures, events: u64) {
+        let events = events as f64;
         figures.insert("generator_memory", self.after.generator.resident_bytes);
-        if self.events > 0 {
+        if events > 0.0 {
             figures.insert("generator_cpu", self.generator_cpu_seconds() / events * 1e6);
         }
         let mut added = Exposition::default();
         self.increases().iter().for_each(|node| added.add(node));
         self.add_costs_of_entry(&added, figures);
-        let nodes = self.pairs().count() as f64;
-        if nodes == 0.0 {
+        if self.pairs().next().is_none() {
             return;
         }
-        let [began, ended] = [self.before, self.after].map(|moment| moment.most(TERM));
-        let of_all = [
-            ("memory", self.after.largest_memory()),
-            ("memory_before", self.before.largest_memory()),
-            ("memory_peak", self.after.most(RESIDENT_PEAK)),
-            (
-                "terms",
-                ended.zip(began).map(|(ended, began)| ended - began),
-            ),
-        ];
-        figures.extend(
-            of_all
-                .into_iter()
-                .filter_map(|(name, value)| Some((name, value?))),
-        );
-        if self.events > 0 {
-            figures.extend([
-                ("cpu", added.value(CPU) / events * 1e6),
-                ("written", added.value(WRITTEN) / events),
-                (
-                    "kept",
-                    added.value("huntlog_storage_segments_bytes") / events,
-                ),
-            ]);
-        }
+        let [began, ended] = [&self.before, &self.after].map(|moment| moment.most(TERM));
+        let mut insert = |name, value: Option<f64>| figures.extend(value.map(|it| (name, it)));
+        insert("memory", self.after.largest_memory());
+        insert("memory_before", self.before.largest_memory());
+        insert("memory_peak", self.after.most(RESIDENT_PEAK));
+        insert("terms", ended.zip(began).map(|(to, from)| to - from));
+        let per_event = |metric| (events > 0.0).then(|| added.value(metric) / events);
+        insert("cpu", per_event(CPU).map(|seconds| seconds * 1e6));
+        insert("written", per_event(WRITTEN));
+        insert("kept", per_event("huntlog_storage_segments_bytes"));
         let syncs = added.value("huntlog_storage_sync_seconds_count");
-        if syncs > 0.0 {
-            let applied = added.value("huntlog_events_accepted_total");
-            figures.insert("events_per_sync", applied / syncs);
-        }
-        let means = [
-            ("entries_per_sync", "huntlog_storage_sync_writes"),
-            ("events_per_entry", "huntlog_entry_events"),
-        ];
-        for (figure, histogram) in means {
-            if let Some(mean) = added.mean(histogram) {
-                figures.insert(figure, mean);
-            }
-        }
+        let applied = added.value("huntlog_events_accepted_total");
+        insert("events_per_sync", (syncs > 0.0).then(|| applied / syncs));
+        insert(
+            "entries_per_sync",
+            added.mean("huntlog_storage_sync_writes"),
+        );
+        insert("events_per_entry", added.mean("huntlog_entry_events"));
         for (mean, p99, histogram) in STAGES {
-            if let Some(seconds) = added.mean(histogram) {
-                figures.insert(mean, seconds * 1e3);
-            }
-            if let Some(seconds) = added.quantile(histogram, 0.99) {
-                figures.insert(p99, seconds * 1e3);
-            }
+            insert(mean, added.mean(histogram).map(|it| it * 1e3));
+            insert(p99, added.quantile(histogram, 0.99).map(|it| it * 1e3));
         }
     }
 
@@ -281,7 +236,7 @@ impl Usages<'_> {
     }
 
     /// Returns the resources that each node used.
-    pub(super) fn nodes(&self, observer: &Observer) -> Vec<NodeUsage> {
+    pub(super) fn nodes(&self, observer: &Observer, events: u64) -> Vec<NodeUsage> {
         let nodes = self.pairs().zip(&observer.addresses);
         let nodes = nodes.map(|((before, after), address)| {
             let added = after.since(before);
@@ -290,8 +245,7 @@ impl Usages<'_> {
                 metrics: address.clone(),
                 leads: after.value("huntlog_is_leader") > 0.0,
                 cpu_seconds,
-                cpu_seconds_per_million: (self.events > 0)
-                    .then(|| cpu_seconds / self.events as f64 * 1e6),
+                cpu_seconds_per_million: (events > 0).then(|| cpu_seconds / events as f64 * 1e6),
                 memory_bytes: after.value(RESIDENT),
                 memory_peak_bytes: after.value(RESIDENT_PEAK),
                 written_bytes: added.value(WRITTEN),

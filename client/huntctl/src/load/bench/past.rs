@@ -14,14 +14,14 @@ use huntlog_client::{Client, Producer, event, proto};
 use tokio::task::JoinSet;
 
 use super::args::PastArguments;
-use super::figures::Figures;
-use super::group::add_percentiles;
+use super::figures::{Figures, PAST, add_latencies};
 use super::payload::Payloads;
-use super::report::{Report, RunReport};
+use super::report::Report;
 use super::target::{NEIGHBOURS, Target};
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 use crate::load::latency::Latencies;
-use crate::load::recording::{Layout, Recording};
+use crate::load::ledger::offset;
+use crate::load::recording::{Layout, Puzzle, Recording};
 
 /// The position reports in a request, and the requests in flight, while the log is filled.
 const BATCH: u16 = 128;
@@ -32,8 +32,8 @@ const BYSTANDER_STEP: Duration = Duration::from_millis(1);
 /// The time for which the bystander is measured alone.
 const ALONE: Duration = Duration::from_secs(5);
 
-pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Report, LoadError> {
-    let recording = Recording::read(&bench.recording, &Layout::default(), target.feedback)?;
+pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Report, Failure> {
+    let recording = Recording::read(&bench.recording, &Layout::default())?;
 
     // The first hunt is the recorded one. Each of the others has some of its teams.
     let ids = (0_u64..).map(|number| format!("{}-{number}", target.name));
@@ -50,21 +50,14 @@ pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Re
             ask_moments(&clients, hunts, &offsets, count, without_cache)
         };
         let (mut figures, few) = (Figures::new(), bench.moments.div_ceil(50));
-        add_percentiles(
-            &mut figures,
-            ["moment_p50", "moment_p99"],
-            &ask(&hunts, bench.moments, true).await?,
-        );
-        add_percentiles(
-            &mut figures,
-            ["recorded_p50", "recorded_p99"],
-            &ask(&hunts[..1], few, true).await?,
-        );
-        add_percentiles(
-            &mut figures,
-            ["cached_p50", "cached_p99"],
-            &ask(&hunts[..1], bench.moments.div_ceil(4), false).await?,
-        );
+        for (prefix, hunts, count, without_cache) in [
+            ("moment_", &hunts[..], bench.moments, true),
+            ("recorded_", &hunts[..1], few, true),
+            ("cached_", &hunts[..1], bench.moments.div_ceil(4), false),
+        ] {
+            let times_us = ask(hunts, count, without_cache).await?;
+            add_latencies(&mut figures, PAST, prefix, &times_us);
+        }
         time_long_questions(&clients[0], &recording, &hunts[0], &mut figures).await?;
 
         let payloads = Payloads::new(hunts.clone(), 0, BYSTANDER_BATCH, bench.event_bytes, None);
@@ -72,17 +65,11 @@ pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Re
             tokio::time::sleep(ALONE).await;
             Ok(())
         };
-        add_percentiles(
-            &mut figures,
-            ["alone_p50", "alone_p99"],
-            &append_during(&producer, &payloads, alone).await?,
-        );
+        let times_us = append_during(&producer, &payloads, alone).await?;
+        add_latencies(&mut figures, PAST, "alone_", &times_us);
         let asking = ask(&hunts, bench.moments / 2, true);
-        add_percentiles(
-            &mut figures,
-            ["beside_p50", "beside_p99"],
-            &append_during(&producer, &payloads, asking).await?,
-        );
+        let times_us = append_during(&producer, &payloads, asking).await?;
+        add_latencies(&mut figures, PAST, "beside_", &times_us);
 
         if let Some(cluster) = &mut target.spawned {
             cluster.restart_cold().await?;
@@ -97,12 +84,9 @@ pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Re
             .await?;
             let times_us =
                 ask_moments(&clients, &hunts, &offsets, bench.moments.div_ceil(10), true).await?;
-            add_percentiles(&mut figures, ["cold_p50", "cold_p99"], &times_us);
+            add_latencies(&mut figures, PAST, "cold_", &times_us);
         }
-        report.runs.push(RunReport {
-            figures,
-            ..RunReport::default()
-        });
+        report.add(figures);
     }
     Ok(report)
 }
@@ -114,8 +98,8 @@ async fn fill(
     recording: &Recording,
     hunts: &[String],
     bench: &PastArguments,
-) -> Result<RangeInclusive<u64>, LoadError> {
-    let clue = |(number, puzzle): (usize, &crate::load::recording::Puzzle)| proto::Clue {
+) -> Result<RangeInclusive<u64>, Failure> {
+    let clue = |(number, puzzle): (usize, &Puzzle)| proto::Clue {
         id: format!("clue-{number}"),
         points: 1,
         answers: puzzle
@@ -134,18 +118,12 @@ async fn fill(
         std::iter::once(&hunts[0]).chain(hunts.get(1 + team % (hunts.len() - 1).max(1)))
     };
     let append = async |events| {
-        let outcomes = producer
-            .append_batch(events)
-            .await?
-            .await?
+        let appended = producer.append_batch(events).await?.await?;
+        let last = appended
             .outcomes
-            .unwrap_or_default();
-        Ok::<_, LoadError>(
-            outcomes
-                .last()
-                .and_then(crate::load::ledger::offset)
-                .map_or(0, |offset| offset + 1),
-        )
+            .as_deref()
+            .and_then(|all| offset(all.last()?));
+        Ok::<_, Failure>(last.map_or(0, |last| last + 1))
     };
     let mut first = 0;
     for hunt in hunts {
@@ -196,9 +174,8 @@ async fn fill(
     Ok(first..=append(vec![event::announced(&hunts[0], "", "That is all.")]).await?)
 }
 
-fn connect_callers(target: &Target, bench: &PastArguments) -> Result<Vec<Client>, LoadError> {
-    let _entered = NEIGHBOURS.enter();
-    (0..bench.callers).map(|_| target.client()).collect()
+fn connect_callers(target: &Target, bench: &PastArguments) -> Result<Vec<Client>, Failure> {
+    (0..bench.callers).map(|_| target.neighbour()).collect()
 }
 
 /// Asks for `count` scoreboards of random hunts at random offsets, one at a time with each client.
@@ -208,7 +185,7 @@ async fn ask_moments(
     offsets: &RangeInclusive<u64>,
     count: u32,
     without_cache: bool,
-) -> Result<Latencies, LoadError> {
+) -> Result<Latencies, Failure> {
     let (asked, mut callers) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
     for client in clients {
         let (client, hunts, offsets, asked) = (
@@ -234,7 +211,7 @@ async fn ask_moments(
                 client.scoreboard(request).await?;
                 times.push(began.elapsed());
             }
-            Ok::<_, LoadError>(times)
+            Ok::<_, Failure>(times)
         };
         callers.spawn_on(call, NEIGHBOURS.handle());
     }
@@ -251,7 +228,7 @@ async fn time_long_questions(
     recording: &Recording,
     hunt: &str,
     figures: &mut Figures,
-) -> Result<(), LoadError> {
+) -> Result<(), Failure> {
     let request = proto::GetScoreboardHistoryRequest {
         hunt: hunt.to_owned(),
         frames: Some(Frames::Count(200)),
@@ -290,8 +267,8 @@ async fn time_long_questions(
 async fn append_during<T>(
     producer: &Producer,
     payloads: &Payloads,
-    work: impl Future<Output = Result<T, LoadError>>,
-) -> Result<Latencies, LoadError> {
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<Latencies, Failure> {
     let mut tickets = JoinSet::new();
     let append = async {
         let (mut due, mut request) = (tokio::time::Instant::now(), 0);

@@ -9,11 +9,12 @@ use super::mixed::{self, Hunts, Measured, Step};
 use super::spawn::Cluster;
 use super::target::Target;
 use crate::exposition::Exposition;
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
+use crate::failure::Failure;
 use crate::load::plan::{
     Costs, EventKind, Group, HuntLoad, Origin, Profile, ProfileRun, fit_profile,
 };
+use crate::output;
+use crate::progress;
 
 /// The events in a request, and the bytes of an event, of the loads that saturate the cluster.
 const SHAPES: [(u16, u32); 3] = [(1, 128), (128, 128), (16, 4_096)];
@@ -88,11 +89,7 @@ fn load_of(
 }
 
 /// Returns what a step took in one second, and the number of replicas.
-fn run_of(
-    load: &HuntLoad,
-    step: Step,
-    measured: &Measured,
-) -> Result<(ProfileRun, u32), LoadError> {
+fn run_of(load: &HuntLoad, step: Step, measured: &Measured) -> Result<(ProfileRun, u32), Failure> {
     let entries = |node: &&Exposition| node.value("huntlog_entry_events_count");
     let replicas = Vec::from_iter(
         measured
@@ -106,7 +103,7 @@ fn run_of(
         .max_by(|a, b| entries(a).total_cmp(&entries(b)));
     let Some(leader) = leader.filter(|_| replicas.len() > 1) else {
         let words = "a profile needs the metrics of the leader and of its followers; name their admin ports with --metrics";
-        return Err(LoadError::Failed(words.to_owned()));
+        return Err(Failure::Refused(words.to_owned()));
     };
     let (count, seconds) = (replicas.len() as f64, measured.seconds);
     let of_replica =
@@ -141,20 +138,20 @@ fn run_of(
         memory_bytes: measured.memory_bytes,
     };
     if measured.errors > 0 || run.work.event == 0.0 {
-        return Err(LoadError::Failed(format!(
+        return Err(Failure::Refused(format!(
             "{} appends have failed; is the cluster healthy and idle?",
             measured.errors
         )));
     }
     if run.used.client_bytes == 0.0 {
-        return Err(LoadError::Failed(
+        return Err(Failure::Refused(
             "the nodes do not count their network bytes; a profile needs release 0.10.0".to_owned(),
         ));
     }
     Ok((run, u32::try_from(replicas.len()).expect("a few")))
 }
 
-async fn origin_of(target: &Target, client: &Client) -> Result<Origin, LoadError> {
+async fn origin_of(target: &Target, client: &Client) -> Result<Origin, Failure> {
     let is_shared = target.is_local();
     let machine = match is_shared {
         true => {
@@ -211,9 +208,8 @@ pub(crate) async fn profile(
     arguments: &TargetArguments,
     cluster: Cluster,
     duration: Duration,
-    feedback: Feedback,
-) -> Result<Profile, LoadError> {
-    let mut target = Target::prepare(cluster, &arguments.common(None), feedback).await?;
+) -> Result<Profile, Failure> {
+    let mut target = Target::prepare(cluster, &arguments.common(None)).await?;
     target.partitions = vec![0];
     let mut origin = origin_of(&target, &target.client()?).await?;
     let steps = u32::try_from(SHAPES.len() + VARIANTS.len()).expect("a few");
@@ -234,7 +230,7 @@ pub(crate) async fn profile(
         duration: duration / steps * 3 / 4,
         kills_leader: false,
     };
-    let (bar, mut runs) = ((feedback.bar)(steps.into(), "profile"), Vec::new());
+    let (bar, mut runs) = (progress::bar(steps.into(), "profile"), Vec::new());
     let mut run = async |load: HuntLoad, step: Step| {
         let measured = mixed::run(&mut target, &hunts, &load, step).await?;
         let (mut run, replicas) = run_of(&load, step, &measured)?;
@@ -243,13 +239,13 @@ pub(crate) async fn profile(
         runs.push(run);
         bar.inc(1);
         if bar.is_hidden() {
-            (feedback.notice)(&format!(
+            output::print_message(&format!(
                 "load {} of {steps}: {:.0} events/s",
                 runs.len(),
                 run.work.event
             ));
         }
-        Ok::<_, LoadError>(run.work.event)
+        Ok::<_, Failure>(run.work.event)
     };
     let mut highest = Vec::new();
     for shape in SHAPES {

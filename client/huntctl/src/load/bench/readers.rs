@@ -7,7 +7,8 @@ use huntlog_client::{Client, proto};
 use indicatif::ProgressBar;
 
 use super::recorder::Window;
-use crate::load::error::LoadError;
+use super::target::Target;
+use crate::failure::Failure;
 
 /// The events that each reader reads in one partition.
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +42,7 @@ pub(super) async fn read_all(
     clients: &[Client],
     ranges: &[Range],
     bar: &ProgressBar,
-) -> Result<u64, LoadError> {
+) -> Result<u64, Failure> {
     let readers = clients.iter().map(async |client| {
         for range in ranges {
             let mut reader = client.at(range.partition).read(range.request());
@@ -52,7 +53,7 @@ pub(super) async fn read_all(
             }
             if events != range.events {
                 let words = format!("{events} events were read of {}", range.events);
-                return Err(LoadError::Failed(words));
+                return Err(Failure::Refused(words));
             }
         }
         Ok(ranges.iter().map(|range| range.events).sum::<u64>())
@@ -62,13 +63,9 @@ pub(super) async fn read_all(
 
 /// Reads each log from its start, again and again, until the window's end. Returns the
 /// number of events read within the window.
-pub(super) async fn read_over_and_over(
-    client: Client,
-    partitions: Vec<u32>,
-    window: Window,
-) -> Result<u64, LoadError> {
-    let mut events = 0;
-    for partition in partitions.into_iter().cycle() {
+pub(super) async fn read_over_and_over(target: &Target, window: Window) -> Result<u64, Failure> {
+    let (client, mut events) = (target.client()?, 0);
+    for partition in target.partitions.iter().copied().cycle() {
         let mut reader = client.at(partition).read(proto::ReadRequest::default());
         while let Some(page) = reader.next_page().await? {
             let now = Instant::now();

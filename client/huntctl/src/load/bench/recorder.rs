@@ -1,15 +1,16 @@
 //! The results of a run's requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use huntlog_client::{AppendError, Appended, Cause, Disposition};
 use serde::Serialize;
 
-use super::figures::{Figures, add_latencies};
+use super::figures::{APPENDS, Figures, add_latencies};
 use crate::load::latency::Latencies;
 use crate::load::ledger::offset;
+use crate::load::lock::lock;
 
 /// The number of locks that the callers are spread over, to reduce contention.
 const SHARDS: usize = 16;
@@ -28,17 +29,25 @@ pub(super) fn raise_offsets(offsets: &mut Offsets, reached: impl IntoIterator<It
 /// The part of a run that is measured.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Window {
+    /// The beginning of the load, and of its warm-up.
+    pub origin: Instant,
     pub start: Instant,
     pub end: Instant,
 }
 
 impl Window {
+    pub(super) fn new(origin: Instant, warm_up: Duration, duration: Duration) -> Self {
+        let (start, end) = (origin + warm_up, origin + warm_up + duration);
+        Self { origin, start, end }
+    }
+
     pub(super) fn contains(&self, at: Instant) -> bool {
         self.start <= at && at < self.end
     }
 
-    pub(super) fn duration(&self) -> Duration {
-        self.end - self.start
+    /// Returns `events` per second of the window.
+    pub(super) fn rate(&self, events: u64) -> f64 {
+        events as f64 / (self.end - self.start).as_secs_f64()
     }
 }
 
@@ -74,7 +83,7 @@ pub(super) struct Tally {
     /// Appends that failed, by kind.
     pub errors: BTreeMap<String, u64>,
     /// The acknowledged sequences, by session, when they are to be verified.
-    pub acknowledged: Option<Vec<(usize, u64)>>,
+    pub acknowledged: Vec<(usize, u64)>,
     /// The offsets after the last acknowledged events.
     pub end_offsets: Offsets,
     latest: Latest,
@@ -89,13 +98,6 @@ struct Latest {
 }
 
 impl Tally {
-    fn new(keep: bool) -> Self {
-        Self {
-            acknowledged: keep.then(Vec::new),
-            ..Self::default()
-        }
-    }
-
     fn merge(&mut self, other: Self) {
         self.times_us.merge(&other.times_us);
         self.events += other.events;
@@ -106,50 +108,42 @@ impl Tally {
         for (kind, count) in other.errors {
             *self.errors.entry(kind).or_default() += count;
         }
-        if let (Some(all), Some(more)) = (&mut self.acknowledged, other.acknowledged) {
-            all.extend(more);
-        }
+        self.acknowledged.extend(other.acknowledged);
         raise_offsets(&mut self.end_offsets, other.end_offsets);
     }
 
-    /// Adds the figures of appending.
-    pub(super) fn add_to(&self, figures: &mut Figures, window: &Window) {
-        let rate = self.events as f64 / window.duration().as_secs_f64();
-        let errors: u64 = self.errors.values().sum();
-        figures.extend([
-            ("rate", rate),
-            ("errors", errors as f64),
+    /// Returns the figures of appending.
+    pub(super) fn figures(&self, window: &Window) -> Figures {
+        let mut figures = Figures::from([
+            ("rate", window.rate(self.events)),
+            ("errors", self.errors.values().sum::<u64>() as f64),
             ("unsent", self.unsent as f64),
             ("rejected", self.rejected as f64),
             ("retries", self.retries as f64),
             ("duplicates", self.duplicates as f64),
         ]);
-        let names = ["mean", "p50", "p90", "p99", "p99.9", "max"];
-        add_latencies(figures, names, &self.times_us);
+        add_latencies(&mut figures, APPENDS, "", &self.times_us);
+        figures
     }
 }
 
 /// The collector of the callers' results, usable from any thread.
 #[derive(Debug)]
 pub(super) struct Recorder {
-    window: Window,
-    shards: Vec<Mutex<Tally>>,
+    pub window: Window,
+    keep: bool,
+    shards: [Mutex<Tally>; SHARDS],
 }
 
 impl Recorder {
     /// Creates a recorder for a run measured within `window`. With `keep`, it stores the
     /// acknowledged sequences.
     pub(super) fn new(window: Window, keep: bool) -> Self {
-        let shards = (0..SHARDS).map(|_| Mutex::new(Tally::new(keep)));
         Self {
             window,
-            shards: shards.collect(),
+            keep,
+            shards: Default::default(),
         }
-    }
-
-    fn with(&self, session: usize, change: impl FnOnce(&mut Tally)) {
-        let shard = &self.shards[session % SHARDS];
-        change(&mut shard.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
     /// Records the answer that just came to a session's request, which began at `began`.
@@ -160,86 +154,74 @@ impl Recorder {
         result: &Result<Appended, AppendError>,
     ) {
         let now = Instant::now();
+        let mut tally = lock(&self.shards[session % SHARDS]);
         let appended = match result {
             Ok(appended) => appended,
             Err(error) => {
-                let kind = error_kind(error);
-                return self.with(session, |tally| {
-                    *tally.errors.entry(kind).or_default() += 1;
-                    tally.latest.errors += 1;
-                });
+                *tally.errors.entry(error_kind(error)).or_default() += 1;
+                tally.latest.errors += 1;
+                return;
             }
         };
         let outcomes = appended.outcomes.as_deref().unwrap_or_default();
-        let last = outcomes.last().and_then(offset);
-        let rejected = outcomes.iter().filter(|o| offset(o).is_none()).count();
-        let accepted = (outcomes.len() - rejected) as u64;
+        let accepted = outcomes.iter().filter_map(offset).count() as u64;
         let waited = now.saturating_duration_since(began);
-        self.with(session, |tally| {
-            tally.latest.times_us.record(waited);
-            tally.latest.events += accepted;
-            if self.window.contains(began) {
-                tally.times_us.record(waited);
-            }
-            if self.window.contains(now) {
-                tally.events += accepted;
-            }
-            tally.rejected += rejected as u64;
-            tally.retries += u64::from(appended.attempts.saturating_sub(1));
-            tally.duplicates += u64::from(appended.duplicate);
-            raise_offsets(
-                &mut tally.end_offsets,
-                last.map(|last| (appended.partition, last + 1)),
-            );
-            if let Some(kept) = &mut tally.acknowledged {
-                kept.push((session, appended.sequence));
-            }
-        });
+        tally.latest.times_us.record(waited);
+        tally.latest.events += accepted;
+        if self.window.contains(began) {
+            tally.times_us.record(waited);
+        }
+        if self.window.contains(now) {
+            tally.events += accepted;
+        }
+        tally.rejected += outcomes.len() as u64 - accepted;
+        tally.retries += u64::from(appended.attempts.saturating_sub(1));
+        tally.duplicates += u64::from(appended.duplicate);
+        if let Some(last) = outcomes.last().and_then(offset) {
+            raise_offsets(&mut tally.end_offsets, [(appended.partition, last + 1)]);
+        }
+        if self.keep {
+            tally.acknowledged.push((session, appended.sequence));
+        }
     }
 
     /// Counts requests that were due and could not be submitted.
     pub(super) fn unsent(&self, requests: u64) {
-        self.with(0, |tally| tally.unsent += requests);
+        lock(&self.shards[0]).unsent += requests;
     }
 
     /// Returns the number of events acknowledged within the window so far.
     pub(super) fn events(&self) -> u64 {
-        let shards = self.shards.iter();
-        shards
-            .map(|shard| shard.lock().unwrap_or_else(PoisonError::into_inner).events)
-            .sum()
+        self.shards.iter().map(|shard| lock(shard).events).sum()
     }
 
     /// Ends the interval that began at `since`, and begins the next.
     pub(super) fn end_interval(&self, since: Instant) -> Interval {
         let mut latest = Latest::default();
         for shard in &self.shards {
-            let mut tally = shard.lock().unwrap_or_else(PoisonError::into_inner);
-            let part = std::mem::take(&mut tally.latest);
+            let part = std::mem::take(&mut lock(shard).latest);
             latest.times_us.merge(&part.times_us);
             latest.events += part.events;
             latest.errors += part.errors;
         }
         let now = Instant::now();
-        let times_us = &latest.times_us;
-        let millis = |us: u64| us as f64 / 1e3;
         Interval {
             end_seconds: now
                 .saturating_duration_since(self.window.start)
                 .as_secs_f64(),
             rate: latest.events as f64 / (now - since).as_secs_f64(),
-            p50_ms: millis(times_us.value_at_quantile(0.5)),
-            p99_ms: millis(times_us.value_at_quantile(0.99)),
-            max_ms: millis(times_us.max()),
+            p50_ms: latest.times_us.millis_at(0.5),
+            p99_ms: latest.times_us.millis_at(0.99),
+            max_ms: latest.times_us.millis_at(1.0),
             errors: latest.errors,
         }
     }
 
     /// Returns the totals over all callers.
-    pub(super) fn finish(self) -> Tally {
-        let mut all = Tally::new(true);
-        for shard in self.shards {
-            all.merge(shard.into_inner().unwrap_or_else(PoisonError::into_inner));
+    pub(super) fn finish(&self) -> Tally {
+        let mut all = Tally::default();
+        for shard in &self.shards {
+            all.merge(std::mem::take(&mut *lock(shard)));
         }
         all
     }
@@ -290,10 +272,7 @@ mod tests {
     fn what_began_before_the_window_counts_for_the_rate_and_not_for_the_times() {
         let now = Instant::now();
         let second = Duration::from_secs(1);
-        let window = Window {
-            start: now - second,
-            end: now + 9 * second,
-        };
+        let window = Window::new(now - second, Duration::ZERO, 10 * second);
         let recorder = Recorder::new(window, true);
         recorder.answered(3, now - 5 * second, &appended(1, 1));
         recorder.answered(3, now - second / 2, &appended(2, 3));
@@ -313,13 +292,12 @@ mod tests {
         assert_eq!(recorder.end_interval(now).rate, 0.0);
         let tally = recorder.finish();
         assert_eq!(tally.end_offsets, Offsets::from([(2, 21)]));
-        assert_eq!(tally.acknowledged, Some(vec![(3, 1), (3, 2)]));
+        assert_eq!(tally.acknowledged, [(3, 1), (3, 2)]);
         assert_eq!(
             tally.errors,
             BTreeMap::from([("unknown: time-out".to_owned(), 1)])
         );
-        let mut figures = Figures::new();
-        tally.add_to(&mut figures, &window);
+        let figures = tally.figures(&window);
         let expected = [
             ("rate", 0.2),
             ("errors", 1.0),

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::assertion::Assertions;
+use super::assertion::Assertion;
 use super::check::Findings;
-use super::figures::{Figures, Kind, summarise};
+use super::figures::{Figures, Kind, Unit, summarise};
 use super::observe::NodeUsage;
 use super::recorder::Interval;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
+use crate::output;
 
 /// The results of one run.
 #[derive(Debug, Default)]
-pub(crate) struct RunReport {
+pub(super) struct RunReport {
     /// The figures, by name.
     pub figures: Figures,
     /// Appends that failed, by kind.
@@ -26,7 +27,7 @@ pub(crate) struct RunReport {
 
 /// The results of all runs.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub(super) struct Report {
     /// The results of each run.
     pub runs: Vec<RunReport>,
     /// The result of reading the events back, if requested.
@@ -34,23 +35,34 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Adds a run that has only figures.
+    pub(super) fn add(&mut self, figures: Figures) {
+        self.runs.push(RunReport {
+            figures,
+            ..RunReport::default()
+        });
+    }
+
+    fn medians(&self) -> Figures {
+        let summary = self.summary().into_iter();
+        summary.map(|(name, [median, ..])| (name, median)).collect()
+    }
+
     /// Returns the median, the minimum and the maximum of each figure, over all runs.
-    pub(crate) fn summary(&self) -> BTreeMap<&'static str, [f64; 3]> {
+    fn summary(&self) -> BTreeMap<&'static str, [f64; 3]> {
         let figures: Vec<_> = self.runs.iter().map(|run| run.figures.clone()).collect();
         summarise(&figures)
     }
 
     /// Converts the report to JSON. `kinds` are the figures of its benchmark.
-    pub(crate) fn json(&self, kinds: &[&Kind]) -> Value {
-        let named = |values: &BTreeMap<&'static str, f64>| -> Map<String, Value> {
+    pub(super) fn json(&self, kinds: &[&Kind]) -> Value {
+        let named = |values: &Figures| -> Map<String, Value> {
             let known = kinds.iter().filter_map(|kind| {
                 let value = values.get(kind.name)?;
                 Some((format!("{}{}", kind.name, kind.unit.suffix()), json!(value)))
             });
             known.collect()
         };
-        let summary = self.summary().into_iter();
-        let medians = summary.map(|(name, [median, ..])| (name, median)).collect();
         let runs = self.runs.iter().map(|run| {
             json!({
                 "figures": named(&run.figures),
@@ -60,16 +72,82 @@ impl Report {
             })
         });
         json!({
-            "figures": named(&medians),
+            "figures": named(&self.medians()),
             "runs": runs.collect::<Vec<_>>(),
             "verified": self.verified,
         })
     }
 
+    pub(super) fn print_tables(&self, kinds: &[&Kind]) -> Result<(), Failure> {
+        let summary = self.summary();
+        let several = self.runs.len() > 1;
+        let rows = kinds.iter().filter_map(|kind| {
+            let [median, least, most] = *summary.get(kind.name)?;
+            let mut row = vec![kind.name.to_owned(), kind.unit.show(median)];
+            if several {
+                row.extend([kind.unit.show(least), kind.unit.show(most)]);
+            }
+            row.push(kind.what.to_owned());
+            Some(row)
+        });
+        if several {
+            output::table(&["FIGURE", "MEDIAN#", "LEAST#", "MOST#", ""], rows)?;
+        } else {
+            output::table(&["FIGURE", "VALUE#", ""], rows)?;
+        }
+        if let Some(last) = self.runs.last()
+            && !last.nodes.is_empty()
+        {
+            let rows = last.nodes.iter().map(|node| {
+                let cpu = node.cpu_seconds_per_million;
+                vec![
+                    node.metrics.clone(),
+                    if node.leads { "leader" } else { "" }.to_owned(),
+                    cpu.map_or_else(String::new, |seconds| Unit::Seconds.show(seconds)),
+                    Unit::Bytes.show(node.memory_bytes),
+                    Unit::Bytes.show(node.memory_peak_bytes),
+                ]
+            });
+            output::line("node by node, in the last run:")?;
+            output::table(
+                &["NODE", "", "CPU PER MILLION#", "MEMORY#", "MEMORY PEAK#"],
+                rows,
+            )?;
+        }
+        for (number, run) in (1..).zip(&self.runs) {
+            for (kind, count) in &run.errors {
+                output::line(&format!("run {number}: {count} appends failed, {kind}"))?;
+            }
+        }
+        for (number, run) in (1..).zip(&self.runs) {
+            if run.timeline.is_empty() {
+                continue;
+            }
+            output::line(&format!("run {number}, second by second:"))?;
+            let rows = run.timeline.iter().map(|interval| {
+                let times = [interval.p50_ms, interval.p99_ms, interval.max_ms];
+                let mut row = vec![
+                    Unit::Seconds.show(interval.end_seconds),
+                    Unit::PerSecond.show(interval.rate),
+                ];
+                row.extend(times.map(|millis| Unit::Millis.show(millis)));
+                row.push(interval.errors.to_string());
+                row
+            });
+            output::table(&["AT#", "RATE#", "P50#", "P99#", "MAX#", "ERRORS#"], rows)?;
+        }
+        if let Some(found) = &self.verified {
+            output::line(&format!(
+                "read back {} events: lost = {}, duplicated = {}",
+                found.events, found.lost, found.duplicated
+            ))?;
+        }
+        Ok(())
+    }
+
     /// Fails when something was lost or duplicated, or a condition is broken.
-    pub(crate) fn judge(&self, assertions: &Assertions) -> Result<(), LoadError> {
-        let summary = self.summary().into_iter();
-        let medians: Figures = summary.map(|(name, [median, ..])| (name, median)).collect();
+    pub(super) fn judge(&self, assertions: &[Assertion]) -> Result<(), Failure> {
+        let medians = self.medians();
         let counted = |name| medians.get(name).copied().unwrap_or_default() > 0.0;
         let unsound = self
             .verified
@@ -77,16 +155,15 @@ impl Report {
             .is_some_and(|found| found.lost + found.duplicated > 0);
         if unsound || counted("lost") || counted("duplicated") {
             let words = "the log does not hold exactly what was acknowledged";
-            return Err(LoadError::Failed(words.to_owned()));
+            return Err(Failure::Refused(words.to_owned()));
         }
-        let violated = assertions.violated(&medians);
-        if violated.is_empty() {
-            Ok(())
-        } else {
-            Err(LoadError::Failed(format!(
+        let violated = Vec::from_iter(assertions.iter().filter_map(|it| it.violation(&medians)));
+        match violated.is_empty() {
+            true => Ok(()),
+            false => Err(Failure::Refused(format!(
                 "--assert: {}",
                 violated.join("; ")
-            )))
+            ))),
         }
     }
 }

@@ -12,8 +12,8 @@ use tempfile::TempDir;
 
 use super::args::CommonArguments;
 use crate::exposition::Scraper;
+use crate::failure::Failure;
 use crate::launch::{LocalNode, node_binary, write_files};
-use crate::load::error::LoadError;
 use crate::nodes::only;
 
 /// The longest wait until nodes are ready, and until they agree on a leader.
@@ -36,59 +36,45 @@ pub(crate) struct Cluster {
 /// A cluster that is killed and removed when this value is dropped.
 #[derive(Debug)]
 pub(super) struct Spawned {
-    nodes: Vec<Node>,
-    /// The directory of the certificates; `None` without TLS.
-    certs: Option<PathBuf>,
-    // The nodes' directory. This field is dropped after the nodes, so that the processes are
-    // gone before their files are removed.
-    _directory: TempDir,
-}
-
-#[derive(Debug)]
-struct Node {
-    local: LocalNode,
+    pub nodes: Vec<LocalNode>,
+    /// The process of each node, unless it is killed.
+    processes: Vec<Option<Child>>,
     binary: PathBuf,
     partitions: Option<u32>,
-    process: Option<Child>,
+    /// The directory of the certificates; `None` without TLS.
+    certs: Option<PathBuf>,
+    _directory: TempDir,
 }
 
 impl Spawned {
     /// Starts the cluster that the arguments ask for, and waits until it is ready.
-    pub(super) async fn start(count: u16, arguments: &CommonArguments) -> Result<Self, LoadError> {
+    pub(super) async fn start(count: u16, arguments: &CommonArguments) -> Result<Self, Failure> {
         let binary = node_binary()?;
         let directory = match &arguments.spawn_dir {
             Some(parent) => TempDir::with_prefix_in("huntlog-bench-", parent),
             None => TempDir::with_prefix("huntlog-bench-"),
         };
-        let directory = directory.map_err(LoadError::io("making the cluster's directory"))?;
+        let directory = directory.map_err(Failure::io("making the cluster's directory"))?;
         let ports = ports(count * 3, arguments.spawn_port)?;
-        let local = Vec::from_iter(
-            (1..)
-                .zip(ports.as_chunks().0)
-                .map(|(id, ports)| LocalNode::new(directory.path(), id, *ports)),
-        );
+        let ports = (1..).zip(ports.as_chunks().0);
+        let nodes = Vec::from_iter(ports.map(|(id, it)| LocalNode::new(directory.path(), id, *it)));
         let certs = arguments.spawn_tls.then(|| directory.path().join("certs"));
-        write_files(&local, "name = \"bench\"\n", certs.as_deref())?;
-        let nodes = local.into_iter().map(|local| Node {
-            local,
-            binary: binary.clone(),
-            partitions: arguments.partitions,
-            process: None,
-        });
+        write_files(&nodes, "name = \"bench\"\n", certs.as_deref())?;
         let mut cluster = Self {
-            nodes: nodes.collect(),
+            processes: nodes.iter().map(|_| None).collect(),
+            nodes,
+            binary,
+            partitions: arguments.partitions,
             certs,
             _directory: directory,
         };
-        for node in &mut cluster.nodes {
-            node.start()?;
-        }
+        (0..cluster.nodes.len()).try_for_each(|position| cluster.restart(position))?;
         cluster.wait_ready().await?;
         Ok(cluster)
     }
 
     /// Returns the endpoints and the credentials for calling this cluster.
-    pub(super) fn cluster(&self, options: ClientOptions) -> Result<Cluster, LoadError> {
+    pub(super) fn cluster(&self, options: ClientOptions) -> Result<Cluster, Failure> {
         let tls = self.certs.as_ref().map(|dir| {
             Tls::from_files(
                 dir.join("ca.pem"),
@@ -96,7 +82,7 @@ impl Spawned {
             )
         });
         Ok(Cluster {
-            endpoints: self.endpoints(),
+            endpoints: self.nodes.iter().map(|node| node.client.clone()).collect(),
             options: ClientOptions {
                 tls: tls.transpose()?,
                 token: None,
@@ -107,37 +93,15 @@ impl Spawned {
         })
     }
 
-    /// Returns the nodes' client addresses.
-    pub(super) fn endpoints(&self) -> Vec<String> {
-        self.nodes
-            .iter()
-            .map(|node| node.local.client.clone())
-            .collect()
-    }
-
-    /// Returns the nodes' admin addresses, which serve their metrics.
-    pub(super) fn admin_addresses(&self) -> Vec<String> {
-        self.nodes
-            .iter()
-            .map(|node| node.local.admin.clone())
-            .collect()
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.nodes.len()
-    }
-
     /// Waits until all nodes are ready. Returns how long that took.
-    pub(super) async fn wait_ready(&mut self) -> Result<Duration, LoadError> {
+    pub(super) async fn wait_ready(&mut self) -> Result<Duration, Failure> {
         let began = Instant::now();
-        for node in &mut self.nodes {
-            while !node.local.is_ready().await {
-                node.must_run()?;
+        for (node, process) in self.nodes.iter().zip(&mut self.processes) {
+            while !node.is_ready().await {
+                must_run(node, process)?;
                 if began.elapsed() > PATIENCE {
-                    let id = node.local.id;
-                    return Err(node
-                        .local
-                        .failed(&format!("node {id} is not ready after 2 minutes")));
+                    let id = node.id;
+                    return Err(node.failed(&format!("node {id} is not ready after 2 minutes")));
                 }
                 tokio::time::sleep(POLL).await;
             }
@@ -150,11 +114,8 @@ impl Spawned {
     pub(super) async fn even_leaders(
         &mut self,
         options: &ClientOptions,
-    ) -> Result<Vec<usize>, LoadError> {
-        let clients = self
-            .nodes
-            .iter()
-            .map(|node| only(&node.local.client, options));
+    ) -> Result<Vec<usize>, Failure> {
+        let clients = self.nodes.iter().map(|node| only(&node.client, options));
         let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
         let began = Instant::now();
         loop {
@@ -166,81 +127,71 @@ impl Spawned {
                 ));
             }
             let agreed = said.iter().all(|leaders| *leaders == said[0]);
-            let position = |id: &u64| self.nodes.iter().position(|node| node.local.id == *id);
+            let position = |id: &u64| self.nodes.iter().position(|node| node.id == *id);
             let leaders: Option<Vec<usize>> = said[0].iter().map(position).collect();
-            let share = said[0].len() / self.len()..=said[0].len().div_ceil(self.len());
-            let led = |node: &Node| said[0].iter().filter(|id| **id == node.local.id).count();
+            let share = said[0].len() / clients.len()..=said[0].len().div_ceil(clients.len());
+            let led = |node: &LocalNode| said[0].iter().filter(|id| **id == node.id).count();
             let even = self.nodes.iter().all(|node| share.contains(&led(node)));
             if let Some(leaders) = leaders.filter(|_| agreed && even) {
                 return Ok(leaders);
             }
-            for node in &mut self.nodes {
-                node.must_run()?;
+            for (node, process) in self.nodes.iter().zip(&mut self.processes) {
+                must_run(node, process)?;
             }
             if began.elapsed() > PATIENCE {
                 let words =
                     format!("the nodes do not agree on evenly spread leaders: they name {said:?}");
-                return Err(LoadError::Unavailable(words));
+                return Err(Failure::Unavailable(words));
             }
             tokio::time::sleep(POLL).await;
         }
     }
 
     /// Kills the node at this position with SIGKILL.
-    pub(super) fn kill(&mut self, position: usize) -> Result<(), LoadError> {
-        self.nodes[position].kill()
+    pub(super) fn kill(&mut self, position: usize) -> Result<(), Failure> {
+        if let Some(mut process) = self.processes[position].take() {
+            let killing = Failure::io(format!("killing node {}", self.nodes[position].id));
+            let ended = process.kill().and_then(|()| process.wait());
+            ended.map_err(killing)?;
+        }
+        Ok(())
     }
 
     /// Kills all nodes, drops their files from the page cache, and starts them again.
-    pub(super) async fn restart_cold(&mut self) -> Result<(), LoadError> {
-        for node in &mut self.nodes {
-            node.kill()?;
-            drop_from_page_cache(&node.local.directory)
-                .map_err(LoadError::io("dropping files from the page cache"))?;
+    pub(super) async fn restart_cold(&mut self) -> Result<(), Failure> {
+        for position in 0..self.nodes.len() {
+            self.kill(position)?;
+            drop_from_page_cache(&self.nodes[position].directory)
+                .map_err(Failure::io("dropping files from the page cache"))?;
         }
-        self.nodes.iter_mut().try_for_each(Node::start)?;
+        (0..self.nodes.len()).try_for_each(|position| self.restart(position))?;
         self.wait_ready().await.map(drop)
     }
 
-    /// Starts the node at this position again.
-    pub(super) fn restart(&mut self, position: usize) -> Result<(), LoadError> {
-        self.nodes[position].start()
-    }
-}
-
-impl Node {
-    fn start(&mut self) -> Result<(), LoadError> {
-        let mut command = self.local.command(&self.binary)?;
+    /// Starts the node at this position, which is not running.
+    pub(super) fn restart(&mut self, position: usize) -> Result<(), Failure> {
+        let mut command = self.nodes[position].command(&self.binary)?;
         // An inherited variable would take precedence over a line in the file.
         if let Some(count) = self.partitions {
             command.env("HUNTLOG_CLUSTER__PARTITIONS", count.to_string());
         }
-        let starting = LoadError::io(format!("starting {}", self.binary.display()));
-        self.process = Some(command.spawn().map_err(starting)?);
+        let starting = Failure::io(format!("starting {}", self.binary.display()));
+        self.processes[position] = Some(command.spawn().map_err(starting)?);
         Ok(())
-    }
-
-    fn kill(&mut self) -> Result<(), LoadError> {
-        let Some(mut process) = self.process.take() else {
-            return Ok(());
-        };
-        process
-            .kill()
-            .and_then(|()| process.wait())
-            .map(drop)
-            .map_err(LoadError::io(format!("killing node {}", self.local.id)))
-    }
-
-    fn must_run(&mut self) -> Result<(), LoadError> {
-        (self.process.as_mut()).map_or(Ok(()), |process| self.local.must_run(process))
     }
 }
 
-impl Drop for Node {
+impl Drop for Spawned {
     fn drop(&mut self) {
-        // A process that has already ended needs no killing.
-        let _ = self.kill();
+        for position in 0..self.nodes.len() {
+            // A process that has already ended needs no killing.
+            let _ = self.kill(position);
+        }
     }
+}
+
+fn must_run(node: &LocalNode, process: &mut Option<Child>) -> Result<(), Failure> {
+    process.as_mut().map_or(Ok(()), |it| node.must_run(it))
 }
 
 fn drop_from_page_cache(path: &Path) -> std::io::Result<()> {
@@ -260,12 +211,12 @@ fn drop_from_page_cache(path: &Path) -> std::io::Result<()> {
 
 /// Finds `count` free ports, from `first` on if it is given. All stay bound until the last
 /// is found, so that no port is returned twice.
-fn ports(count: u16, first: Option<u16>) -> Result<Vec<u16>, LoadError> {
+fn ports(count: u16, first: Option<u16>) -> Result<Vec<u16>, Failure> {
     let mut held = Vec::new();
     for number in 0..count {
         let port = first.map_or(0, |first| first + number);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| {
-            LoadError::Usage(format!(
+            Failure::Usage(format!(
                 "port {port} cannot be bound ({error}); choose another --spawn-port, or leave it out"
             ))
         })?;
@@ -276,5 +227,5 @@ fn ports(count: u16, first: Option<u16>) -> Result<Vec<u16>, LoadError> {
         .map(|listener| Ok(listener.local_addr()?.port()));
     ports
         .collect::<std::io::Result<_>>()
-        .map_err(LoadError::io("looking for free ports"))
+        .map_err(Failure::io("looking for free ports"))
 }

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use futures::future::try_join_all;
 use huntlog_client::{Start, Subscription, proto};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
-use super::figures::{Figures, add_latencies};
+use super::figures::{DELIVERIES, Figures, add_latencies};
 use super::payload::due_of;
 use super::recorder::{Offsets, Window};
 use super::target::Target;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 use crate::load::latency::Latencies;
 
 /// The longest wait for a subscriber's missing events after the last acknowledgement.
@@ -22,15 +22,11 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(super) struct Subscribers {
     /// The offsets that each subscriber has to reach; `None` until they are known.
     target: watch::Sender<Option<Offsets>>,
-    tasks: Vec<JoinHandle<Result<Received, LoadError>>>,
+    tasks: JoinSet<Result<Received, Failure>>,
+    window: Window,
 }
 
-impl Drop for Subscribers {
-    fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
-    }
-}
-
+#[derive(Default)]
 struct Received {
     times_us: Latencies,
     /// The number of events received within the window.
@@ -45,32 +41,25 @@ impl Subscribers {
         cluster: &Target,
         filter: Option<proto::Filter>,
         run: u64,
-        origin: Instant,
         window: Window,
-    ) -> Result<Self, LoadError> {
+    ) -> Result<Self, Failure> {
         let (target, _) = watch::channel(None);
         let client = cluster.client()?;
         let partitions = (0..count).flat_map(|_| cluster.partitions.clone());
         let starting = partitions.map(async |partition| {
             let mut subscription = client.at(partition).subscribe(Start::End, filter.clone());
             subscription.next_page().await?;
-            Ok::<_, LoadError>((partition, subscription))
+            Ok::<_, Failure>((partition, subscription))
         });
-        let tasks = try_join_all(starting).await?.into_iter();
-        let tasks = tasks.map(|(partition, subscription)| {
+        let mut tasks = JoinSet::new();
+        for (partition, subscription) in try_join_all(starting).await? {
             let target = target.subscribe();
-            tokio::spawn(receive(
-                partition,
-                subscription,
-                run,
-                origin,
-                window,
-                target,
-            ))
-        });
+            tasks.spawn(receive(partition, subscription, run, window, target));
+        }
         Ok(Self {
-            tasks: tasks.collect(),
             target,
+            tasks,
+            window,
         })
     }
 
@@ -79,31 +68,20 @@ impl Subscribers {
     pub(super) async fn finish(
         mut self,
         end_offsets: Offsets,
-        window: &Window,
         figures: &mut Figures,
-    ) -> Result<u64, LoadError> {
+    ) -> Result<u64, Failure> {
         self.target.send_replace(Some(end_offsets));
         let mut times_us = Latencies::default();
         let (mut events, mut undelivered) = (0, 0);
-        for task in std::mem::take(&mut self.tasks) {
-            let received = task
-                .await
-                .map_err(|error| LoadError::Task("a subscriber", error))??;
+        while let Some(received) = self.tasks.join_next().await {
+            let received = received.map_err(Failure::task("a subscriber"))??;
             times_us.merge(&received.times_us);
             events += received.events;
             undelivered += received.undelivered;
         }
-        let rate = events as f64 / window.duration().as_secs_f64();
+        let rate = self.window.rate(events);
         figures.extend([("delivered", rate), ("undelivered", undelivered as f64)]);
-        let names = [
-            "delivery_mean",
-            "delivery_p50",
-            "delivery_p90",
-            "delivery_p99",
-            "delivery_p99.9",
-            "delivery_max",
-        ];
-        add_latencies(figures, names, &times_us);
+        add_latencies(figures, DELIVERIES, "delivery_", &times_us);
         Ok(events)
     }
 }
@@ -112,15 +90,10 @@ async fn receive(
     partition: u32,
     mut subscription: Subscription,
     run: u64,
-    origin: Instant,
     window: Window,
     mut target: watch::Receiver<Option<Offsets>>,
-) -> Result<Received, LoadError> {
-    let mut received = Received {
-        times_us: Latencies::default(),
-        events: 0,
-        undelivered: 0,
-    };
+) -> Result<Received, Failure> {
+    let mut received = Received::default();
     let mut deadline = None;
     loop {
         let reached = subscription.next_offset().unwrap_or_default();
@@ -142,7 +115,7 @@ async fn receive(
             received.events += page.len() as u64;
         }
         for event in &page {
-            let due = due_of(run, event).map(|due| origin + due);
+            let due = due_of(run, event).map(|due| window.origin + due);
             if let Some(due) = due.filter(|due| window.contains(*due)) {
                 received.times_us.record(now.saturating_duration_since(due));
             }

@@ -1,7 +1,6 @@
 //! The cluster under measurement: an existing one, or one spawned for the benchmark.
 
 use std::iter;
-
 use std::sync::LazyLock;
 
 use huntlog_client::{Client, ClientOptions, Layout, Producer, StartAll, Track, event, proto};
@@ -12,8 +11,7 @@ use super::observe::Observer;
 use super::payload;
 use super::recorder::Offsets;
 use super::spawn::{Cluster, Spawned};
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
+use crate::failure::Failure;
 use crate::load::ledger::offset;
 use crate::nodes::{choose_partitions, survey};
 
@@ -38,7 +36,6 @@ pub(super) struct Target {
     pub endpoints: Vec<String>,
     pub options: ClientOptions,
     pub observer: Observer,
-    pub feedback: Feedback,
     pub layout: Layout,
     /// The partitions that receive the load.
     pub partitions: Vec<u32>,
@@ -54,8 +51,7 @@ impl Target {
     pub(super) async fn prepare(
         existing: Cluster,
         common: &CommonArguments,
-        feedback: Feedback,
-    ) -> Result<Self, LoadError> {
+    ) -> Result<Self, Failure> {
         let mut spawned = match common.spawn {
             Some(nodes) => Some(Spawned::start(nodes, common).await?),
             None => None,
@@ -68,14 +64,17 @@ impl Target {
             Some(spawned) => spawned.cluster(existing.options)?,
             None => existing,
         };
-        let observer = match &spawned {
-            Some(cluster) => Observer::of_all(scraper, cluster.admin_addresses(), feedback).await?,
+        let (admin, needs_all) = match &spawned {
+            Some(cluster) => (
+                cluster.nodes.iter().map(|it| it.admin.clone()).collect(),
+                true,
+            ),
             None if common.metrics.is_empty() => {
-                let admin = usual_admin_addresses(&endpoints, &options).await?;
-                Observer::of_those_that_answer(scraper, admin, feedback).await
+                (usual_admin_addresses(&endpoints, &options).await?, false)
             }
-            None => Observer::of_all(scraper, common.metrics.clone(), feedback).await?,
+            None => (common.metrics.clone(), true),
         };
+        let observer = Observer::new(scraper, admin, needs_all).await?;
         if let Some(cluster) = &mut spawned {
             cluster.even_leaders(&options).await?;
         }
@@ -90,13 +89,12 @@ impl Target {
             endpoints,
             options,
             observer,
-            feedback,
             name: format!("bench-{:08x}", rand::random::<u32>()),
         })
     }
 
     /// Chooses the partitions that receive `load`, and creates its track if it has one.
-    pub(super) async fn aim(&mut self, load: &LoadArguments) -> Result<(), LoadError> {
+    pub(super) async fn aim(&mut self, load: &LoadArguments) -> Result<(), Failure> {
         let Some(name) = &load.pool else {
             if load.only_partition.is_some() {
                 self.partitions =
@@ -105,7 +103,7 @@ impl Target {
             return Ok(());
         };
         let pool = self.layout.pool(name).ok_or_else(|| {
-            LoadError::Usage(format!(
+            Failure::Usage(format!(
                 "the cluster has no pool {name:?}; see `huntctl pool list`"
             ))
         })?;
@@ -115,7 +113,7 @@ impl Target {
         };
         if !(1..=pool.count).contains(&shards) {
             let count = pool.count;
-            return Err(LoadError::Usage(format!(
+            return Err(Failure::Usage(format!(
                 "pool {name} has {count} partitions, so --shards must be from 1 to {count}"
             )));
         }
@@ -147,8 +145,14 @@ impl Target {
     }
 
     /// Creates a client with connections of its own.
-    pub(super) fn client(&self) -> Result<Client, LoadError> {
+    pub(super) fn client(&self) -> Result<Client, Failure> {
         Ok(Client::connect(&self.endpoints, self.options.clone())?)
+    }
+
+    /// Creates a client whose connections run on [`NEIGHBOURS`].
+    pub(super) fn neighbour(&self) -> Result<Client, Failure> {
+        let _entered = NEIGHBOURS.enter();
+        self.client()
     }
 
     /// Creates at least `count` hunts, equally many in each partition of the load, each with
@@ -158,7 +162,7 @@ impl Target {
         &self,
         count: u32,
         players: u32,
-    ) -> Result<(Vec<Vec<String>>, Offsets), LoadError> {
+    ) -> Result<(Vec<Vec<String>>, Offsets), Failure> {
         let client = self.client()?;
         if let Some(track) = &self.track {
             let filter = proto::Filter {
@@ -200,7 +204,7 @@ impl Target {
         client: &Client,
         hunts: &[String],
         players: u32,
-    ) -> Result<u64, LoadError> {
+    ) -> Result<u64, Failure> {
         let clue = proto::Clue {
             id: "unasked".to_owned(),
             title: "Nobody looks for it".to_owned(),
@@ -242,7 +246,7 @@ impl Target {
 }
 
 /// Appends events and returns their offsets. Fails if any event is refused.
-async fn append_all(producer: &Producer, events: Vec<proto::Event>) -> Result<Vec<u64>, LoadError> {
+async fn append_all(producer: &Producer, events: Vec<proto::Event>) -> Result<Vec<u64>, Failure> {
     let count = events.len();
     let appended = producer.append_batch(events).await?.await?;
     let outcomes = appended.outcomes.unwrap_or_default();
@@ -251,7 +255,7 @@ async fn append_all(producer: &Producer, events: Vec<proto::Event>) -> Result<Ve
         .filter(|offsets| offsets.len() == count)
         .ok_or_else(|| {
             let words = "the cluster rejected the benchmark's hunts and players";
-            LoadError::Failed(words.to_owned())
+            Failure::Refused(words.to_owned())
         })
 }
 
@@ -260,10 +264,10 @@ async fn append_all(producer: &Producer, events: Vec<proto::Event>) -> Result<Ve
 async fn usual_admin_addresses(
     endpoints: &[String],
     options: &ClientOptions,
-) -> Result<Vec<String>, LoadError> {
+) -> Result<Vec<String>, Failure> {
     let client = Client::connect(endpoints, options.clone())?;
     let status = client.status().await;
-    status.map_err(|error| LoadError::from(error).during(&endpoints.join(", ")))?;
+    status.map_err(|error| Failure::from(error).during(&endpoints.join(", ")))?;
     let reports = survey(&client, options).await?;
     let addresses = reports.iter().filter_map(|report| {
         let (host, port) = report.address.rsplit_once(':')?;

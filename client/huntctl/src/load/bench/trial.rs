@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::args::{LoadArguments, TargetArguments};
+use super::args::{TargetArguments, TrialArguments};
 use super::mixed::{self, HUNTS_MAX, Hunts, Measured, Step};
 use super::spawn::Cluster;
 use super::target::Target;
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
+use crate::failure::Failure;
 use crate::load::plan::{Deployment, HuntLoad, Model, Plan, Resource, TRACK_POOL};
+use crate::output;
 
 /// The steps of the search for the highest rate. Each halves the range, on a logarithmic scale.
 const SEARCH_STEPS: u32 = 6;
@@ -20,17 +20,6 @@ const SEARCH_FACTOR: f64 = 4.0;
 const EXHAUSTED: f64 = 0.85;
 /// The slowest handler that a trial runs.
 const HANDLER_MAX: Duration = Duration::from_mins(1);
-
-/// The options of a trial.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct TrialOptions {
-    /// The duration of the measurement at the peak. A step of the search takes a quarter of it.
-    pub duration: Duration,
-    /// Whether to kill the leader of a spawned cluster half way.
-    pub kills_leader: bool,
-    /// Whether to search for the highest rate that the cluster carries.
-    pub finds_limit: bool,
-}
 
 /// The figures that are both predicted and measured.
 #[derive(Debug, Default, Serialize)]
@@ -109,27 +98,19 @@ async fn find_limit(
     target: &mut Target,
     hunts: &Hunts,
     model: &Model<'_>,
-    step: Step,
-) -> Result<(Option<f64>, Option<Resource>), LoadError> {
+    mut step: Step,
+) -> Result<(Option<f64>, Option<Resource>), Failure> {
     let predicted = model.bottleneck().multiple;
     let (mut low, mut high, mut resource) = (None, None, None);
     for number in 1..=SEARCH_STEPS {
         let multiple = f64::sqrt(
             low.unwrap_or(predicted / SEARCH_FACTOR) * high.unwrap_or(predicted * SEARCH_FACTOR),
         );
-        (target.feedback.notice)(&format!(
+        output::print_message(&format!(
             "step {number} of {SEARCH_STEPS}: {multiple:.2} times the peak"
         ));
-        let measured = mixed::run(
-            target,
-            hunts,
-            model.load,
-            Step {
-                multiple: Some(multiple),
-                ..step
-            },
-        )
-        .await?;
+        step.multiple = Some(multiple);
+        let measured = mixed::run(target, hunts, model.load, step).await?;
         if measured.is_carried && measured.lagging_group.is_none() {
             low = Some(multiple);
         } else {
@@ -140,7 +121,7 @@ async fn find_limit(
 }
 
 /// Returns a plan's load with as many hunts as a trial on these `partitions` has for each kind.
-fn fitted(plan: &Plan, partitions: u32) -> Result<HuntLoad, LoadError> {
+fn fitted(plan: &Plan, partitions: u32) -> Result<HuntLoad, Failure> {
     let mut load = plan.load.clone();
     let room = u32::try_from(HUNTS_MAX / load.kinds.len()).expect("a few") / partitions;
     load.hunts = room.max(1).min(load.hunts.div_ceil(partitions)) * partitions;
@@ -163,7 +144,7 @@ fn fitted(plan: &Plan, partitions: u32) -> Result<HuntLoad, LoadError> {
     } else {
         return Ok(load);
     };
-    Err(LoadError::Usage(format!(
+    Err(Failure::Usage(format!(
         "--verify cannot run this load: {fault}"
     )))
 }
@@ -176,31 +157,22 @@ pub(crate) async fn trial(
     plan: &Plan,
     arguments: &TargetArguments,
     cluster: Cluster,
-    options: TrialOptions,
-    feedback: Feedback,
-) -> Result<Trial, LoadError> {
+    options: TrialArguments,
+) -> Result<Trial, Failure> {
     // Before a cluster is spawned for it.
     fitted(plan, plan.deployment.partitions)?;
-    let mut target = Target::prepare(
-        cluster,
-        &arguments.common(Some(plan.deployment.partitions)),
-        feedback,
-    )
-    .await?;
-    if plan.has_track() && target.layout.pool(TRACK_POOL).is_some() {
-        let pool = Some(TRACK_POOL.to_owned());
-        target
-            .aim(&LoadArguments {
-                pool,
-                ..LoadArguments::default()
-            })
-            .await?;
+    let common = arguments.common(Some(plan.deployment.partitions));
+    let mut target = Target::prepare(cluster, &common).await?;
+    if plan.has_track()
+        && let Some(pool) = target.layout.pool(TRACK_POOL)
+    {
+        target.partitions = pool.partitions().collect();
     }
     let partitions = u32::try_from(target.partitions.len()).expect("a few");
     let (load, status) = (fitted(plan, partitions)?, target.client()?.status().await?);
     let nodes = status.partitions.first().map_or(0, |it| it.members.len());
     let unobserved = || {
-        LoadError::Failed(
+        Failure::Refused(
             "the metrics of all nodes are needed; name their admin ports with --metrics".to_owned(),
         )
     };
@@ -222,13 +194,13 @@ pub(crate) async fn trial(
     };
 
     if load.hunts != plan.load.hunts {
-        (feedback.notice)(&format!(
+        output::print_message(&format!(
             "the trial has {} hunts for each kind of event, and is predicted for those",
             load.hunts
         ));
     }
     for group in load.groups.iter().filter(|it| it.kinds.len() > 1) {
-        (feedback.notice)(&format!(
+        output::print_message(&format!(
             "each kind has hunts of its own, so the group {} has more keys than in a real hunt",
             group.name
         ));
@@ -256,14 +228,14 @@ pub(crate) async fn trial(
         bottleneck: Some(limit.resource),
     };
 
-    (feedback.notice)(&format!(
+    output::print_message(&format!(
         "running {peak:.0} events/s for {:?}",
         options.duration
     ));
-    let step = Step {
+    let mut step = Step {
         multiple: Some(1.0),
         duration: options.duration,
-        kills_leader: options.kills_leader,
+        kills_leader: options.kill_leader,
     };
     let run = mixed::run(&mut target, &hunts, &load, step).await?;
     if run.nodes.is_empty() {
@@ -278,22 +250,13 @@ pub(crate) async fn trial(
         network_per_event_bytes: run.total("huntlog_port_bytes_total") / rate,
         ..Compared::default()
     };
-    if options.finds_limit && limit.multiple.is_finite() {
-        let (multiple, resource) = find_limit(
-            &mut target,
-            &hunts,
-            &model,
-            Step {
-                duration: step.duration / 4,
-                ..step
-            },
-        )
-        .await?;
+    if options.find_limit && limit.multiple.is_finite() {
+        step.duration /= 4;
+        let (multiple, resource) = find_limit(&mut target, &hunts, &model, step).await?;
         (measured.limit_per_second, measured.bottleneck) = (multiple.map(|it| it * peak), resource);
     }
 
-    let [p50_ms, p99_ms, max_ms] =
-        [0.5, 0.99, 1.0].map(|it| run.latencies_us.value_at_quantile(it) as f64 / 1e3);
+    let [p50_ms, p99_ms, max_ms] = [0.5, 0.99, 1.0].map(|it| run.latencies_us.millis_at(it));
     let target_ms = load
         .p99
         .map(|it| it.as_secs_f64() * 1e3)

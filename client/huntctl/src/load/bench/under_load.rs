@@ -5,182 +5,106 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use futures::try_join;
-use huntlog_client::{Client, Producer};
+use tokio::time::sleep_until;
 
 use super::args::LoadArguments;
-use super::check::Acknowledged;
-use super::figures::Figures;
-use super::load::{Load, LoadRun};
-use super::observe::{Observation, Usages};
+use super::check::{Acknowledged, Findings};
+use super::load::Load;
+use super::observe::Usages;
 use super::payload::Payloads;
 use super::readers::read_over_and_over;
 use super::recorder::{Interval, Recorder, Window};
 use super::report::{Report, RunReport};
 use super::subscribers::Subscribers;
 use super::target::Target;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
+use crate::progress;
 
 /// The interval between two steps of the progress bar, and of the timeline.
 const STEP: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
-    target: &Target,
+    target: &mut Target,
     runs: u16,
     arguments: &LoadArguments,
     subscribers: u16,
     readers: u16,
-) -> Result<Report, LoadError> {
-    let (hunts, from_offsets) = target
-        .create_hunts(arguments.hunts, arguments.players)
-        .await?;
+) -> Result<Report, Failure> {
+    target.aim(arguments).await?;
+    target.options.connections = usize::from(arguments.connections);
+    target.options.max_buffered_bytes = arguments.buffer_bytes();
+    let (target, batch, players) = (&*target, arguments.batch, arguments.players);
+    let (hunts, from_offsets) = target.create_hunts(arguments.hunts, players).await?;
     let load = Load::open(target, &target.name, arguments).await?;
-    let names = load
-        .producers
-        .iter()
-        .map(|p: &Producer| p.session().to_owned());
-    let mut acknowledged = Acknowledged::new(names, arguments.batch, from_offsets);
-    let bench = UnderLoad {
-        target,
-        arguments,
-        hunts,
-        load,
-        subscribers,
-        readers,
-    };
+    let sessions = load.producers.iter().map(|it| it.session().to_owned());
+    let mut acknowledged = Acknowledged::new(sessions, batch, from_offsets);
     let mut report = Report::default();
     for number in 1..=runs {
-        let run = bench.run(number, &mut acknowledged).await?;
-        report.runs.push(run);
+        let stamp = rand::random();
+        let payloads = hunts.iter().cloned().map(|hunts| {
+            let stamped = (subscribers > 0).then_some(stamp);
+            Payloads::new(hunts, players, batch, arguments.event_bytes, stamped)
+                .sharded(target.track.as_ref())
+        });
+        let payloads = payloads.collect();
+        // Subscribers are in place before the first event is due. A subscription has begun when
+        // the node's first message arrives, and a node sends one at least every second.
+        let origin = Instant::now() + Duration::from_secs(if subscribers > 0 { 2 } else { 0 });
+        let window = Window::new(origin, arguments.warm_up, arguments.duration);
+        let subscribers = Subscribers::start(subscribers, target, None, stamp, window).await?;
+        sleep_until(origin.into()).await;
+
+        let recorder = Arc::new(Recorder::new(window, arguments.verify));
+        let ((), (usages, timeline), read) = try_join!(
+            load.run(payloads, Arc::clone(&recorder)),
+            observe(target, number, &recorder, arguments.timeline),
+            try_join_all((0..readers).map(|_| read_over_and_over(target, window)))
+        )?;
+
+        let mut tally = recorder.finish();
+        acknowledged.add(&mut tally);
+        let mut figures = tally.figures(&window);
+        subscribers.finish(tally.end_offsets, &mut figures).await?;
+        figures.insert("read", window.rate(read.iter().sum()));
+        usages.add_to(&mut figures, tally.events);
+        report.runs.push(RunReport {
+            figures,
+            errors: tally.errors,
+            nodes: usages.nodes(&target.observer, tally.events),
+            timeline,
+        });
     }
     if arguments.verify {
-        let found = acknowledged
-            .compare(&target.client()?, target.feedback)
-            .await?;
-        report.verified = Some(found);
+        let found = report.verified.insert(Findings::default());
+        acknowledged.compare(&target.client()?, found).await?;
     }
     Ok(report)
 }
 
-struct UnderLoad<'a> {
-    target: &'a Target,
-    arguments: &'a LoadArguments,
-    hunts: Vec<Vec<String>>,
-    load: Load,
-    subscribers: u16,
-    readers: u16,
-}
-
-impl UnderLoad<'_> {
-    async fn run(
-        &self,
-        number: u16,
-        acknowledged: &mut Acknowledged,
-    ) -> Result<RunReport, LoadError> {
-        let stamp = rand::random();
-        let stamped = (self.subscribers > 0).then_some(stamp);
-        let (batch, bytes) = (self.arguments.batch, self.arguments.event_bytes);
-        let players = self.arguments.players;
-        let payloads = |hunts| {
-            Payloads::new(hunts, players, batch, bytes, stamped).sharded(self.target.track.as_ref())
-        };
-        let payloads = self.hunts.iter().cloned().map(payloads).collect();
-        // Subscribers are in place before the first event is due.
-        let origin = Instant::now() + self.subscribing_time();
-        let start = origin + self.arguments.warm_up;
-        let window = Window {
-            start,
-            end: start + self.arguments.duration,
-        };
-        let subscribers =
-            Subscribers::start(self.subscribers, self.target, None, stamp, origin, window).await?;
-        sleep_until(origin).await;
-
-        let recorder = Arc::new(Recorder::new(window, self.arguments.verify));
-        let load = self.load.run(LoadRun {
-            origin,
-            window,
-            payloads,
-            recorder: Arc::clone(&recorder),
-        });
-        let clients = (0..self.readers).map(|_| self.target.client());
-        let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
-        let reading = clients
-            .into_iter()
-            .map(|client| read_over_and_over(client, self.target.partitions.clone(), window));
-        let ((), (before, after, timeline), read) = try_join!(
-            load,
-            self.observe(number, window, &recorder),
-            try_join_all(reading)
-        )?;
-
-        let recorder = Arc::into_inner(recorder).expect("all callers have ended");
-        let mut tally = recorder.finish();
-        let mut figures = Figures::new();
-        tally.add_to(&mut figures, &window);
-        if self.subscribers > 0 {
-            subscribers
-                .finish(tally.end_offsets.clone(), &window, &mut figures)
-                .await?;
-        }
-        if self.readers > 0 {
-            let rate = read.iter().sum::<u64>() as f64 / window.duration().as_secs_f64();
-            figures.insert("read", rate);
-        }
-        let usages = Usages {
-            before: &before,
-            after: &after,
-            events: tally.events,
-        };
-        usages.add_to(&mut figures);
-        let batches = tally.acknowledged.take().unwrap_or_default();
-        acknowledged.add(batches, tally.end_offsets);
-        Ok(RunReport {
-            figures,
-            errors: tally.errors,
-            nodes: usages.nodes(&self.target.observer),
-            timeline,
-        })
-    }
-
-    /// Returns the time to allow for subscribing. A subscription has begun when the node's
-    /// first message arrives, and a node sends one at least every second.
-    fn subscribing_time(&self) -> Duration {
-        if self.subscribers > 0 {
-            Duration::from_secs(2)
-        } else {
-            Duration::ZERO
+/// Observes the resources during a run's window, and shows its progress.
+async fn observe(
+    target: &Target,
+    number: u16,
+    recorder: &Recorder,
+    has_timeline: bool,
+) -> Result<(Usages, Vec<Interval>), Failure> {
+    let Window { start, end, .. } = recorder.window;
+    sleep_until(start.into()).await;
+    let before = target.observer.observe().await;
+    let bar = progress::bar((end - start).as_secs(), "bench");
+    let (mut timeline, mut since) = (Vec::new(), Instant::now());
+    recorder.end_interval(since);
+    let mut next = start + STEP;
+    while next < end + STEP {
+        sleep_until(next.min(end).into()).await;
+        next += STEP;
+        bar.set_position(start.elapsed().as_secs());
+        bar.set_message(format!("run {number}, {} events", recorder.events()));
+        if has_timeline {
+            timeline.push(recorder.end_interval(since));
+            since = Instant::now();
         }
     }
-
-    async fn observe(
-        &self,
-        number: u16,
-        window: Window,
-        recorder: &Recorder,
-    ) -> Result<(Observation, Observation, Vec<Interval>), LoadError> {
-        sleep_until(window.start).await;
-        let before = self.target.observer.observe().await;
-        let bar = (self.target.feedback.bar)(window.duration().as_secs(), "bench");
-        let mut timeline = Vec::new();
-        let mut since = Instant::now();
-        recorder.end_interval(since);
-        let mut next = window.start + STEP;
-        while next < window.end + STEP {
-            sleep_until(next.min(window.end)).await;
-            next += STEP;
-            bar.set_position(window.start.elapsed().as_secs());
-            bar.set_message(format!("run {number}, {} events", recorder.events()));
-            if self.arguments.timeline {
-                timeline.push(recorder.end_interval(since));
-                since = Instant::now();
-            }
-        }
-        bar.finish_and_clear();
-        let after = self.target.observer.observe().await;
-        Ok((before, after, timeline))
-    }
-}
-
-async fn sleep_until(at: Instant) {
-    tokio::time::sleep_until(at.into()).await;
+    bar.finish_and_clear();
+    Ok((target.observer.since(before).await, timeline))
 }

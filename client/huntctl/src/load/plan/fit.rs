@@ -2,7 +2,7 @@
 
 use super::model::entries_at;
 use super::profile::{Costs, FORMAT, Origin, Profile, ProfileRun, TERMS, Terms};
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 
 /// The passes of the coordinate descent. It converges slowly where terms grow together.
 const PASSES: usize = 5_000;
@@ -39,7 +39,7 @@ pub(crate) fn fit_profile(
     origin: Origin,
     player_bytes: f64,
     runs: Vec<ProfileRun>,
-) -> Result<Profile, LoadError> {
+) -> Result<Profile, Failure> {
     let samples = |cost: usize| {
         runs.iter()
             .map(move |run| (run.work, run.used.values()[cost]))
@@ -93,7 +93,7 @@ pub(crate) fn fit_profile(
         origin,
         runs,
     };
-    let unfit = |why| LoadError::Failed(format!("the measurements give no usable profile: {why}"));
+    let unfit = |why| Failure::Refused(format!("the measurements give no usable profile: {why}"));
     profile.check().map_err(unfit).map(|()| profile)
 }
 

@@ -12,7 +12,7 @@ mod profile;
 
 pub(crate) use advice::{Plan, TRACK_POOL};
 pub(crate) use fit::fit_profile;
-pub(crate) use load::{EventKind, Group, HuntLoad, Machine};
+pub(crate) use load::{EventKind, Group, HuntLoad};
 pub(crate) use model::{Deployment, Limit, Model, Resource, Use};
 pub(crate) use profile::{Costs, Profile, Terms};
 pub(crate) use profile::{Origin, ProfileRun};

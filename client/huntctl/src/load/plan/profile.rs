@@ -3,7 +3,7 @@
 use huntlog_json::input;
 use serde::{Deserialize, Serialize};
 
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 
 /// The version of the profile's JSON.
 pub(super) const FORMAT: u32 = 1;
@@ -156,9 +156,9 @@ impl Profile {
     ///
     /// # Errors
     /// When it is not such a file, or has a figure that no measurement gives.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, LoadError> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Failure> {
         let unfit = |why: String| {
-            LoadError::Usage(format!(
+            Failure::Usage(format!(
                 "{why}; expected a file from `huntctl bench profile`"
             ))
         };

@@ -8,19 +8,20 @@
 
 mod generator;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::{Appended, Client, Producer, event, proto};
-use serde::Serialize;
-use serde_json::Value;
+use serde_json::json;
 use sha2::{Digest, Sha256};
 
+use crate::failure::Failure;
 use crate::load::args::PlayArguments;
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
 use crate::load::run::{PlannedBatch, Run, session_name};
+use crate::output::Format;
+use crate::progress;
 use crate::scoreboard;
 use generator::{Expected, World};
 
@@ -30,84 +31,72 @@ const REGISTRATIONS: usize = 512;
 /// The maximum number of unexpected outcomes to list individually.
 const TOLD: usize = 20;
 
-/// The result of playing a generated hunt.
-#[derive(Debug, Serialize)]
-pub(crate) struct Report {
-    /// The hunt that was played.
-    pub hunt: String,
-    /// The number of outcomes that differ from the predicted ones. Any is a failure.
-    pub surprises: u64,
-    /// Descriptions of the first of them.
-    pub first_surprises: Vec<String>,
-    /// The run's counts, latencies and recovery time, as a JSON object.
-    #[serde(flatten)]
-    pub summary: Value,
-}
-
 /// Generates a hunt and plays it.
 pub(crate) async fn run(
     client: &Client,
-    arguments: &PlayArguments,
-    feedback: Feedback,
-) -> Result<Report, LoadError> {
-    let mut world = World::new(arguments);
+    format: Format,
+    arguments: PlayArguments,
+) -> Result<(), Failure> {
+    let mut world = World::new(&arguments);
     let setup = setup(&world);
     let setup_batches = setup.len() as u64;
     let client = &client.at(client.locate(world.hunt()).await?);
-    let bar = (feedback.bar)(arguments.events, "play");
+    let bar = progress::bar(arguments.events, "play");
     let run = Run::new(client, world.hunt(), arguments.events, &arguments.run, bar)?;
-    let producers = open_sessions(client, arguments).await?;
+    let producers = open_sessions(client, &arguments).await?;
     let control = &producers[0];
 
-    let mut surprises = Surprises::default();
+    let surprises = RefCell::new(Surprises::default());
+    let done = |moves: &Vec<Expected>, appended: &Appended| {
+        surprises.borrow_mut().compare_outcomes(moves, appended)
+    };
     for batch in setup {
-        run.drive(control, [batch], |moves, appended| {
-            surprises.compare_outcomes(moves, appended)
-        })
-        .await?;
-        surprises.must_be_none("the hunt could not be set up")?;
+        run.drive(control, [batch], done).await?;
+        if let Some(first) = surprises.borrow().told.first() {
+            return Err(Failure::Refused(format!(
+                "the hunt could not be set up: {first}"
+            )));
+        }
     }
-    let shares = split(&mut world, arguments, setup_batches);
+    let shares = split(&mut world, &arguments, setup_batches);
     let last_of_control = setup_batches + shares[0].len() as u64;
-    let runs = producers.iter().zip(shares).map(async |(producer, share)| {
-        let mut surprises = Surprises::default();
-        let done = |moves: &Vec<Expected>, appended: &Appended| {
-            surprises.compare_outcomes(moves, appended)
-        };
-        run.drive(producer, share, done).await?;
-        Ok::<_, LoadError>(surprises)
-    });
-    for of_session in try_join_all(runs).await? {
-        surprises.merge(of_session);
-    }
+    let shares = producers.iter().zip(shares);
+    try_join_all(shares.map(|(producer, share)| run.drive(producer, share, done))).await?;
     let finish = PlannedBatch {
         sequence: last_of_control + 1,
         events: vec![event::hunt_finished(world.hunt())],
         expected: Vec::new(),
         tag: vec![Expected::Accepted],
     };
-    run.drive(control, [finish], |moves, appended| {
-        surprises.compare_outcomes(moves, appended)
-    })
-    .await?;
+    run.drive(control, [finish], done).await?;
     for producer in producers {
         producer.close().await?;
     }
+    let mut surprises = surprises.into_inner();
     check_treasures(&world, &mut surprises);
     check_scoreboard(client, &world, &mut surprises).await?;
-    Ok(Report {
-        hunt: world.hunt().to_owned(),
-        surprises: surprises.count,
-        first_surprises: surprises.told,
-        summary: run.finish()?,
-    })
+
+    let (hunt, Surprises { count, told, .. }) = (world.hunt(), surprises);
+    let PlayArguments { teams, clues, .. } = arguments;
+    let mut lines = vec![format!(
+        "hunt {hunt}: {teams} teams, {clues} clues; {count} unexpected outcomes"
+    )];
+    lines.extend(told.iter().map(|it| format!("  {it}")));
+    let report = json!({"hunt": hunt, "surprises": count, "first_surprises": told});
+    run.finish(format, report, &lines)?;
+    match count {
+        0 => Ok(()),
+        _ => Err(Failure::Refused(format!(
+            "{count} outcomes differ from the predicted ones"
+        ))),
+    }
 }
 
 /// Opens the sessions, which must be new: a generated hunt is played once.
 async fn open_sessions(
     client: &Client,
     arguments: &PlayArguments,
-) -> Result<Vec<Producer>, LoadError> {
+) -> Result<Vec<Producer>, Failure> {
     let mut hash = Sha256::new();
     for number in [
         arguments.seed,
@@ -127,7 +116,7 @@ async fn open_sessions(
         let name = session_name("play", &arguments.hunt, &fingerprint, index);
         let producer = client.session(&name).await?;
         if producer.last_sequence() > 0 {
-            return Err(LoadError::Failed(format!(
+            return Err(Failure::Refused(format!(
                 "hunt {} was played with these flags before; choose another --hunt",
                 arguments.hunt
             )));
@@ -209,13 +198,9 @@ struct Surprises {
 }
 
 impl Surprises {
-    fn compare_outcomes(
-        &mut self,
-        moves: &[Expected],
-        appended: &Appended,
-    ) -> Result<(), LoadError> {
+    fn compare_outcomes(&mut self, moves: &[Expected], appended: &Appended) -> Result<(), Failure> {
         let outcomes = appended.outcomes.as_deref().ok_or_else(|| {
-            LoadError::Failed("the cluster no longer keeps a batch's outcomes".to_owned())
+            Failure::Refused("the cluster no longer keeps a batch's outcomes".to_owned())
         })?;
         for (expected, outcome) in moves.iter().zip(outcomes) {
             if !expected.is_met_by(outcome) {
@@ -237,22 +222,6 @@ impl Surprises {
             self.told.push(words);
         }
     }
-
-    fn merge(&mut self, other: Self) {
-        self.count += other.count;
-        self.told.extend(other.told);
-        self.told.truncate(TOLD);
-        for (treasure, winners) in other.winners {
-            *self.winners.entry(treasure).or_default() += winners;
-        }
-    }
-
-    fn must_be_none(&self, what: &str) -> Result<(), LoadError> {
-        match self.told.first() {
-            None => Ok(()),
-            Some(first) => Err(LoadError::Failed(format!("{what}: {first}"))),
-        }
-    }
 }
 
 /// Checks that a treasure limited to n has exactly min(n, claimants) winners.
@@ -272,7 +241,7 @@ async fn check_scoreboard(
     client: &Client,
     world: &World,
     surprises: &mut Surprises,
-) -> Result<(), LoadError> {
+) -> Result<(), Failure> {
     let rows = scoreboard::fetch(client, world.hunt(), 0, None).await?.rows;
     let mut solved: BTreeMap<String, u32> = rows
         .into_iter()

@@ -24,8 +24,8 @@ use jiff::tz::TimeZone;
 use prost_types::Timestamp;
 use sha2::{Digest, Sha256};
 
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
+use crate::failure::Failure;
+use crate::output;
 use names::Names;
 pub(super) use names::{Named, is_id};
 pub(crate) use table::EXPORT_HEADER;
@@ -101,19 +101,13 @@ struct Row {
 
 impl Recording {
     /// Reads a file, or standard input where `path` is `-`, and passes the notes on as notices.
-    pub(super) fn read(
-        path: &Path,
-        layout: &Layout,
-        feedback: Feedback,
-    ) -> Result<Self, LoadError> {
+    pub(super) fn read(path: &Path, layout: &Layout) -> Result<Self, Failure> {
         let name = path.display();
-        let bytes = input::read(path).map_err(|error| {
-            LoadError::Usage(format!("reading {name}: {error}; nothing was sent"))
-        })?;
+        let bytes = input::read(path).map_err(Failure::input(&name))?;
         let recording = Self::parse(&bytes, layout)
-            .map_err(|error| LoadError::Usage(format!("{name}: {error}")))?;
+            .map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
         for note in &recording.notes {
-            (feedback.notice)(&format!("{name}: {note}"));
+            output::print_message(&format!("{name}: {note}"));
         }
         Ok(recording)
     }

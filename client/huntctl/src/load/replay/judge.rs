@@ -9,11 +9,10 @@ use std::collections::HashSet;
 
 use huntlog_client::proto;
 use huntlog_client::proto::event_outcome::Outcome;
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::plan::Part;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 use crate::load::recording::{Guess, Recording};
 
 /// The maximum number of disagreements to list one by one.
@@ -65,9 +64,10 @@ impl Observed {
     }
 }
 
-/// The comparison of outcomes with recorded verdicts.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct Verdicts {
+/// The agreements and disagreements so far. Outcomes are taken in the recording's order.
+pub(super) struct Judge<'a> {
+    recording: &'a Recording,
+    solved: HashSet<(usize, usize)>,
     /// The number of guesses whose outcome matches the verdict. Fewer than all is a failure.
     pub agreements: u64,
     /// The number of guesses whose outcome does not.
@@ -78,19 +78,15 @@ pub(crate) struct Verdicts {
     pub first_disagreements: Vec<Value>,
 }
 
-/// The agreements and disagreements so far. Outcomes are taken in the recording's order.
-pub(super) struct Judge<'a> {
-    recording: &'a Recording,
-    solved: HashSet<(usize, usize)>,
-    pub verdicts: Verdicts,
-}
-
 impl<'a> Judge<'a> {
     pub(super) fn new(recording: &'a Recording) -> Self {
         Self {
             recording,
             solved: HashSet::new(),
-            verdicts: Verdicts::default(),
+            agreements: 0,
+            disagreements: 0,
+            rejected_as_already_solved: 0,
+            first_disagreements: Vec::new(),
         }
     }
 
@@ -100,13 +96,13 @@ impl<'a> Judge<'a> {
         &mut self,
         part: &Part,
         observed: impl Iterator<Item = Observed>,
-    ) -> Result<(), LoadError> {
+    ) -> Result<(), Failure> {
         match part {
             Part::Setup => {
                 for observed in observed {
                     if let Observed::Rejected(_) = observed {
                         let why = format!("the hunt could not be set up: {}", observed.words());
-                        return Err(LoadError::Failed(why));
+                        return Err(Failure::Refused(why));
                     }
                 }
             }
@@ -130,19 +126,19 @@ impl<'a> Judge<'a> {
             Observed::Rejected(Some(proto::RejectReason::ClueSolved) | None)
                 if self.solved.contains(&key) =>
             {
-                self.verdicts.rejected_as_already_solved += 1;
+                self.rejected_as_already_solved += 1;
                 let answers = &self.recording.puzzles[guess.puzzle].answers;
                 guess.right == answers.contains(&guess.text)
             }
             Observed::Accepted | Observed::Rejected(_) => false,
         };
         if agrees {
-            self.verdicts.agreements += 1;
+            self.agreements += 1;
             return;
         }
-        self.verdicts.disagreements += 1;
-        if self.verdicts.first_disagreements.len() < TOLD {
-            self.verdicts.first_disagreements.push(json!({
+        self.disagreements += 1;
+        if self.first_disagreements.len() < TOLD {
+            self.first_disagreements.push(json!({
                 "line": guess.line,
                 "team": self.recording.teams[guess.team].name,
                 "puzzle": self.recording.puzzles[guess.puzzle].named.name,

@@ -19,50 +19,32 @@ mod plan;
 
 use std::collections::HashMap;
 
-use huntlog_client::{Appended, CallError, Cause, Client, Disposition, Producer, Reader, proto};
-use serde::Serialize;
-use serde_json::Value;
+use huntlog_client::{Appended, CallError, Client, Producer, Reader, proto};
+use serde_json::json;
 
+use crate::failure::Failure;
 use crate::load::args::ReplayArguments;
-use crate::load::error::LoadError;
-use crate::load::feedback::Feedback;
 use crate::load::ledger::{AcknowledgedBatch, fingerprint};
 use crate::load::recording::Recording;
 use crate::load::run::{PlannedBatch, Run};
-pub(crate) use judge::Verdicts;
+use crate::output::Format;
+use crate::progress;
 use judge::{Judge, Observed};
 use plan::{Part, Plan};
-
-/// The result of a replay.
-#[derive(Debug, Serialize)]
-pub(crate) struct Report {
-    /// The hunt that was created.
-    pub hunt: String,
-    /// The number of guesses in the recording.
-    pub guesses: u64,
-    /// The comparison of the outcomes with the recorded verdicts.
-    #[serde(flatten)]
-    pub verdicts: Verdicts,
-    /// Notes on input that was skipped or adjusted.
-    pub notes: Vec<String>,
-    /// The run's counts, latencies and recovery time, as a JSON object.
-    #[serde(flatten)]
-    pub summary: Value,
-}
 
 /// Replays a recorded hunt, or resumes an interrupted replay.
 pub(crate) async fn run(
     client: &Client,
-    arguments: &ReplayArguments,
-    feedback: Feedback,
-) -> Result<Report, LoadError> {
-    let recording = Recording::read(&arguments.file, &arguments.layout, feedback)?;
-    let plan = Plan::new(&recording, arguments);
+    format: Format,
+    arguments: ReplayArguments,
+) -> Result<(), Failure> {
+    let recording = Recording::read(&arguments.file, &arguments.layout)?;
+    let plan = Plan::new(&recording, &arguments);
     plan.check()?;
     let client = &client.at(client.locate(plan.hunt()).await?);
     check_hunt(client, &plan).await?;
     let total = recording.guesses.len() as u64;
-    let bar = (feedback.bar)(total, "replay");
+    let bar = progress::bar(total, "replay");
     let run = Run::new(client, &arguments.hunt, total, &arguments.run, bar)?;
     let mut judge = Judge::new(&recording);
 
@@ -79,13 +61,34 @@ pub(crate) async fn run(
     for producer in producers {
         producer.close().await?;
     }
-    Ok(Report {
-        hunt: arguments.hunt.clone(),
-        guesses: total,
-        verdicts: judge.verdicts,
-        notes: recording.notes.clone(),
-        summary: run.finish()?,
-    })
+
+    let (hunt, agreements, disagreements) = (plan.hunt(), judge.agreements, judge.disagreements);
+    let report = json!({
+        "hunt": hunt,
+        "guesses": total,
+        "agreements": agreements,
+        "disagreements": disagreements,
+        "rejected_as_already_solved": judge.rejected_as_already_solved,
+        "first_disagreements": judge.first_disagreements,
+        "notes": recording.notes,
+    });
+    let mut lines = vec![format!(
+        "hunt {hunt}: {agreements} of {total} guesses agree with their verdicts, {disagreements} disagree"
+    )];
+    lines.extend(judge.first_disagreements.iter().map(|it| {
+        let [verdict, outcome] = ["verdict", "outcome"].map(|key| it[key].as_str().unwrap_or(""));
+        format!(
+            "  line {}: {} at {}: {} is judged {verdict}, the cluster says {outcome}",
+            it["line"], it["team"], it["puzzle"], it["guess"],
+        )
+    }));
+    run.finish(format, report, &lines)?;
+    match total.saturating_sub(agreements) {
+        0 => Ok(()),
+        count => Err(Failure::Refused(format!(
+            "{count} of {total} guesses do not agree with their verdicts"
+        ))),
+    }
 }
 
 async fn submit_share(
@@ -94,22 +97,22 @@ async fn submit_share(
     session: usize,
     producer: &Producer,
     judge: &mut Judge<'_>,
-) -> Result<(), LoadError> {
+) -> Result<(), Failure> {
     let applied = usize::try_from(producer.last_sequence()).unwrap_or(usize::MAX);
     let mut batches = plan.share(session, applied).peekable();
     let mut done = |part: &Part, appended: &Appended| {
         let outcomes = appended.outcomes.as_deref().ok_or_else(|| {
             let why = "the cluster no longer keeps a batch's outcomes; run the same command again to read them from the log";
-            LoadError::Failed(why.to_owned())
+            Failure::Refused(why.to_owned())
         })?;
         judge.compare_verdicts(part, outcomes.iter().map(Observed::of))
     };
     // The first batch creates the hunt. Send it alone, so that nothing follows if it fails.
     if let Some(first) = batches.next_if(|batch| session == 0 && batch.sequence == 1) {
         let created = run.drive(producer, [first], &mut done).await;
-        created.map_err(|error| match is_revision_mismatch(&error) {
-            true => already_there(plan.hunt(), &error.to_string()),
-            false => error,
+        created.map_err(|failure| match failure {
+            Failure::Conflict(why) => already_there(plan.hunt(), &why),
+            failure => failure,
         })?;
     }
     run.drive(producer, batches, &mut done).await
@@ -117,7 +120,7 @@ async fn submit_share(
 
 /// Refuses an existing hunt that this replay has not created. This check comes before any
 /// session is opened, because the cluster would remember the useless sessions.
-async fn check_hunt(client: &Client, plan: &Plan<'_>) -> Result<(), LoadError> {
+async fn check_hunt(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
     let request = proto::GetHuntRequest {
         hunt: plan.hunt().to_owned(),
         ..Default::default()
@@ -150,18 +153,8 @@ fn read_hunt(client: &Client, hunt: &str, max_events: u64) -> Reader {
     })
 }
 
-fn is_revision_mismatch(error: &LoadError) -> bool {
-    match error {
-        LoadError::During(_, error) => is_revision_mismatch(error),
-        LoadError::Append(error) if error.disposition() != Disposition::Unknown => {
-            matches!(error.cause(), Cause::Refused(it) if it.reason == proto::ErrorReason::RevisionMismatch)
-        }
-        _ => false,
-    }
-}
-
-fn already_there(hunt: &str, why: &str) -> LoadError {
-    LoadError::Failed(format!(
+fn already_there(hunt: &str, why: &str) -> Failure {
+    Failure::Refused(format!(
         "hunt {hunt} exists already, and a replay can only be resumed with the same file and flags ({why})"
     ))
 }
@@ -173,7 +166,7 @@ async fn recover(
     plan: &Plan<'_>,
     producers: &[Producer],
     judge: &mut Judge<'_>,
-) -> Result<(), LoadError> {
+) -> Result<(), Failure> {
     if producers
         .iter()
         .all(|producer| producer.last_sequence() == 0)
@@ -185,22 +178,17 @@ async fn recover(
         let last = producer.last_sequence();
         let mut sequences = applied.keys().filter(|(of, _)| *of == session);
         if sequences.any(|(_, sequence)| *sequence > last) {
-            return Err(LoadError::Failed(format!(
+            return Err(Failure::Refused(format!(
                 "the cluster has forgotten session {}; this replay cannot be resumed, choose another --hunt",
                 producer.session()
             )));
         }
         let already = plan.share(session, 0);
         for batch in already.take_while(|batch| batch.sequence <= last) {
-            let events = applied.remove(&(session, batch.sequence));
-            recover_batch(
-                run,
-                plan,
-                producer,
-                &batch,
-                &events.unwrap_or_default(),
-                judge,
-            )?;
+            let events = applied
+                .remove(&(session, batch.sequence))
+                .unwrap_or_default();
+            recover_batch(run, producer, &batch, &events, judge)?;
         }
     }
     Ok(())
@@ -213,7 +201,7 @@ async fn read_applied(
     client: &Client,
     hunt: &str,
     producers: &[Producer],
-) -> Result<Applied, LoadError> {
+) -> Result<Applied, Failure> {
     let sessions: HashMap<&str, usize> = producers
         .iter()
         .enumerate()
@@ -232,12 +220,11 @@ async fn read_applied(
 
 fn recover_batch(
     run: &Run,
-    plan: &Plan<'_>,
     producer: &Producer,
     batch: &PlannedBatch<Part>,
     applied: &[proto::CommittedEvent],
     judge: &mut Judge<'_>,
-) -> Result<(), LoadError> {
+) -> Result<(), Failure> {
     let part = &batch.tag;
     // Accepted events are in the log in the batch's order; events that are missing there
     // were rejected.
@@ -255,13 +242,16 @@ fn recover_batch(
         }));
     }
     if in_log.next().is_some() {
-        return Err(LoadError::Failed(format!(
+        return Err(Failure::Refused(format!(
             "session {}, batch {}: the log has other events than this file",
             producer.session(),
             batch.sequence
         )));
     }
-    let guesses = plan.guesses_of(part);
+    let guesses = match part {
+        Part::Setup => 0,
+        Part::Guesses(range) => range.len() as u64,
+    };
     run.recovered(
         guesses,
         AcknowledgedBatch {

@@ -8,8 +8,8 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use unicode_normalization::UnicodeNormalization as _;
 
+use crate::failure::Failure;
 use crate::load::args::ReplayArguments;
-use crate::load::error::LoadError;
 use crate::load::recording::{Guess, Recording, is_id};
 use crate::load::run::{PlannedBatch, session_name};
 
@@ -71,9 +71,9 @@ impl<'a> Plan<'a> {
 
     /// Checks that the cluster will accept every batch, as far as that can be known
     /// without asking. A later refusal would leave half a hunt behind.
-    pub(super) fn check(&self) -> Result<(), LoadError> {
+    pub(super) fn check(&self) -> Result<(), Failure> {
         if !is_id(self.hunt) {
-            return Err(LoadError::Usage(format!(
+            return Err(Failure::Usage(format!(
                 "--hunt {:?} is not a valid id: give 1 to {} bytes without invisible characters",
                 self.hunt,
                 limits::NAME_BYTES
@@ -87,7 +87,7 @@ impl<'a> Plan<'a> {
             (", once hashed,", hashed, limits::DEFINITION_BYTES),
         ] {
             if bytes > max {
-                return Err(LoadError::Usage(format!(
+                return Err(Failure::Usage(format!(
                     "the puzzles and their answers{how} take {bytes} bytes, the limit is {max}; split the file"
                 )));
             }
@@ -107,7 +107,7 @@ impl<'a> Plan<'a> {
                 (" in the log", logged, limits::LOGGED_BATCH_BYTES),
             ] {
                 if bytes > max {
-                    return Err(LoadError::Usage(format!(
+                    return Err(Failure::Usage(format!(
                         "lines {} to {}, one batch, take {bytes} bytes{place}, the limit is {max}; give a smaller --batch",
                         guesses[0].line,
                         guesses[guesses.len() - 1].line
@@ -116,14 +116,6 @@ impl<'a> Plan<'a> {
             }
         }
         Ok(())
-    }
-
-    /// Returns the number of guesses in a batch.
-    pub(super) fn guesses_of(&self, part: &Part) -> u64 {
-        match part {
-            Part::Setup => 0,
-            Part::Guesses(range) => range.len() as u64,
-        }
     }
 
     /// Returns a session's batches, leaving out the first `skip` batches.

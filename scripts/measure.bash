@@ -1,19 +1,18 @@
 # shellcheck shell=bash
-# The shared part of scripts/{bench,pressure,profile,recovery,scaling}, which source it: builds the
-# release programs, runs `huntctl bench`, and collects its figures in a table.
+# The shared part of the benchmark scripts, which source it: builds the release programs,
+# runs `huntctl bench`, and collects its figures in a table.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # The user's credentials are not for the nodes that these scripts start.
 unset HUNTLOG_CONTEXT
 
 script=${0##*/}
-bin=${CARGO_TARGET_DIR:-target}/release
+# MEASURE_PROGRAMS is a directory of built programs, to use instead of a release build.
+bin=${MEASURE_PROGRAMS:-${CARGO_TARGET_DIR:-target}/release}
 # The arguments that tell `huntctl bench` which cluster to use.
 cluster=(--spawn 3)
-# The section of docs/performance.md that `report` replaces, if `write` is set.
-section=$script write=
-# A prefix for the labels of rows.
-topic=
+# The page and its section that `report` replaces, if `write` is set.
+page=docs/performance.md section=$script write=
 missed=0
 
 fail() { echo "$script: $*" >&2; exit 1; }
@@ -31,8 +30,9 @@ choose() {
 prepare() {
     local tool
     for tool in jq "$@"; do command -v "$tool" >/dev/null || usage "needs $tool"; done
-    cargo build --release --locked -p huntlog-node -p huntctl --bins
+    [[ ${MEASURE_PROGRAMS:-} ]] || cargo build --release --locked -p huntlog-node -p huntctl --bins
     work=$(mktemp -d)
+    local_dir=$work/huntlog/clusters/dev
     trap finish EXIT
 }
 
@@ -46,8 +46,9 @@ stop_jobs() {
 # Prints the figures measured so far, even after a failure.
 finish() {
     stop_jobs
+    [[ ! -d $local_dir ]] || local_cluster down
     [[ ! -e $work/rows ]] || { echo; table; }
-    [[ ! $write ]] || echo "$script: incomplete run; docs/performance.md is unchanged" >&2
+    [[ ! $write ]] || echo "$script: incomplete run; $page is unchanged" >&2
     rm -rf "$work"
 }
 
@@ -59,6 +60,16 @@ measure() {
 }
 
 huntctl() { "$bin/huntctl" "$@" "${cluster[@]}"; }
+
+# local_cluster COMMAND...: runs `huntctl cluster` on the cluster in $local_dir.
+local_cluster() { XDG_DATA_HOME=$work XDG_CONFIG_HOME=$work "$bin/huntctl" cluster "$@" >/dev/null; }
+
+# new_cluster [OPTION...]: replaces that cluster by a new one, which the benchmarks then use.
+new_cluster() {
+    [[ ! -d $local_dir ]] || local_cluster down --purge
+    local_cluster up --port 17650 "$@"
+    cluster=(--endpoints 127.0.0.1:17650)
+}
 
 # spawn PORT ARGUMENT...: starts a benchmark named `owner` in the background, and waits for its
 # cluster. Other benchmarks use that cluster until `release`.
@@ -86,20 +97,28 @@ values() { (cd "$work" && jq -rs "map(.figures + .) | ($1) // empty" "${@:2}") |
 # value NAME FILTER
 value() { values ".[0] | $2" "$1"; }
 
-# Prints a number with thousands separators, or with two decimals if it is small.
+# Prints a number rounded to two digits, with thousands separators.
 shown() {
-    awk -v it="$1" 'BEGIN { printf (it >= 100 || it == int(it) ? "%.0f" : "%.2f"), it }' |
+    awk -v exact="$1" 'BEGIN { it = sprintf("%.1e", exact) + 0
+        printf (it >= 10 || exact == int(exact) ? "%.0f" : it >= 1 ? "%.1f" : "%.2f"), it }' |
         sed ':a; s/\B[0-9]\{3\}\>/,&/; ta'
 }
 
-# row LABEL VALUE UNIT [OPERATOR LIMIT]: adds a row to the table. A value that is missing, or
-# outside its limit, is reported on standard error and makes `report` fail.
+# row LABEL VALUE UNIT [OPERATOR LIMIT | KIND PUBLISHED]: adds a row to the table. A value that is
+# missing, or outside its limit, is reported on standard error and makes `report` fail. With a kind,
+# the limit is the published figure on a machine that is a third slower. The 99th percentile varies
+# more than that, so a `tail` may double.
 row() {
-    local text=missing
+    local text=missing limit=${*:4}
+    case ${4:-} in
+        rate) limit=">= $5 * 2 / 3" ;;
+        cost) limit="<= $5 * 3 / 2" ;;
+        tail) limit="<= $5 * 2" ;;
+    esac
     [[ ! $2 ]] || text="$(shown "$2")${3:+ $3}"
-    echo "| $topic$1 | $text |" >>"$work/rows"
-    if [[ ! $2 ]] || { (($# > 3)) && ! awk "BEGIN { exit !($2 $4 $5) }"; }; then
-        echo "$script: $topic$1: $text${4:+, required: $4 $5}" >&2
+    echo "| $1 | $text |" >>"$work/rows"
+    if [[ ! $2 ]] || { [[ $limit ]] && ! awk "BEGIN { exit !($2 $limit) }"; }; then
+        echo "$script: $1: ${2:-missing}${limit:+, required: $limit}" >&2
         missed=1
     fi
 }
@@ -121,7 +140,6 @@ is_complete() { ! grep --quiet '| missing |$' "$work/rows"; }
 
 # Ends the script. With `write`, puts a complete table on the page, in a new section if need be.
 report() {
-    local page=docs/performance.md
     if [[ $write ]] && is_complete; then
         grep --quiet "^<!-- $section -->" "$page" ||
             printf '\n## Results: %s\n<!-- %s -->\n<!-- /%s -->\n' "$section"{,,} >>"$page"

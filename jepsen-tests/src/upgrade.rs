@@ -8,11 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
-use huntlog_machine::{LATEST_LEVEL, LEVEL_RESULT_LIMITS};
+use huntlog_machine::{
+    LATEST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_CORRECTIONS, LEVEL_GROUP_CONTROLS, LEVEL_GROUPS,
+    LEVEL_POOLS, LEVEL_RULINGS,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
@@ -41,6 +44,36 @@ const SNAPSHOTS: &str = "[snapshot]\nevery_bytes = 16777216\nevery_seconds = 2\n
 const PAUSE: Duration = Duration::from_millis(200);
 /// The exit status of `huntlog-node` for unusable data.
 const EXIT_DATA: i32 = 4;
+
+/// Events of level 1, which create the hunt and the player that [`NEW_EVENTS`] name.
+const OLD_EVENTS: [&str; 4] = [
+    r#"{"hunt":"old","hunt_created":{"definition":{"clues":[{"id":"a","answers":["a"]}]}}}"#,
+    r#"{"hunt":"old","hunt_opened":{}}"#,
+    r#"{"hunt":"old","player":"ada","player_registered":{}}"#,
+    r#"{"hunt":"old","player":"ada","player_withdrawn":{}}"#,
+];
+/// Events with the feature level that each needs.
+const NEW_EVENTS: [(u32, &str); 3] = [
+    (
+        LEVEL_CASE_FOLDING,
+        r#"{"hunt":"new","hunt_created":{"definition":{"clues":[{"id":"a","answers":["a"]}],"answer_rule":2}}}"#,
+    ),
+    (
+        LEVEL_RULINGS,
+        r#"{"hunt":"old","clue_released":{"clue":"a"}}"#,
+    ),
+    (
+        LEVEL_CORRECTIONS,
+        r#"{"hunt":"old","player":"ada","player_reinstated":{}}"#,
+    ),
+];
+/// Commands of huntctl with the feature level that each needs. They would change the cluster under
+/// the load, so only their refusal is checked. Level 11 adds nothing that a client can ask for.
+const NEW_COMMANDS: [(u32, &str); 3] = [
+    (LEVEL_GROUPS, "group create new"),
+    (LEVEL_GROUP_CONTROLS, "group create new --on-rejected park"),
+    (LEVEL_POOLS, "pool add new --partitions 1"),
+];
 
 /// The plan of an upgrade.
 #[derive(Debug, Clone)]
@@ -215,13 +248,6 @@ fn longest_stall(batches: &[Acknowledged], from_ns: u64) -> Duration {
             batch.acked_ns.saturating_sub(before_ns.unwrap_or(from_ns))
         });
     Duration::from_nanos(stalls.max().unwrap_or_default())
-}
-
-/// An event that needs feature level 3, the last level that changed events.
-fn newest_event(hunt: &str) -> String {
-    let clue = json!({"id": "clue", "answers": ["answer"]});
-    let definition = json!({"clues": [clue], "answer_rule": 2});
-    json!({"hunt": hunt, "hunt_created": {"definition": definition}}).to_string()
 }
 
 fn wrong(what: impl Into<String>) -> UpgradeError {
@@ -450,27 +476,39 @@ impl Upgrade {
         Ok(())
     }
 
-    /// Finalizes the upgrade. Checks that [`newest_event`] is accepted afterwards, and that it is
-    /// refused beforehand unless the old release already supported it.
-    async fn finalize(&mut self) -> Result<(), UpgradeError> {
-        let in_force = |level: u32| format!("feature level {level} is active");
-        let before = self.ask_patiently(&["cluster", "status"]).await?;
-        if !(LEVEL_RESULT_LIMITS..=LATEST_LEVEL).any(|level| before.contains(&in_force(level))) {
-            let early = newest_event("early");
-            let words = ["feature level", "nothing was applied"];
-            check_refused(self.ask(&["event", "append", &early]).await, &words)?;
+    /// Checks that every feature above the active level is refused.
+    async fn refuse_new(&self) -> Result<(), UpgradeError> {
+        let active = self.active_level().await?;
+        let events = NEW_EVENTS.map(|(level, event)| (level, vec!["event", "append", event]));
+        let commands = NEW_COMMANDS.map(|(level, line)| (level, line.split(' ').collect()));
+        for (level, arguments) in events.into_iter().chain(commands) {
+            if level > active {
+                let needs = format!("needs feature level {level},");
+                check_refused(self.ask(&arguments).await, &[&needs, "nothing was applied"])?;
+            }
         }
+        Ok(())
+    }
+
+    /// Finalizes the upgrade. Checks that new features are refused before, and that [`NEW_EVENTS`]
+    /// are accepted afterwards.
+    async fn finalize(&mut self) -> Result<(), UpgradeError> {
+        for event in OLD_EVENTS {
+            self.ask_patiently(&["event", "append", event]).await?;
+        }
+        self.refuse_new().await?;
         let began = Instant::now();
         self.ask_patiently(&["cluster", "finalize"]).await?;
         let took = began.elapsed();
         self.ask(&["cluster", "finalize"]).await?;
         let told = self.ask(&["cluster", "status"]).await?;
-        let wanted = in_force(LATEST_LEVEL);
+        let wanted = format!("feature level {LATEST_LEVEL} is active");
         if !told.contains(&wanted) {
             return Err(wrong(format!("no `{wanted}` in: {told}")));
         }
-        self.ask_patiently(&["event", "append", &newest_event("finalized")])
-            .await?;
+        for (_, event) in NEW_EVENTS {
+            self.ask_patiently(&["event", "append", event]).await?;
+        }
         self.steps.push(("finalized".to_owned(), took));
         Ok(())
     }

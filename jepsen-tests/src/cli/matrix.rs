@@ -1,4 +1,4 @@
-//! `huntlog-jepsen matrix`: every workload under every nemesis.
+//! `huntlog-jepsen matrix`: each workload under each of the main nemeses.
 
 use std::fs;
 use std::io::{self, Write};

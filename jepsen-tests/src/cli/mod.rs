@@ -44,7 +44,7 @@ enum Command {
     Prove(prove::Arguments),
     /// Runs real nodes under faults and judges the clients' history.
     Run(run::Arguments),
-    /// Runs every workload under every nemesis and prints a table.
+    /// Runs each workload under each of the main nemeses, and prints a table.
     Matrix(matrix::Arguments),
     /// Upgrades a real cluster under load from an earlier release to this one.
     Upgrade(upgrade::Arguments),

@@ -1,10 +1,11 @@
 //! The released interfaces of the programs may only grow: flags, configuration keys, exit statuses,
 //! JSON fields, and metrics with their labels.
 //!
-//! `tests/data/released` lists them, one a line. When a release is made, add what it brings:
+//! `tests/data/released` lists them, one a line. It also has a configuration of the notifier with
+//! every key, and a released profile for `plan`. When a release is made, add what it brings:
 //!
 //! ```sh
-//! RECORD_RELEASE=1 cargo test -p huntlog-jepsen --test cluster released::
+//! RECORD_RELEASE=1 cargo test -p huntlog-jepsen --test cluster released:: -- --include-ignored
 //! ```
 
 use std::collections::BTreeSet;
@@ -85,6 +86,8 @@ const HUNTCTL: &str = r#"
     hunt get pier --endpoints 127.0.0.1:1 --timeout 100ms
     doctor --endpoints 127.0.0.1:1 --timeout 100ms
     manual pier.toml
+    plan load.toml --profile profile.json
+    plan missing.toml
 "#;
 
 const PIER: &str = r#"
@@ -96,8 +99,21 @@ clues = [
 ]
 "#;
 
+const LOAD: &str = r#"
+players = 100
+duration = "1h"
+retention = "1d"
+p99 = "1m"
+events = [{ name = "guess", rate = "1/s", size = "60 B", subscribers = 1 }]
+groups = [{ name = "badges", handler = "1ms" }]
+"#;
+
+fn data_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/released")
+}
+
 fn list_path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/released/{name}.txt"))
+    data_dir().join(format!("{name}.txt"))
 }
 
 fn list(name: &str) -> BTreeSet<String> {
@@ -201,6 +217,11 @@ async fn exit_statuses_json_fields_and_metrics_are_kept() {
     cluster.wait_ready().await.expect("ready");
     let (dir, endpoints) = (cluster.dir().to_owned(), cluster.endpoints().concat());
     fs::write(dir.join("pier.toml"), PIER).expect("written");
+    fs::write(dir.join("load.toml"), LOAD).expect("written");
+    fs::write(dir.join("token"), "secret").expect("written");
+    for name in ["notifier.toml", "profile.json"] {
+        fs::copy(data_dir().join(name), dir.join(name)).expect("copied");
+    }
     let (mut statuses, mut fields) = (BTreeSet::new(), BTreeSet::new());
     let mut record = |program: &str, line: &str, more: &str| {
         let output = run(program, &format!("{line} {more}"), &dir, &endpoints);
@@ -227,6 +248,8 @@ async fn exit_statuses_json_fields_and_metrics_are_kept() {
     let _ = complete.await;
     let readiness = get(&admin, "/readyz").await;
 
+    record("huntlog-notifier", "check notifier.toml", "");
+    record("huntlog-notifier", "check missing.toml", "");
     record("huntlog-node", "check node1/node.toml", "");
     record("huntlog-node", "check missing.toml", "");
     // Its ports are in use.
@@ -243,4 +266,55 @@ async fn exit_statuses_json_fields_and_metrics_are_kept() {
     assert_kept("exit-statuses", statuses);
     assert_kept("json-fields", fields);
     assert_kept("metrics", exposed);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn notifier_metrics_are_kept() {
+    let mut cluster = Cluster::prepare(1, "").expect("files");
+    cluster.start_all().expect("started");
+    cluster.wait_ready().await.expect("ready");
+    let nodes = cluster.endpoints();
+    let admin = format!("{}:7654", cluster.nodes()[0].spec().ip);
+    // No event is appended, so nothing is posted to the URL.
+    let config = format!(
+        "cluster.nodes = {nodes:?}\nadmin.listen = '{admin}'\n[[endpoint]]\nname = 'chat'\n\
+         format = 'slack'\nurl = 'http://{admin}/'\nallow_http = true\nallow_private = true"
+    );
+    fs::write(cluster.dir().join("chat.toml"), config).expect("written");
+    let init = run("huntlog-notifier", "init -c chat.toml", cluster.dir(), "");
+    assert!(init.status.success(), "{init:?}");
+    let _notifier = tokio::process::Command::new(binary("huntlog-notifier").expect("it is built"))
+        .args(["run", "-c", "chat.toml"])
+        .current_dir(cluster.dir())
+        .kill_on_drop(true)
+        .spawn()
+        .expect("it starts");
+
+    let (released, mut exposed) = (list("notifier-metrics"), BTreeSet::new());
+    let complete = cluster.wait_for("all metrics", async || {
+        tokio::net::TcpStream::connect(&admin).await.ok()?;
+        exposed.extend(metrics(&get(&admin, "/metrics").await));
+        released.is_subset(&exposed).then_some(())
+    });
+    // Missing series are named below.
+    let _ = complete.await;
+    assert_kept("notifier-metrics", exposed);
+}
+
+#[test]
+#[ignore = "scripts/test --all upgrade"]
+fn json_fields_of_profiles_and_trials_are_kept() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("load.toml"), LOAD).expect("written");
+    // The exit status of a trial depends on the machine's speed, and its fields do not.
+    let json = |line: &str| -> Value {
+        let output = run("huntctl", &format!("{line} -o json"), dir.path(), "");
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+    };
+    let profile = json("bench profile --spawn 3 --duration 60s --out profile.json");
+    let plan = json("plan load.toml --verify --spawn 1 --duration 2s");
+    let mut fields = BTreeSet::new();
+    add_fields("huntctl bench profile ", &profile, &mut fields);
+    add_fields("huntctl plan --verify .trial", &plan["trial"], &mut fields);
+    assert_kept("capacity-fields", fields);
 }

@@ -1,22 +1,21 @@
 //! A new node catches up from the whole log or a snapshot while load goes on. No node
 //! ever has the whole log or snapshot in memory.
 
-use std::collections::VecDeque;
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use huntlog_client::proto::Event;
-use huntlog_client::{Appended, Client, Producer, Ticket, event};
+use huntlog_client::event;
 use huntlog_jepsen::{Cluster, Injection, binary, memory};
-use indicatif::{ProgressBar, ProgressStyle};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use crate::failover::{Acknowledged, HUNT, Load, accepted_offset, open_hunt};
-use crate::members::{ask, start_waiting, start_waiting_with, with_node};
-use crate::support::{check_all_nodes, check_all_nodes_from, end_offset, patient_client};
+use crate::support::{
+    Acknowledged, Filler, HUNT, Load, ask, bar, bring_up, check_all_nodes, check_all_nodes_from,
+    end_offset, endpoints_of, fill, is_possible, mebibyte, patient_client, positions, run, setting,
+    start_cluster, start_nodes, start_waiting, start_waiting_with, until_within, with_node,
+};
 
 const MIB: u64 = 1 << 20;
 
@@ -70,13 +69,6 @@ fn megabytes(bytes: u64) -> String {
     format!("{} MB", bytes / 1_000_000)
 }
 
-fn bar(total: u64, what: &'static str) -> ProgressBar {
-    let style = "{prefix} {bar:40} {pos}/{len}, {eta} to go";
-    ProgressBar::new(total)
-        .with_style(ProgressStyle::with_template(style).expect("a template"))
-        .with_prefix(what)
-}
-
 /// The size of the log in a data directory.
 fn log_bytes(data_dir: &Path) -> u64 {
     fs::read_dir(data_dir.join("segments"))
@@ -93,91 +85,6 @@ fn check_peaks(cluster: &mut Cluster, ids: &[u64], when: &str) {
         say(&format!("  node {id} {when}: {} at most", megabytes(peak)));
         assert!(peak <= RESIDENT_BYTES_MAX, "node {id} had {peak} bytes");
     }
-}
-
-fn positions(events: usize, payload_bytes: usize) -> Vec<Event> {
-    vec![event::custom(HUNT, "", "position", vec![7; payload_bytes]); events]
-}
-
-/// Makes a MiB of events: either a few large events, or a full batch of small ones.
-pub(crate) fn mebibyte(number: u64) -> Vec<Event> {
-    match number % 8 {
-        0 => positions(4096, 256),
-        _ => positions(4, 256 << 10),
-    }
-}
-
-/// Appends batches with one session, with several in flight.
-struct Filler {
-    producer: Producer,
-    sent: VecDeque<Ticket<Appended>>,
-    acknowledged: Acknowledged,
-}
-
-impl Filler {
-    const WINDOW: usize = 4;
-
-    async fn open(client: &Client, session: &str) -> Self {
-        Self {
-            producer: client.session(session).await.expect("a session"),
-            sent: VecDeque::new(),
-            acknowledged: Acknowledged::new(),
-        }
-    }
-
-    async fn append(&mut self, events: Vec<Event>) {
-        if self.sent.len() == Self::WINDOW {
-            self.take_answer().await;
-        }
-        let ticket = self.producer.append_batch(events).await.expect("room");
-        self.sent.push_back(ticket);
-    }
-
-    async fn take_answer(&mut self) {
-        let ticket = self.sent.pop_front().expect("one was sent");
-        let appended = ticket.await.expect("acknowledged");
-        let outcomes = appended.outcomes.expect("a fresh outcome is kept");
-        let offsets = outcomes.iter().map(accepted_offset).collect();
-        let batch = (self.producer.session().to_owned(), appended.sequence);
-        self.acknowledged.insert(batch, offsets);
-    }
-
-    async fn finish(mut self) -> Acknowledged {
-        while !self.sent.is_empty() {
-            self.take_answer().await;
-        }
-        self.acknowledged
-    }
-}
-
-/// Appends `batches` batches; `make` makes each from its number.
-pub(crate) async fn fill(
-    cluster: &Cluster,
-    batches: u64,
-    make: fn(u64) -> Vec<Event>,
-) -> Acknowledged {
-    const FILLERS: u64 = 4;
-    let client = patient_client(cluster);
-    open_hunt(&client).await;
-    let progress = bar(batches, "batches written");
-    let mut tasks = JoinSet::new();
-    for number in 0..FILLERS {
-        let mut filler = Filler::open(&client, &format!("filler-{number}")).await;
-        let progress = progress.clone();
-        tasks.spawn(async move {
-            for batch in (0..batches).filter(|batch| batch % FILLERS == number) {
-                filler.append(make(batch / FILLERS)).await;
-                progress.inc(1);
-            }
-            filler.finish().await
-        });
-    }
-    let mut all = Acknowledged::new();
-    while let Some(acknowledged) = tasks.join_next().await {
-        all.extend(acknowledged.expect("no producer panicked"));
-    }
-    progress.finish_and_clear();
-    all
 }
 
 /// Makes the state large, with players and sessions.
@@ -224,27 +131,19 @@ async fn add_and_catch_up(cluster: &Cluster, leader: u64, id: u64) -> Duration {
     let wanted = last_log_index(leader).await.expect("it leads");
     let node = cluster.nodes().last().expect("the new node").spec().clone();
     assert_eq!(node.id, id);
-    let endpoints = [leader_address(cluster, leader)];
+    let endpoints = endpoints_of(cluster, &[leader]);
     let started = Instant::now();
-    with_node(&endpoints, &["member", "add"], &node)
-        .await
-        .done();
+    with_node(&endpoints, "member add", &node).await.done();
     let progress = bar(wanted, "entries caught up");
-    let caught_up = cluster.wait_within(PATIENCE, "catching up", async || {
+    until_within(cluster, PATIENCE, "catching up", async || {
         let status = cluster.status(id).await?;
         let applied = status.partitions.first()?.applied_log_index;
         progress.set_position(applied);
         (applied >= wanted).then_some(())
-    });
-    caught_up.await.expect("it catches up");
+    })
+    .await;
     progress.finish_and_clear();
     started.elapsed()
-}
-
-fn leader_address(cluster: &Cluster, leader: u64) -> String {
-    let mut nodes = cluster.nodes().iter();
-    let node = nodes.find(|node| node.spec().id == leader);
-    node.expect("a member").spec().client_address()
 }
 
 /// Lets `leader` add the waiting node `id` under light load, and prints the time and the
@@ -326,14 +225,13 @@ async fn purge(cluster: &mut Cluster, ids: &[u64]) {
             .node(*id)
             .set_env("HUNTLOG_RETENTION__MAX_BYTES", &bytes);
     }
-    cluster.start_all().expect("started again");
-    cluster.wait_ready().await.expect("all come back");
+    start_nodes(cluster).await;
     for id in ids {
-        let purged = cluster.wait_within(PATIENCE, "a purged log", async || {
+        until_within(cluster, PATIENCE, "a purged log", async || {
             let status = cluster.status(*id).await?;
             (status.partitions.first()?.first_log_index > 1).then_some(())
-        });
-        purged.await.expect("the retention purges");
+        })
+        .await;
     }
 }
 
@@ -343,17 +241,14 @@ async fn purge(cluster: &mut Cluster, ids: &[u64]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/catch-up"]
 async fn new_nodes_catch_up_in_bounded_memory() {
-    let mib =
-        std::env::var(LOG_MIB).map_or(LOG_MIB_DEFAULT, |text| text.parse().expect("a number"));
+    let mib = setting(LOG_MIB, LOG_MIB_DEFAULT);
     // Scale the snapshot interval to the log's size, because only entries that a snapshot
     // covers can be purged.
     let snapshots = format!(
         "[snapshot]\nevery_bytes = {}\n",
         (mib * MIB / 8).min(256 * MIB)
     );
-    let mut cluster = Cluster::prepare(3, &snapshots).expect("files");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("a cluster");
+    let mut cluster = start_cluster(3, &snapshots).await;
 
     let started = Instant::now();
     let mut acknowledged = fill(&cluster, mib, mebibyte).await;
@@ -364,9 +259,7 @@ async fn new_nodes_catch_up_in_bounded_memory() {
     start_waiting_with(&mut cluster, 4, &snapshots).await;
     acknowledged.extend(add_under_load(&mut cluster, leader, 4, mib * MIB).await);
     check_peaks(&mut cluster, &[4], "while it caught up");
-    ask(&cluster.endpoints(), &["member", "promote", "4"])
-        .await
-        .done();
+    run(&cluster, "member promote 4").await.done();
     let started = Instant::now();
     check_all_nodes(&cluster, &acknowledged).await;
     say(&format!(
@@ -380,8 +273,7 @@ async fn new_nodes_catch_up_in_bounded_memory() {
     cluster.node(stopped).stop().await.expect("stopped");
     inspect(&mut cluster, stopped).await;
     let started = Instant::now();
-    cluster.node(stopped).start().expect("started again");
-    cluster.wait_ready().await.expect("it comes back");
+    bring_up(&mut cluster, stopped).await;
     let took = started.elapsed();
     say(&format!("restarted and ready: {:.1} s", took.as_secs_f64()));
     assert!(took <= RESTART_MAX, "{took:?}");
@@ -396,8 +288,8 @@ async fn new_nodes_catch_up_in_bounded_memory() {
         started.elapsed().as_secs_f64()
     ));
     let leader = cluster.leader().await.expect("a leader");
-    let endpoints = [leader_address(&cluster, leader)];
-    let snapshot = ask(&endpoints, &["snapshot"]).await.done();
+    let endpoints = endpoints_of(&cluster, &[leader]);
+    let snapshot = ask(&endpoints, "snapshot").await.done();
     let size_bytes = snapshot["size_bytes"].as_u64().expect("a size");
     let before_snapshot = end_offset(&cluster).await;
     start_waiting(&mut cluster, 5).await;
@@ -417,8 +309,7 @@ async fn a_learner_with_a_slow_disk_is_not_flooded() {
     // entries alone would not bound memory.
     const BATCHES: u64 = 64;
     const EVENT_BYTES: usize = 1000 << 10;
-    if let Some(reason) = Injection::unavailable() {
-        say(&format!("skipped: {reason}"));
+    if !is_possible(Injection::unavailable()) {
         return;
     }
     let mut cluster = Cluster::start(1).await.expect("a cluster");

@@ -7,14 +7,12 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use huntlog_client::proto::TakeSnapshotRequest;
-use huntlog_client::proto::admin_service_client::AdminServiceClient;
-use huntlog_jepsen::{Cluster, channel};
+use huntlog_jepsen::Cluster;
 use huntlog_machine::{LATEST_LEVEL, release_of};
 
-use crate::failover::{Acknowledged, Load};
 use crate::support::{
-    check_all_nodes, check_all_nodes_from, copy_dir, end_offset, ended, get, try_read_node,
+    Acknowledged, Load, assert_contains, bring_up, check_all_nodes, check_all_nodes_from, copy_dir,
+    each_event, edit_file, end_offset, ended, get, metric, start_nodes, take_snapshot,
 };
 
 /// The exit status of a node that refuses its data.
@@ -281,15 +279,9 @@ async fn stopped_after_history() -> (Cluster, Acknowledged, u64) {
             first_snapshot_offset = end_offset(&cluster).await;
         }
         // Each node takes its own snapshots, of the entries that it has applied.
-        let address = cluster.node(VICTIM).spec().client_address();
-        let channel = channel(&address).await.expect("it listens");
-        AdminServiceClient::new(channel)
-            .take_snapshot(TakeSnapshotRequest::default())
-            .await
-            .expect("a snapshot");
+        take_snapshot(&cluster, VICTIM).await;
         cluster.node(VICTIM).stop().await.expect("stopped");
-        cluster.node(VICTIM).start().expect("started");
-        cluster.wait_ready().await.expect("it is back");
+        bring_up(&mut cluster, VICTIM).await;
     }
     cluster.node(VICTIM).stop().await.expect("stopped");
     (cluster, acknowledged, first_snapshot_offset)
@@ -350,8 +342,7 @@ async fn inflict_all(
         let log = cluster.node(VICTIM).log();
         assert!(!log.contains("panicked at"), "{damage}: {log}");
     }
-    cluster.node(VICTIM).start().expect("started");
-    cluster.wait_ready().await.expect("all is well");
+    bring_up(cluster, VICTIM).await;
     check_all_nodes_from(cluster, from_offset, acknowledged).await;
 }
 
@@ -419,11 +410,8 @@ async fn a_released_log_survives_one_damaged_snapshot_and_is_refused_without_any
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // Turn retention off for the next start.
-    change(&config, |bytes| {
-        let text = String::from_utf8(bytes.clone()).expect("text");
-        *bytes = text
-            .replace("max_age_seconds = 1", "max_age_seconds = 0")
-            .into_bytes();
+    edit_file(config, |text| {
+        text.replace("max_age_seconds = 1", "max_age_seconds = 0")
     });
     // The node is killed at once, because the next round of retention would delete the
     // log up to the second snapshot.
@@ -449,10 +437,9 @@ async fn a_damaged_old_entry_is_named_and_never_served() {
     let file = oldest.display().to_string();
     assert_eq!(found["findings"][0]["severity"], "refused", "{found}");
     assert_eq!(found["findings"][0]["file"], file, "{found}");
-    cluster.node(VICTIM).start().expect("started");
-    cluster.wait_ready().await.expect("its state is sound");
+    bring_up(&mut cluster, VICTIM).await;
     let end = end_offset(&cluster).await;
-    let status = try_read_node(&cluster, VICTIM, end)
+    let status = each_event(&cluster, VICTIM, 0, 0..end, drop)
         .await
         .expect_err("an entry is missing");
     assert!(
@@ -471,8 +458,7 @@ async fn a_damaged_old_entry_is_named_and_never_served() {
 async fn the_scrub_finds_what_goes_bad_under_a_running_node() {
     let (mut cluster, mut acknowledged) = cluster_with_history().await;
     let oldest = segments(&cluster.node(VICTIM).spec().data_dir()).swap_remove(0);
-    cluster.node(VICTIM).start().expect("started");
-    cluster.wait_ready().await.expect("all is well");
+    bring_up(&mut cluster, VICTIM).await;
     let sound = fs::read(&oldest).expect("readable");
     let report = sound.windows(40).position(|window| window == [7; 40]);
     let position = report.expect("a position report") + 20;
@@ -499,14 +485,8 @@ async fn the_scrub_finds_what_goes_bad_under_a_running_node() {
         assert!(said.contains(part), "{part:?} is not in {said}");
     }
     let metrics = get(&admin, "/metrics").await;
-    assert!(
-        metrics.contains("huntlog_storage_damaged_segments 1\n"),
-        "{metrics}"
-    );
-    let scrubbed = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix("huntlog_storage_scrubbed_bytes_total "));
-    assert!(scrubbed.is_some_and(|bytes| bytes != "0"), "{scrubbed:?}");
+    assert_contains!(metrics, "huntlog_storage_damaged_segments 1\n");
+    assert!(metric(&metrics, "huntlog_storage_scrubbed_bytes_total") > 0.0);
     let log = cluster.node(VICTIM).log();
     assert_eq!(log.matches("a segment is damaged").count(), 1, "{log}");
 
@@ -522,14 +502,10 @@ async fn the_scrub_finds_what_goes_bad_under_a_running_node() {
 async fn a_directory_of_another_node_or_cluster_is_refused() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let mut other = Cluster::prepare(1, "").expect("files");
-    change(&other.node(1).spec().config_file(), |bytes| {
-        let text = String::from_utf8(bytes.clone()).expect("text");
-        *bytes = text
-            .replace(r#"name = "test""#, r#"name = "other""#)
-            .into_bytes();
+    edit_file(other.node(1).spec().config_file(), |text| {
+        text.replace(r#"name = "test""#, r#"name = "other""#)
     });
-    other.start_all().expect("started");
-    other.wait_ready().await.expect("another cluster");
+    start_nodes(&mut other).await;
     let mut namesake = Cluster::start(1).await.expect("one of the same name");
     namesake.node(1).stop().await.expect("stopped");
     let load = Load::start(&cluster, 2).await;
@@ -565,12 +541,10 @@ async fn a_directory_of_another_node_or_cluster_is_refused() {
         let status = ended(cluster.node(VICTIM)).await;
         let log = cluster.node(VICTIM).log().split_off(known);
         assert_eq!(status, REFUSED, "{log}");
-        assert!(log.contains(says), "{log}");
+        assert_contains!(log, says);
         fs::remove_dir_all(&own).expect("removed");
     }
     fs::rename(&aside, &own).expect("moved back");
-    cluster.node(VICTIM).start().expect("started");
-    cluster.wait_ready().await.expect("all is well");
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    bring_up(&mut cluster, VICTIM).await;
+    load.check(&cluster).await;
 }

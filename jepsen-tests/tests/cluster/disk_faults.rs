@@ -10,32 +10,22 @@ use std::time::Duration;
 use huntlog_client::proto::TakeSnapshotRequest;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
 use huntlog_client::proto::event_service_client::EventServiceClient;
-use huntlog_jepsen::{
-    Cluster, ClusterError, Injection, LoopDisk, NodeProcess, NodeSpec, Throttle, channel,
-};
+use huntlog_jepsen::{Cluster, ClusterError, Injection, LoopDisk, NodeProcess, Throttle, channel};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::catch_up::{fill, mebibyte};
-use crate::failover::Load;
-use crate::hostile::{open, request};
-use crate::support::{check_all_nodes, ended, get, no_node_panicked};
+use crate::support::{
+    Load, assert_contains, bring_up, check_all_nodes, ended, events_at, fill, get, is_possible,
+    mebibyte, metric, no_node_panicked, open, request, spec_of, start_on_disks, until,
+};
 
 /// The exit status of a node that failed while running. A supervisor starts it again.
 const FAILED: i32 = 1;
 /// The exit status of a node that lacks a resource of its computer, such as room on the
 /// disk.
 const LACKING: i32 = 3;
-
-#[expect(clippy::print_stdout, reason = "a test that is skipped says why")]
-pub(crate) fn is_possible(reason: Option<&str>) -> bool {
-    if let Some(reason) = reason {
-        println!("skipped: {reason}");
-    }
-    reason.is_none()
-}
 
 /// The newest segment in a data directory, which is the one being written.
 fn open_segment(data_dir: &Path) -> String {
@@ -48,30 +38,13 @@ fn open_segment(data_dir: &Path) -> String {
         .to_string()
 }
 
-/// Makes three nodes, each with a disk of its own of `bytes`.
-async fn cluster_on_disks(bytes: u64) -> Cluster {
-    let mut cluster = Cluster::prepare(3, "").expect("files");
-    for id in 1..=3 {
-        cluster.add_disk(id, bytes).expect("a disk");
-    }
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("a cluster");
-    cluster
-}
-
-async fn nothing_is_lost(cluster: &Cluster, load: Load) {
-    let acknowledged = load.finish().await;
-    check_all_nodes(cluster, &acknowledged).await;
-    no_node_panicked(cluster);
-}
-
 /// Fills the leader's disk. The node runs out of space for its segments or, if a whole segment
 /// is preallocated, for its index.
 async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
     if !is_possible(LoopDisk::unavailable()) {
         return;
     }
-    let mut cluster = cluster_on_disks(disk_bytes).await;
+    let mut cluster = start_on_disks(disk_bytes).await;
     let load = Load::start(&cluster, 8).await;
     load.progress(&cluster, 50).await;
     let victim = cluster.leader().await.expect("a leader");
@@ -82,12 +55,11 @@ async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
         .lines()
         .find(|line| line.contains(r#""message":"the node stops""#));
     let stops = stops.expect("it says why it stops");
-    for said in [
+    assert_contains!(
+        stops,
         "No space left on device",
-        "make room on the disk, then restart the node",
-    ] {
-        assert!(stops.contains(said), "{stops}");
-    }
+        "make room on the disk, then restart the node"
+    );
     load.progress(&cluster, 50).await;
 
     // Reserved space lets the node start one more time on a completely full disk.
@@ -100,9 +72,7 @@ async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
         // ready.
         Err(ClusterError::Ended { node, .. }) if node == victim => {
             let log = cluster.node(victim).log().split_off(known);
-            for said in ["the data directory is open", "No space left on device"] {
-                assert!(log.contains(said), "{log}");
-            }
+            assert_contains!(log, "the data directory is open", "No space left on device");
         }
         Err(error) => panic!("it is back: {error}"),
     }
@@ -123,7 +93,7 @@ async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
     cluster.node(victim).start().expect("started");
     load.progress(&cluster, 50).await;
     cluster.wait_ready().await.expect("it is back");
-    nothing_is_lost(&cluster, load).await;
+    load.check(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -190,30 +160,22 @@ async fn a_failing_disk_ends_the_node_and_a_failed_sync_is_not_tried_again() {
         };
         assert_eq!(ended(node).await, status, "{fault}");
         let log = node.log().split_off(known);
-        assert!(log.contains(said) && log.contains(&named), "{log}");
+        assert_contains!(log, said, &named);
         load.progress(&cluster, 50).await;
-        cluster.node(victim).start().expect("started again");
-        cluster.wait_ready().await.expect("it catches up");
+        bring_up(&mut cluster, victim).await;
     }
-    nothing_is_lost(&cluster, load).await;
-}
-
-fn spec(cluster: &Cluster, id: u64) -> &NodeSpec {
-    let mut nodes = cluster.nodes().iter().map(NodeProcess::spec);
-    nodes.find(|spec| spec.id == id).expect("a node")
+    load.check(&cluster).await;
 }
 
 /// Waits until another node follows a leader other than `victim`.
 async fn led_by_another(cluster: &Cluster, victim: u64) {
     let other = victim % 3 + 1;
-    cluster
-        .wait_for("a leader whose disk works", async || {
-            let status = cluster.status(other).await?;
-            let leader = status.partitions.first()?.leader_id;
-            (leader != 0 && leader != victim).then_some(())
-        })
-        .await
-        .expect("one leads");
+    until(cluster, "a leader whose disk works", async || {
+        let status = cluster.status(other).await?;
+        let leader = status.partitions.first()?.leader_id;
+        (leader != 0 && leader != victim).then_some(())
+    })
+    .await;
 }
 
 /// Appends at one node only, like a client that knows no other, until told to `stop`.
@@ -249,7 +211,7 @@ async fn a_disk_that_hangs_stops_neither_the_cluster_nor_its_node() {
     if !is_possible(LoopDisk::unavailable()) {
         return;
     }
-    let cluster = cluster_on_disks(1 << 30).await;
+    let cluster = start_on_disks(1 << 30).await;
     let load = Load::start(&cluster, 8).await;
     load.progress(&cluster, 50).await;
     let leader = cluster.leader().await.expect("a leader");
@@ -257,14 +219,12 @@ async fn a_disk_that_hangs_stops_neither_the_cluster_nor_its_node() {
         cluster.disk(victim).freeze().expect("frozen");
         let thaw = Instant::now() + Duration::from_secs(10);
         load.progress(&cluster, 300).await;
-        let admin_address = spec(&cluster, victim).admin_address();
-        cluster
-            .wait_for("a warning of the disk", async || {
-                let ready = get(&admin_address, "/readyz").await;
-                ready.contains("disk_hangs").then_some(())
-            })
-            .await
-            .expect("it is told");
+        let admin_address = spec_of(&cluster, victim).admin_address();
+        until(&cluster, "a warning of the disk", async || {
+            let ready = get(&admin_address, "/readyz").await;
+            ready.contains("disk_hangs").then_some(())
+        })
+        .await;
         led_by_another(&cluster, victim).await;
         assert!(Instant::now() < thaw, "the others do not wait for the disk");
         // The disk has to hang for a fixed time, so there is no event to wait for.
@@ -273,7 +233,7 @@ async fn a_disk_that_hangs_stops_neither_the_cluster_nor_its_node() {
         load.progress(&cluster, 50).await;
         cluster.wait_ready().await.expect("it catches up");
     }
-    nothing_is_lost(&cluster, load).await;
+    load.check(&cluster).await;
     for node in cluster.nodes() {
         let starts = node.log().matches(r#""message":"starting""#).count();
         assert_eq!(starts, 1, "{}", node.log());
@@ -294,16 +254,14 @@ async fn a_leader_whose_disk_hangs_under_load_gives_way() {
     if !is_possible(LoopDisk::unavailable()) {
         return;
     }
-    let cluster = cluster_on_disks(1 << 30).await;
+    let cluster = start_on_disks(1 << 30).await;
     let load = Load::start(&cluster, 2).await;
     load.progress(&cluster, 50).await;
     let victim = cluster.leader().await.expect("a leader");
     let stop = Arc::<AtomicBool>::default();
     let mut callers = JoinSet::new();
     for number in 0..CALLERS {
-        let address = spec(&cluster, victim).client_address();
-        let channel = channel(&address).await.expect("it listens");
-        let mut client = EventServiceClient::new(channel);
+        let mut client = events_at(&cluster, victim).await;
         let session = format!("caller-{number}");
         let epoch = open(&mut client, &session).await.epoch;
         callers.spawn(longest_wait(client, session, epoch, stop.clone()));
@@ -354,22 +312,15 @@ async fn a_slow_disk_slows_its_node_alone() {
         load.progress(&cluster, 50).await;
         cluster.wait_ready().await.expect("it catches up");
     }
-    nothing_is_lost(&cluster, load).await;
+    load.check(&cluster).await;
 }
 
 /// Reads the number of syncs of the node's log, and their total duration in seconds.
 async fn syncs(node: &NodeProcess) -> (f64, f64) {
     let text = get(&node.spec().admin_address(), "/metrics").await;
-    let value = |name: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(name));
-        let value = line.and_then(|rest| rest.rsplit(' ').next());
-        value
-            .and_then(|value| value.parse().ok())
-            .expect("a number")
-    };
     (
-        value("huntlog_storage_sync_seconds_count"),
-        value("huntlog_storage_sync_seconds_sum"),
+        metric(&text, "huntlog_storage_sync_seconds_count"),
+        metric(&text, "huntlog_storage_sync_seconds_sum"),
     )
 }
 
@@ -379,7 +330,7 @@ async fn a_disk_of_few_writes_a_second_slows_its_node_alone() {
     if !is_possible(Throttle::unavailable()) {
         return;
     }
-    let mut cluster = cluster_on_disks(1 << 30).await;
+    let mut cluster = start_on_disks(1 << 30).await;
     let load = Load::start(&cluster, 8).await;
     load.progress(&cluster, 50).await;
     let leader = cluster.leader().await.expect("a leader");
@@ -405,5 +356,5 @@ async fn a_disk_of_few_writes_a_second_slows_its_node_alone() {
         load.progress(&cluster, 50).await;
         cluster.wait_ready().await.expect("it catches up");
     }
-    nothing_is_lost(&cluster, load).await;
+    load.check(&cluster).await;
 }

@@ -10,6 +10,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::process::Command;
 
+use crate::support::repository;
+
 const TLS_PAGE: &str = "docs/operating/tls.md";
 const PARTITIONS_PAGE: &str = "docs/operating/partitions.md";
 const CLIENTS_PAGE: &str = "docs/developing/clients.md";
@@ -53,11 +55,6 @@ struct Block {
     commands: String,
     /// The expected output; empty where none is shown. `...` matches anything.
     shown: String,
-}
-
-pub(crate) fn repository() -> PathBuf {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    tests.parent().expect("it is in the repository").to_owned()
 }
 
 /// The blocks of `page` that are commands. A block of Python becomes a command that

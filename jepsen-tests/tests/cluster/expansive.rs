@@ -4,24 +4,22 @@
 
 use std::time::{Duration, Instant};
 
-use huntlog_client::proto::event_service_client::EventServiceClient;
 use huntlog_client::proto::{
-    AppendRequest, AppendResponse, Batch, Clue, Event, EventOutcome, GetPlayerRequest,
-    HuntDefinition, ReadRequest, SubscribeRequest, append_stream_response::Result as Answer,
-    event_outcome::Outcome, subscribe_request::Start,
+    AppendRequest, AppendResponse, Batch, Clue, EventOutcome, HuntDefinition, ReadRequest,
+    append_stream_response::Result as Answer,
 };
 use huntlog_client::{Client, Producer, event};
-use huntlog_jepsen::{Cluster, binary, channel};
+use huntlog_jepsen::{Cluster, binary};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Code;
-use tonic::transport::Channel;
 
-use crate::failover::Acknowledged;
-use crate::hostile::resident_bytes;
-use crate::support::{check_all_nodes, patient_client};
-use crate::upgrade::old_release;
+use crate::support::{
+    Acknowledged, accepted_offset, append_batch, assert_contains, bring_up, check_all_nodes,
+    events_at, from_offset, hunt_of, offsets_of, old_release, patient_client, player_request,
+    resident_bytes, start_cluster, start_nodes, until,
+};
 
 const HUNT: &str = "fan";
 const CLUES: usize = 4_096;
@@ -49,26 +47,11 @@ fn definition() -> HuntDefinition {
         requires: (number > 0).then(|| clue(0)).into_iter().collect(),
         ..Clue::default()
     };
-    HuntDefinition {
-        clues: (0..CLUES).map(clue).collect(),
-        ..HuntDefinition::default()
-    }
-}
-
-/// Connects to the node `id` with gRPC's default limit of 4 MiB for an answer.
-async fn plain_client(cluster: &Cluster, id: u64) -> EventServiceClient<Channel> {
-    let nodes = cluster.nodes().iter();
-    let mut addresses = nodes.filter(|node| node.spec().id == id);
-    let address = addresses.next().expect("a node").spec().client_address();
-    EventServiceClient::new(channel(&address).await.expect("it listens"))
+    hunt_of((0..CLUES).map(clue))
 }
 
 fn offsets(outcomes: &[EventOutcome]) -> Vec<u64> {
-    let offset = |outcome: &Option<Outcome>| match outcome {
-        Some(Outcome::Accepted(accepted)) => accepted.offset,
-        other => panic!("a right answer was not accepted: {other:?}"),
-    };
-    outcomes.iter().map(|one| offset(&one.outcome)).collect()
+    outcomes.iter().map(accepted_offset).collect()
 }
 
 /// Sends a batch to each node again, as a single request and in a stream.
@@ -78,12 +61,12 @@ async fn repeat(cluster: &Cluster, request: &AppendRequest, expected: &[u64]) {
         assert_eq!(offsets(&answer.outcomes), expected);
     };
     for id in 1..=3 {
-        let mut client = plain_client(cluster, id).await;
+        let mut client = events_at(cluster, id).await;
         let again = async || match client.append(request.clone()).await {
             Err(status) if status.code() == Code::Unavailable => None,
             answered => Some(answered),
         };
-        let again = cluster.wait_for("a leader", again).await.expect("one");
+        let again = until(cluster, "a leader", again).await;
         check(again.expect("answered again").into_inner());
         let stream = client.append_stream(tokio_stream::iter([request.clone()]));
         let mut answers = stream.await.expect("opened").into_inner();
@@ -98,7 +81,7 @@ async fn repeat(cluster: &Cluster, request: &AppendRequest, expected: &[u64]) {
 /// Reads everything from each node, and subscribes to each.
 async fn read_all(cluster: &Cluster, last: u64) {
     for id in 1..=3 {
-        let mut client = plain_client(cluster, id).await;
+        let mut client = events_at(cluster, id).await;
         let read = client.read(ReadRequest::default()).await;
         let mut read = read.expect("readable").into_inner();
         let mut next = 0;
@@ -106,10 +89,7 @@ async fn read_all(cluster: &Cluster, last: u64) {
             next += page.events.len() as u64;
         }
         assert!(next > last, "{next} events of {last}");
-        let request = SubscribeRequest {
-            start: Some(Start::FromOffset(0)),
-            ..SubscribeRequest::default()
-        };
+        let request = from_offset(0);
         let subscribed = client.subscribe(request).await;
         let mut subscribed = subscribed.expect("opened").into_inner();
         let followed = async {
@@ -150,24 +130,16 @@ async fn stand_by(producer: Producer, stop: watch::Receiver<bool>) -> (Duration,
     while !*stop.borrow() {
         let started = Instant::now();
         let chat = event::custom(HUNT, "", "chat", vec![7; 10_000]);
-        let ticket = producer.append_batch(vec![chat]).await.expect("room");
-        let appended = ticket.await.expect("appended");
+        let appended = append_batch(&producer, vec![chat]).await;
         longest = longest.max(started.elapsed());
-        let outcomes = appended.outcomes.expect("a fresh outcome is kept");
         let batch = (producer.session().to_owned(), appended.sequence);
-        acknowledged.insert(batch, offsets(&outcomes));
+        acknowledged.insert(batch, offsets_of(&appended));
     }
     (longest, acknowledged)
 }
 
 fn player(number: usize) -> String {
     format!("p{number}")
-}
-
-async fn append(producer: &Producer, events: Vec<Event>) -> Vec<u64> {
-    let ticket = producer.append_batch(events).await.expect("room");
-    let outcomes = ticket.await.expect("applied").outcomes;
-    offsets(&outcomes.expect("a fresh outcome is kept"))
 }
 
 /// Creates and starts the hunt, with `players` players in it.
@@ -179,7 +151,7 @@ async fn set_up(client: &Client, players: usize) -> Producer {
         event::hunt_started(HUNT),
     ];
     events.extend((0..players).map(|number| event::player_registered(HUNT, &player(number), "")));
-    append(&producer, events).await;
+    append_batch(&producer, events).await;
     producer
 }
 
@@ -212,23 +184,17 @@ fn memory_is_bounded(cluster: &Cluster) {
 #[ignore = "scripts/test --all slow"]
 async fn who_unlocks_all_clues_for_all_players_at_once_harms_nobody() {
     let config = "[snapshot]\nevery_bytes = 1048576\n";
-    let mut cluster = Cluster::prepare(3, config).expect("files");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    let mut cluster = start_cluster(3, config).await;
     let client = patient_client(&cluster);
     let players = set_up(&client, PLAYERS).await;
 
     let bystander = Bystander::start(&client, "bystander").await;
     let request = solving(&players, PLAYERS);
     let events = request.batch.clone().expect("it has one").events;
-    let first = append(&players, events).await;
+    let first = offsets_of(&append_batch(&players, events).await);
     repeat(&cluster, &request, &first).await;
     read_all(&cluster, *first.last().expect("it has events")).await;
-    let player = GetPlayerRequest {
-        hunt: HUNT.to_owned(),
-        player: player(0),
-        ..GetPlayerRequest::default()
-    };
+    let player = player_request(HUNT, &player(0));
     let player = client.player(player).await.expect("known").player;
     assert_eq!(player.expect("one").open_clues.len(), CLUES - 1);
     memory_is_bounded(&cluster);
@@ -239,8 +205,7 @@ async fn who_unlocks_all_clues_for_all_players_at_once_harms_nobody() {
     let bystander = Bystander::start(&client, "bystander-2").await;
     for id in 1..=3 {
         cluster.node(id).kill().await.expect("killed");
-        cluster.node(id).start().expect("started");
-        cluster.wait_ready().await.expect("it starts again");
+        bring_up(&mut cluster, id).await;
     }
     acknowledged.extend(bystander.end().await.1);
     acknowledged.insert((players.session().to_owned(), 2), first);
@@ -261,12 +226,11 @@ async fn a_cluster_that_holds_such_an_entry_goes_on() {
     for node in cluster.nodes_mut() {
         node.set_program(&old);
     }
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     let players = set_up(&patient_client(&cluster), PLAYERS).await;
     let request = solving(&players, PLAYERS);
     let leader = cluster.leader().await.expect("a leader");
-    let mut client = plain_client(&cluster, leader).await;
+    let mut client = events_at(&cluster, leader).await;
     let status = client.append(request.clone()).await;
     let status = status.expect_err("its answer is too large");
     assert_eq!(status.code(), Code::OutOfRange, "{status:?}");
@@ -275,8 +239,7 @@ async fn a_cluster_that_holds_such_an_entry_goes_on() {
     for id in 1..=3 {
         cluster.node(id).stop().await.expect("stopped");
         cluster.node(id).set_program(&new);
-        cluster.node(id).start().expect("started");
-        cluster.wait_ready().await.expect("it starts");
+        bring_up(&mut cluster, id).await;
     }
     // Three events set the hunt up, and then each player is registered.
     let first: Vec<u64> = (3 + PLAYERS as u64..).take(PLAYERS).collect();
@@ -285,10 +248,7 @@ async fn a_cluster_that_holds_such_an_entry_goes_on() {
     memory_is_bounded(&cluster);
     for node in cluster.nodes() {
         let log = node.log();
-        assert!(
-            log.contains("unlocked more clues than its apply record can hold"),
-            "{log}"
-        );
+        assert_contains!(log, "unlocked more clues than its apply record can hold");
     }
     let acknowledged = [((players.session().to_owned(), 2), first)];
     check_all_nodes(&cluster, &acknowledged.into()).await;

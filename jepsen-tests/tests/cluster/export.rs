@@ -1,35 +1,25 @@
 //! Exports of events, scoreboards and guesses.
 
 use huntlog_client::event;
-use huntlog_client::proto::{Clue, HuntDefinition};
 use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
 
-use crate::disk_faults::is_possible;
-use crate::members::ask;
-use crate::support::{huntctl, patient_client, recorded_hunt, succeed};
-
-/// Runs huntctl, and returns its output and its messages.
-async fn run(cluster: &Cluster, words: &str) -> (String, String) {
-    let mut command = huntctl(&cluster.endpoints());
-    command.args(words.split(' ')).current_dir(cluster.dir());
-    let output = succeed(command).await;
-    let [out, messages] =
-        [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
-    (out, messages)
-}
+use crate::support::{
+    append_batch, assert_contains, clue, hunt_of, is_possible, patient_client, recorded_hunt, run,
+    run_text,
+};
 
 /// Replays the export of `hunt`, and compares the scoreboards. Returns the export's messages.
 async fn round_trip(cluster: &Cluster, hunt: &str, flags: &str) -> String {
-    let (file, messages) = run(cluster, &format!("hunt export {hunt}{flags}")).await;
+    let (file, messages) = run_text(cluster, &format!("hunt export {hunt}{flags}")).await;
     std::fs::write(cluster.dir().join("guesses.csv"), file).expect("written");
-    let (_, notes) = run(cluster, "replay guesses.csv --hunt copy --batch 512").await;
+    let (_, notes) = run_text(cluster, "replay guesses.csv --hunt copy --batch 512").await;
     assert!(
         !notes.contains("skipped") && !notes.contains("taken for"),
         "{notes}"
     );
     let board = async |hunt| {
-        let board = ask(&cluster.endpoints(), &["hunt", "scoreboard", hunt])
+        let board = run(cluster, &format!("hunt scoreboard {hunt}"))
             .await
             .done();
         let rows = board["rows"].as_array().expect("rows").iter();
@@ -43,20 +33,11 @@ async fn round_trip(cluster: &Cluster, hunt: &str, flags: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
     let cluster = Cluster::start_partitioned(1, 3).await.expect("a cluster");
-    let clue = |id: &str, answer: &str, points| Clue {
-        id: id.to_owned(),
-        answers: vec![answer.to_owned()],
-        points,
-        ..Clue::default()
-    };
-    let definition = HuntDefinition {
-        clues: vec![
-            clue("a", "x1", 5),
-            clue("-b", "two", 2),
-            clue("c", "three", 2),
-        ],
-        ..HuntDefinition::default()
-    };
+    let definition = hunt_of([
+        clue("a", "x1", 5),
+        clue("-b", "two", 2),
+        clue("c", "three", 2),
+    ]);
     let like_a_row = " a\"\n2024-05-04T10:00:00Z,t,p,g,Y\n";
     let mut events = vec![
         event::hunt_created("h", definition.clone()),
@@ -85,24 +66,19 @@ async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
         .await
         .expect("opened");
     for event in events {
-        producer
-            .append(event)
-            .await
-            .expect("queued")
-            .await
-            .expect("appended");
+        append_batch(&producer, vec![event]).await;
     }
 
-    let (lines, messages) = run(&cluster, "event export").await;
+    let (lines, messages) = run_text(&cluster, "event export").await;
     assert_eq!(messages, "huntctl: exported 15 events\n");
-    assert_eq!(lines, run(&cluster, "event read -o json").await.0);
-    let (line, _) = run(&cluster, "event export --hunt h --effect answer_wrong").await;
+    assert_eq!(lines, run_text(&cluster, "event read -o json").await.0);
+    let (line, _) = run_text(&cluster, "event export --hunt h --effect answer_wrong").await;
     let wrong: Value = serde_json::from_str(&line).expect("one line");
     assert_eq!(
         wrong["event"]["clue_attempted"],
         json!({"clue": "a", "answer": like_a_row})
     );
-    let (table, _) = run(&cluster, "event export --format csv --hunt h --player ada").await;
+    let (table, _) = run_text(&cluster, "event export --format csv --hunt h --player ada").await;
     let rows = Vec::from_iter(table.lines());
     assert!(
         rows[1].contains(r#",h,5,ada,player_registered,,,"{""display_name"":""=1+1""}",[],"#),
@@ -114,7 +90,7 @@ async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
     );
     assert_eq!((rows.len(), rows[0].split(',').count()), (3, 16));
 
-    let (table, _) = run(&cluster, "hunt scoreboard h --csv").await;
+    let (table, _) = run_text(&cluster, "hunt scoreboard h --csv").await;
     let starts = [
         "rank,player,name,points,",
         "1,ada,'=1+1,5,1,",
@@ -137,23 +113,17 @@ async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
         messages.contains("4 attempts; left out 1") && !messages.contains("warning"),
         "{messages}"
     );
-    let (copy, _) = run(&cluster, "event export --hunt copy --effect answer_wrong").await;
-    assert!(copy.contains(&json!(like_a_row).to_string()), "{copy}");
+    let (copy, _) = run_text(&cluster, "event export --hunt copy --effect answer_wrong").await;
+    assert_contains!(copy, &json!(like_a_row).to_string());
 
-    run(&cluster, "player adjust h ada 1").await;
-    let (_, messages) = run(&cluster, "hunt export h").await;
-    assert!(
-        messages.contains("lacks the effects of: points_adjusted"),
-        "{messages}"
-    );
-    let endpoints = &cluster.endpoints();
-    ask(endpoints, &["hunt", "export", "h", "--clock", "occurred"])
+    run_text(&cluster, "player adjust h ada 1").await;
+    let (_, messages) = run_text(&cluster, "hunt export h").await;
+    assert_contains!(messages, "lacks the effects of: points_adjusted");
+    run(&cluster, "hunt export h --clock occurred")
         .await
         .refused("use --clock log");
-    ask(endpoints, &["hunt", "export", "none"])
-        .await
-        .refused("NOT_FOUND");
-    ask(endpoints, &["event", "export", "--hunt", "none"])
+    run(&cluster, "hunt export none").await.refused("NOT_FOUND");
+    run(&cluster, "event export --hunt none")
         .await
         .refused("NOT_FOUND");
 }
@@ -170,7 +140,7 @@ async fn the_recorded_hunt_survives_a_round_trip() {
     let Some(recording) = recording else { return };
     let cluster = Cluster::start(1).await.expect("a cluster");
     std::fs::copy(recording, cluster.dir().join("recorded.csv")).expect("copied");
-    run(&cluster, "replay recorded.csv --hunt recorded --batch 512").await;
+    run_text(&cluster, "replay recorded.csv --hunt recorded --batch 512").await;
     let messages = round_trip(&cluster, "recorded", " --clock occurred").await;
     assert_eq!(messages, "huntctl: exported 38508 attempts\n");
 }

@@ -5,14 +5,13 @@ use std::fs;
 
 use huntlog_jepsen::Cluster;
 
-use crate::members::ask;
-use crate::support::{copy_dir, ended};
+use crate::support::{ask, assert_contains, copy_dir, ended, start_nodes, until};
 
 const FORKED: &str = "holds committed entries of partition 0 that node";
 
 async fn play(endpoints: &[String], hunt: &str) {
-    let words = ["play", "--hunt", hunt, "--teams", "3", "--events", "120"];
-    ask(endpoints, &words).await.done();
+    let line = format!("play --hunt {hunt} --teams 3 --events 120");
+    ask(endpoints, &line).await.done();
 }
 
 /// Returns a stopped cluster in which only node 1 has the hunt `later`.
@@ -20,8 +19,7 @@ async fn set_two_nodes_back() -> Cluster {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     for is_copied in [false, true] {
         if is_copied {
-            cluster.start_all().expect("started");
-            cluster.wait_ready().await.expect("ready");
+            start_nodes(&mut cluster).await;
             play(&cluster.endpoints(), "later").await;
             cluster.settled_digests().await.expect("all have it");
         }
@@ -52,10 +50,7 @@ async fn a_node_whose_peers_were_set_back_says_so_and_keeps_its_events() {
     cluster.node(1).start().expect("started");
     assert_eq!(ended(cluster.node(1)).await, 4);
     let log = cluster.node(1).log();
-    assert!(
-        log.contains(FORKED) && log.contains("keep it unchanged"),
-        "{log}"
-    );
+    assert_contains!(log, FORKED, "keep it unchanged");
     assert!(
         !log.contains("new node id") && !log.contains("is lost"),
         "{log}"
@@ -77,7 +72,7 @@ async fn a_fork_is_found_by_a_node_that_already_runs() {
     // Paused, the survivor has made its checks at the start, and cannot win the election.
     cluster.node(1).start().expect("started");
     let runs = async || cluster.replica(1, 0).await;
-    cluster.wait_for("its Raft", runs).await.expect("it runs");
+    until(&cluster, "its Raft", runs).await;
     cluster.node(1).pause().expect("paused");
     for id in [2, 3] {
         cluster.node(id).start().expect("started");
@@ -85,7 +80,7 @@ async fn a_fork_is_found_by_a_node_that_already_runs() {
     play(&cluster.endpoints()[1..], "other").await;
     cluster.node(1).resume().expect("goes on");
     let is_told = async || cluster.nodes()[0].log().contains(FORKED).then_some(());
-    cluster.wait_for("the fork", is_told).await.expect("told");
+    until(&cluster, "the fork", is_told).await;
     let log = cluster.node(1).log();
     assert!(
         !log.contains("new node id") && !log.contains("is lost"),
@@ -98,7 +93,7 @@ async fn every_read_command_works_without_a_quorum_and_says_when_it_stops_early(
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     play(&cluster.endpoints(), "h").await;
     let survivor = [cluster.endpoints().remove(0)];
-    let run = async |line: &str| ask(&survivor, &Vec::from_iter(line.split(' '))).await;
+    let run = async |line: &str| ask(&survivor, line).await;
     run("group create g").await.done();
     run("event read")
         .await
@@ -118,10 +113,7 @@ async fn every_read_command_works_without_a_quorum_and_says_when_it_stops_early(
         cluster.node(id).kill().await.expect("killed");
     }
     let is_alone = async || (!cluster.is_ready(1).await).then_some(());
-    cluster
-        .wait_for("the lost quorum", is_alone)
-        .await
-        .expect("noticed");
+    until(&cluster, "the lost quorum", is_alone).await;
     run("hunt scoreboard h --timeout 1s")
         .await
         .unavailable("--stale");

@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
+use huntlog_client::event;
 use huntlog_client::proto::hunt_service_client::HuntServiceClient;
-use huntlog_client::proto::{Clue, GetPlayerRequest, HuntDefinition};
-use huntlog_client::{Client, ClientOptions, event};
 use huntlog_jepsen::run::{Links, Plan};
-use huntlog_jepsen::{Cluster, Flow, Network, NodeSpec, channel};
+use huntlog_jepsen::{Cluster, Flow, Network};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
+
+use crate::support::{
+    HUNT, channel_to, client_of, direct_client, open_hunt, player_request, prepare_on, spec_of,
+    start_nodes,
+};
 
 /// A leader refuses reads once it has heard no quorum for a second, or for a lease if that is
 /// longer. With these timers an election fits into that second, even on a busy machine.
 const TIMERS: &str = "[raft]\nheartbeat_ms = 30\nelection_min_ms = 100\nelection_max_ms = 200\n";
-const HUNT: &str = "pier";
 /// The pause between the steps of a round. If it is too short, the test is weaker but does not fail.
 const STEP: Duration = Duration::from_millis(40);
 
@@ -30,32 +33,9 @@ fn old_responses_confirm_no_read_at_a_deposed_leader() {
     runtime.block_on(async {
         let links = Links::start(&mut network, &[1, 2, 3]).expect("links");
         let dir = tempfile::tempdir().expect("a directory");
-        let spec = |id| NodeSpec {
-            id,
-            ip: Network::address(id),
-            dir: dir.path().join(format!("node{id}")),
-            namespace: Some(network.namespace(id)),
-        };
-        let cluster = Cluster::prepare_at(dir.path(), (1..=3).map(spec).collect(), TIMERS);
-        let mut cluster = cluster.expect("files");
-        cluster.start_all().expect("started");
-        cluster.wait_ready().await.expect("ready");
-        let definition = HuntDefinition {
-            clues: vec![Clue {
-                id: "bollard".to_owned(),
-                answers: vec!["seven".to_owned()],
-                ..Clue::default()
-            }],
-            ..HuntDefinition::default()
-        };
-        let client = Client::connect(cluster.endpoints(), ClientOptions::default());
-        let setup = client.expect("a client").session("setup").await;
-        let events = vec![
-            event::hunt_created(HUNT, definition),
-            event::hunt_opened(HUNT),
-        ];
-        let ticket = setup.as_ref().expect("opened").append_batch(events).await;
-        ticket.expect("taken").await.expect("acknowledged");
+        let mut cluster = prepare_on(&network, dir.path(), 3, TIMERS);
+        start_nodes(&mut cluster).await;
+        open_hunt(&client_of(&cluster)).await;
         for number in 0..5 {
             round(&cluster, &links, &format!("player-{number}")).await;
             cluster.wait_ready().await.expect("ready again");
@@ -63,19 +43,9 @@ fn old_responses_confirm_no_read_at_a_deposed_leader() {
     });
 }
 
-fn address(cluster: &Cluster, id: u64) -> String {
-    let node = cluster.nodes().iter().find(|node| node.spec().id == id);
-    node.expect("a member").spec().client_address()
-}
-
 /// Opens a session through the node `id` alone, which puts an entry into the log.
 async fn session_at(address: String, name: String) -> Option<huntlog_client::Producer> {
-    let options = ClientOptions {
-        follow_leader: false,
-        ..ClientOptions::default()
-    };
-    let client = Client::connect([address], options).expect("a client");
-    client.session(&name).await.ok()
+    direct_client(&address).session(&name).await.ok()
 }
 
 async fn round(cluster: &Cluster, links: &Links, player: &str) {
@@ -86,14 +56,14 @@ async fn round(cluster: &Cluster, links: &Links, player: &str) {
         listener,
         responses,
     };
-    let reader = channel(&address(cluster, old)).await.expect("it listens");
+    let reader = channel_to(cluster, old).await;
 
     // The followers acknowledge an entry, and their responses stay on the links.
     for other in others {
         links.hold(flow(old, other, true));
     }
     tokio::spawn(session_at(
-        address(cluster, old),
+        spec_of(cluster, old).client_address(),
         format!("before-{player}"),
     ));
     sleep(STEP).await;
@@ -109,18 +79,14 @@ async fn round(cluster: &Cluster, links: &Links, player: &str) {
         let leader = cluster.replica(others[0], 0).await?.leader_id;
         others.contains(&leader).then_some(leader)
     });
-    let new = address(cluster, elected.await.expect("elected"));
+    let new = spec_of(cluster, elected.await.expect("elected")).client_address();
     let producer = session_at(new, player.to_owned()).await.expect("opened");
     let registered = producer.append(event::player_registered(HUNT, player, ""));
     let registered = registered.await.expect("taken").await;
     registered.expect("acknowledged");
 
     // A read begins at the old leader, which then gets the old responses, link by link.
-    let request = GetPlayerRequest {
-        hunt: HUNT.to_owned(),
-        player: player.to_owned(),
-        ..GetPlayerRequest::default()
-    };
+    let request = player_request(HUNT, player);
     let read = tokio::spawn(async { HuntServiceClient::new(reader).get_player(request).await });
     for other in others {
         sleep(STEP).await;

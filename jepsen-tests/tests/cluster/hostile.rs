@@ -4,22 +4,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use huntlog_client::event;
 use huntlog_client::proto::event_service_client::EventServiceClient;
 use huntlog_client::proto::{
-    AppendRequest, AppendStreamResponse, Batch, Clue, HuntDefinition, OpenSessionRequest,
-    OpenSessionResponse, ReadRequest, SubscribeRequest, append_stream_response::Result as Answer,
-    event_outcome::Outcome, subscribe_request::Start,
+    AppendRequest, AppendStreamResponse, OpenSessionRequest, ReadRequest,
+    append_stream_response::Result as Answer, event_outcome::Outcome,
 };
-use huntlog_jepsen::{Cluster, NodeProcess};
+use huntlog_jepsen::Cluster;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{check_all_nodes, get};
+use crate::support::{
+    NOT_APPLIED, assert_contains, assert_refusal, check_all_nodes, create_hunt, from_offset, get,
+    open, open_writer, request, resident_bytes, until, write,
+};
 
-const HUNT: &str = "cove";
 const MIB: u64 = 1 << 20;
 /// The time limit for a node to close a connection whose client never completes the handshake.
 /// The node's own timeout is five seconds.
@@ -33,74 +34,6 @@ async fn connect(address: &str) -> EventServiceClient<Channel> {
         .await
         .expect("it listens");
     EventServiceClient::new(channel).max_decoding_message_size(16 << 20)
-}
-
-pub(crate) async fn open(
-    client: &mut EventServiceClient<Channel>,
-    session: &str,
-) -> OpenSessionResponse {
-    let nonce = format!("a nonce {}", std::process::id())
-        .into_bytes()
-        .into();
-    let request = OpenSessionRequest {
-        partition: 0,
-        session: session.to_owned(),
-        nonce,
-        epoch: 0,
-    };
-    client
-        .open_session(request)
-        .await
-        .expect("opened")
-        .into_inner()
-}
-
-/// Creates the hunt that all requests append to. Its event has offset 0.
-pub(crate) async fn create_hunt(client: &mut EventServiceClient<Channel>) {
-    let opened = open(client, "organiser").await;
-    let mut created = request("organiser", opened.epoch, 1, 0);
-    let definition = HuntDefinition {
-        clues: vec![Clue {
-            id: "a".to_owned(),
-            answers: vec!["b".to_owned()],
-            ..Clue::default()
-        }],
-        ..HuntDefinition::default()
-    };
-    let batch = created.batch.as_mut().expect("it has one");
-    batch.events = vec![event::hunt_created(HUNT, definition)];
-    client.append(created).await.expect("created");
-}
-
-pub(crate) fn request(
-    session: &str,
-    epoch: u64,
-    sequence: u64,
-    payload_bytes: usize,
-) -> AppendRequest {
-    AppendRequest {
-        partition: 0,
-        batch: Some(Batch {
-            session: session.to_owned(),
-            epoch,
-            sequence,
-            events: vec![event::custom(HUNT, "", "chat", vec![7; payload_bytes])],
-            expected_revisions: Vec::new(),
-            acks: Vec::new(),
-        }),
-    }
-}
-
-/// The resident memory of the node's process.
-pub(crate) fn resident_bytes(node: &NodeProcess) -> u64 {
-    let pid = node.pid().expect("it runs");
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("a process of ours");
-    let line = status
-        .lines()
-        .find(|line| line.starts_with("VmRSS:"))
-        .expect("every process has one");
-    let kib = line.split_whitespace().nth(1).expect("a number");
-    kib.parse::<u64>().expect("a number") * 1024
 }
 
 /// Sends `bytes` and returns the answer, up to the end of the connection.
@@ -160,10 +93,7 @@ async fn other_protocols_and_slow_ones_are_given_up_on_every_port() {
             .expect("who does not begin is given up");
     }
     let log = cluster.nodes()[0].log();
-    assert!(
-        log.contains("began as HTTP/1, which this port does not speak"),
-        "{log}"
-    );
+    assert_contains!(log, "began as HTTP/1, which this port does not speak");
 
     // Headers above their limit are refused, and the connection remains usable.
     let mut events = connect(&client).await;
@@ -189,11 +119,8 @@ async fn ten_thousand_abandoned_streams_leave_nothing_behind() {
     let spec = cluster.nodes()[0].spec().clone();
     let address = spec.client_address();
     let mut warm = connect(&address).await;
-    create_hunt(&mut warm).await;
-    let opened = open(&mut warm, "before").await;
-    warm.append(request("before", opened.epoch, 1, 10))
-        .await
-        .expect("it serves");
+    let epoch = open_writer(&mut warm).await;
+    write(&mut warm, epoch, 1, 10).await;
 
     let before = resident_bytes(&cluster.nodes()[0]);
     let mut most = before;
@@ -210,11 +137,7 @@ async fn ten_thousand_abandoned_streams_leave_nothing_behind() {
                     let answers = client.append_stream(receiver).await.expect("opened");
                     (Some((sender, answers)), None)
                 } else {
-                    let request = SubscribeRequest {
-                        start: Some(Start::FromOffset(0)),
-                        ..SubscribeRequest::default()
-                    };
-                    let answers = client.subscribe(request).await.expect("opened");
+                    let answers = client.subscribe(from_offset(0)).await.expect("opened");
                     (None, Some(answers))
                 }
             }));
@@ -224,18 +147,16 @@ async fn ten_thousand_abandoned_streams_leave_nothing_behind() {
             open.push(stream.await.expect("no panic"));
         }
         let metrics = get(&spec.admin_address(), "/metrics").await;
-        assert!(metrics.contains("huntlog_subscribers 1000"), "{metrics}");
+        assert_contains!(metrics, "huntlog_subscribers 1000");
         most = most.max(resident_bytes(&cluster.nodes()[0]));
     }
-    cluster
-        .wait_for("every abandoned stream being gone", async || {
-            let metrics = get(&spec.admin_address(), "/metrics").await;
-            let gone = metrics.contains("huntlog_subscribers 0\n")
-                && metrics.contains("huntlog_client_connections 1\n");
-            gone.then_some(())
-        })
-        .await
-        .expect("they are noticed");
+    until(&cluster, "every abandoned stream being gone", async || {
+        let metrics = get(&spec.admin_address(), "/metrics").await;
+        let gone = metrics.contains("huntlog_subscribers 0\n")
+            && metrics.contains("huntlog_client_connections 1\n");
+        gone.then_some(())
+    })
+    .await;
     let after = resident_bytes(&cluster.nodes()[0]);
     eprintln!(
         "resident: {} MiB before, {} with 2,000 streams, {} after 10,000",
@@ -249,9 +170,7 @@ async fn ten_thousand_abandoned_streams_leave_nothing_behind() {
         most - before
     );
     assert!(after.saturating_sub(before) < 64 * MIB);
-    warm.append(request("before", opened.epoch, 2, 10))
-        .await
-        .expect("it still serves");
+    write(&mut warm, epoch, 2, 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -259,13 +178,9 @@ async fn clients_that_stop_reading_cost_bounded_memory_and_stall_nobody() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let address = cluster.nodes()[0].spec().client_address();
     let mut writer = connect(&address).await;
-    create_hunt(&mut writer).await;
-    let opened = open(&mut writer, "writer").await;
+    let epoch = open_writer(&mut writer).await;
     for sequence in 1..=32 {
-        writer
-            .append(request("writer", opened.epoch, sequence, 900_000))
-            .await
-            .expect("appended");
+        write(&mut writer, epoch, sequence, 900_000).await;
     }
     let before = resident_bytes(&cluster.nodes()[0]);
     // Each subscriber has a connection of its own, never reads, and fills its
@@ -274,11 +189,7 @@ async fn clients_that_stop_reading_cost_bounded_memory_and_stall_nobody() {
     for number in 0..100 {
         let mut client = connect(&address).await;
         if number % 2 == 0 {
-            let request = SubscribeRequest {
-                start: Some(Start::FromOffset(0)),
-                ..SubscribeRequest::default()
-            };
-            let answers = client.subscribe(request).await.expect("opened");
+            let answers = client.subscribe(from_offset(0)).await.expect("opened");
             held.push((Some(answers.into_inner()), None));
         } else {
             let answers = client.read(ReadRequest::default()).await.expect("opened");
@@ -287,7 +198,7 @@ async fn clients_that_stop_reading_cost_bounded_memory_and_stall_nobody() {
     }
     // Other clients are served meanwhile.
     for sequence in 33..=132 {
-        let append = writer.append(request("writer", opened.epoch, sequence, 10_000));
+        let append = writer.append(request("writer", epoch, sequence, 10_000));
         timeout(Duration::from_secs(5), append)
             .await
             .expect("nobody waits for those who do not read")
@@ -357,6 +268,11 @@ async fn a_client_that_disconnects_in_mid_stream_goes_on_where_it_was() {
         note(answer);
     }
     assert_eq!(acknowledged.len() as u64, BATCHES);
+    // A refusal keeps its details when a follower passes it on.
+    let gap = client.append(request("torn", epoch, BATCHES + 2, 1)).await;
+    let gap = gap.expect_err("a batch is missing");
+    let details = [("expected", "61"), NOT_APPLIED];
+    assert_refusal(&gap, Code::FailedPrecondition, "SEQUENCE_GAP", &details);
     check_all_nodes(&cluster, &acknowledged).await;
 }
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use huntlog_jepsen::{Cluster, binary};
 
+use crate::support::{assert_contains, start_nodes};
+
 /// Runs a program, and returns its exit status, its output and its errors.
 fn run(program: &str, arguments: &[&str], variables: &[(&str, &str)]) -> (i32, String, String) {
     let mut command = Command::new(binary(program).expect("it is built"));
@@ -58,7 +60,7 @@ fn config_show_reads_back_what_config_init_wrote() {
     assert_eq!(fs::read_to_string(file).expect("kept"), written);
     let (status, out, errors) = run("huntlog-node", &["config", "init", "--tls-cert=a"], &[]);
     assert_eq!((status, &*out), (2, ""));
-    assert!(errors.contains("config init: error: tls.key"), "{errors}");
+    assert_contains!(errors, "config init: error: tls.key");
 }
 
 #[test]
@@ -86,11 +88,10 @@ async fn root_in_a_service_directory_gives_files_away_or_warns() {
     assert_eq!(run("huntlog-node", &init, &[]).0, 0);
     assert_eq!(file.metadata().expect("written").uid(), SERVICE);
 
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     cluster.node(1).stop().await.expect("stopped");
     let log = cluster.node(1).log();
-    assert!(log.contains("runs as root in another user's"), "{log}");
+    assert_contains!(log, "runs as root in another user's");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -130,13 +131,11 @@ async fn a_full_queue_at_systemd_only_delays_the_notification() {
     cluster.node(1).set_env("NOTIFY_SOCKET", &path);
 
     // A node that waits for room serves, and stops on a signal.
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     let stopped = cluster.node(1).stop().await.expect("stopped");
     assert!(stopped.is_some_and(|status| status.success()));
 
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     let patience = Some(Duration::from_secs(20));
     socket.set_read_timeout(patience).expect("set");
     let mut message = [0; 7];
@@ -151,6 +150,6 @@ fn the_programs_carry_their_allocator_options() {
     for program in ["huntlog-node", "huntctl"] {
         let variables = [("_RJEM_MALLOC_CONF", "stats_print:true")];
         let (_, _, report) = run(program, &["--version"], &variables);
-        assert!(report.contains("opt.dirty_decay_ms: 500 "), "{report}");
+        assert_contains!(report, "opt.dirty_decay_ms: 500 ");
     }
 }

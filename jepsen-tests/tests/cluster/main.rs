@@ -1,6 +1,5 @@
 //! Tests on real clusters: acknowledged events stay, whichever nodes die.
 
-mod answers;
 mod catch_up;
 mod clocks;
 mod console;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use huntlog_client::proto::{EffectType, ErrorReason, EventType, RejectReason};
 
-use crate::documents::repository;
+use crate::support::{assert_contains, repository};
 
 /// Returns the paths of all Markdown files in the repository.
 pub(crate) fn pages() -> Vec<String> {
@@ -21,7 +21,7 @@ pub(crate) fn pages() -> Vec<String> {
         .current_dir(repository())
         .output();
     let listed = String::from_utf8(listed.expect("there is git").stdout).expect("text");
-    assert!(listed.contains("README.md"), "{listed}");
+    assert_contains!(listed, "README.md");
     listed.lines().map(str::to_owned).collect()
 }
 

@@ -6,158 +6,23 @@ use std::time::Duration;
 
 use huntlog_client::proto::Role;
 use huntlog_client::{Client, ClientOptions};
-use huntlog_jepsen::{Cluster, NodeProcess, NodeSpec};
+use huntlog_jepsen::{Cluster, NodeSpec};
 use serde_json::Value;
 
-use crate::failover::Load;
-use crate::support::get;
-use crate::support::{check_all_nodes, ended, huntctl};
-
-/// The result of a command.
-pub(crate) struct Answer {
-    status: i32,
-    json: Value,
-    error: String,
-}
-
-impl Answer {
-    #[track_caller]
-    pub(crate) fn done(self) -> Value {
-        assert_eq!(self.status, 0, "{}", self.error);
-        self.json
-    }
-
-    /// Whether a change of the members has begun, and was not finished in time.
-    pub(crate) fn is_unfinished(&self) -> bool {
-        self.status != 0 && self.error.contains("CHANGE_UNFINISHED")
-    }
-
-    /// The command's output, whether it succeeded or not.
-    pub(crate) fn json(&self) -> &Value {
-        &self.json
-    }
-
-    /// Expects success, and `words` on standard error.
-    #[track_caller]
-    pub(crate) fn done_saying(self, words: &str) -> Value {
-        assert!(self.error.contains(words), "no `{words}` in {}", self.error);
-        self.done()
-    }
-
-    #[track_caller]
-    pub(crate) fn done_quietly(self) -> Value {
-        assert_eq!(self.error, "");
-        self.done()
-    }
-
-    #[track_caller]
-    pub(crate) fn refused(self, reason: &str) -> String {
-        assert_eq!(self.status, 3, "{}\n{:#}", self.error, self.json);
-        assert!(self.error.contains(reason), "{}", self.error);
-        self.error
-    }
-
-    #[track_caller]
-    pub(crate) fn failed(self, status: i32, words: &str) {
-        assert_eq!(self.status, status, "{}\n{:#}", self.error, self.json);
-        assert!(self.error.contains(words), "{}", self.error);
-    }
-
-    #[track_caller]
-    pub(crate) fn misused(self, words: &str) {
-        self.failed(2, words);
-    }
-
-    #[track_caller]
-    pub(crate) fn unavailable(self, reason: &str) {
-        self.failed(4, reason);
-    }
-}
-
-/// Runs huntctl against `endpoints` to its end.
-pub(crate) async fn ask(endpoints: &[String], arguments: &[&str]) -> Answer {
-    let mut command = huntctl(endpoints);
-    command.args(["-o", "json"]).args(arguments);
-    command.output().await.expect("huntctl starts").into()
-}
-
-impl From<std::process::Output> for Answer {
-    fn from(output: std::process::Output) -> Self {
-        Self {
-            status: output.status.code().expect("not killed"),
-            json: serde_json::from_slice(&output.stdout).unwrap_or_default(),
-            error: String::from_utf8_lossy(&output.stderr).into_owned(),
-        }
-    }
-}
-
-/// The client addresses of the nodes `ids`.
-fn endpoints_of(cluster: &Cluster, ids: &[u64]) -> Vec<String> {
-    let nodes = cluster.nodes().iter();
-    nodes
-        .filter(|node| ids.contains(&node.spec().id))
-        .map(|node| node.spec().client_address())
-        .collect()
-}
-
-/// Runs the huntctl command `words` with the id and the addresses of `node` as
-/// arguments.
-pub(crate) async fn with_node(endpoints: &[String], words: &[&str], node: &NodeSpec) -> Answer {
-    let (id, peer, client) = (
-        node.id.to_string(),
-        node.peer_address(),
-        node.client_address(),
-    );
-    let addresses = ["--peer-address", &peer, "--client-address", &client];
-    let arguments = [words, &[&id], &addresses].concat();
-    ask(endpoints, &arguments).await
-}
-
-/// Starts a new node, and returns once it waits to be given a cluster.
-pub(crate) async fn start_waiting(cluster: &mut Cluster, id: u64) -> NodeSpec {
-    start_waiting_with(cluster, id, "").await
-}
-
-/// Does the same as [`start_waiting`], with `extra` in the node's configuration.
-pub(crate) async fn start_waiting_with(cluster: &mut Cluster, id: u64, extra: &str) -> NodeSpec {
-    let spec = cluster.prepare_node(id, extra).expect("files").clone();
-    cluster.node(id).start().expect("started");
-    waits(cluster, id).await;
-    spec
-}
-
-pub(crate) async fn waits(cluster: &Cluster, id: u64) {
-    cluster
-        .wait_for("a node that waits to be given a cluster", async || {
-            let status = cluster.status(id).await?;
-            status.cluster_id.is_empty().then_some(())
-        })
-        .await
-        .expect("it listens");
-}
-
-/// The node as an argument of `cluster init`.
-pub(crate) fn as_member(node: &NodeProcess) -> String {
-    let spec = node.spec();
-    let (peer, client) = (spec.peer_address(), spec.client_address());
-    format!("--member={}={peer},{client}", spec.id)
-}
+use crate::support::{
+    Load, Random, as_member, ask, assert_contains, check_all_nodes, edit_file, endpoints_of,
+    ends_removed, ends_saying, get, huntctl, init_line, run, setting, start_waiting, term_on,
+    until, waits, with_node,
+};
 
 async fn voters(endpoints: &[String]) -> Vec<u64> {
-    let list = ask(endpoints, &["member", "list"]).await.done();
+    let list = ask(endpoints, "member list").await.done();
     let members = list["members"].as_array().expect("members");
     members
         .iter()
         .filter(|member| member["voter"] == true)
         .map(|member| member["node_id"].as_u64().expect("an id"))
         .collect()
-}
-
-/// Waits until the removed node has ended by itself and has logged the reason.
-pub(crate) async fn ends_removed(cluster: &mut Cluster, id: u64) {
-    assert_eq!(ended(cluster.node(id)).await, 4);
-    let log = cluster.node(id).log();
-    assert!(log.contains("was removed from cluster"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,16 +35,13 @@ async fn a_cluster_grows_and_shrinks_under_load() {
         let node = start_waiting(&mut cluster, id).await;
         // Any node accepts the command. This one need not be the leader.
         let endpoints = endpoints_of(&cluster, &[id - 2]);
-        let added = with_node(&endpoints, &["member", "add"], &node)
-            .await
-            .done();
+        let added = with_node(&endpoints, "member add", &node).await.done();
         assert_eq!(added["already_done"], false);
-        let again = with_node(&endpoints, &["member", "add"], &node)
+        let again = with_node(&endpoints, "member add", &node).await.done();
+        assert_eq!(again["already_done"], true);
+        let promoted = ask(&endpoints, &format!("member promote {id}"))
             .await
             .done();
-        assert_eq!(again["already_done"], true);
-        let id = id.to_string();
-        let promoted = ask(&endpoints, &["member", "promote", &id]).await.done();
         assert_eq!(promoted["already_done"], false);
         load.progress(&cluster, 50).await;
     }
@@ -190,27 +52,26 @@ async fn a_cluster_grows_and_shrinks_under_load() {
     let leader = cluster.leader().await.expect("a leader");
     let other = leader % 5 + 1;
     for id in [leader, other] {
-        let name = id.to_string();
-        let endpoints = cluster.endpoints();
         // If the leader exits before its answer arrives, huntctl repeats the command.
-        ask(&endpoints, &["member", "remove", &name]).await.done();
+        run(&cluster, &format!("member remove {id}")).await.done();
         ends_removed(&mut cluster, id).await;
         load.progress(&cluster, 50).await;
     }
     // A removed node disappears from the metrics after the next round of hellos.
     let now = cluster.leader().await.expect("a leader");
     let admin_address = cluster.node(now).spec().admin_address();
-    let forgotten = cluster.wait_for("metrics without the removed nodes", async || {
+    until(&cluster, "metrics without the removed nodes", async || {
         let metrics = get(&admin_address, "/metrics").await;
         let named = |id| metrics.contains(&format!("peer=\"{id}\""));
         (!named(leader) && !named(other)).then_some(())
-    });
-    forgotten.await.expect("their series end");
+    })
+    .await;
     let rest: Vec<u64> = (1..=5).filter(|id| ![leader, other].contains(id)).collect();
     let endpoints = endpoints_of(&cluster, &rest);
     assert_eq!(voters(&endpoints).await, rest);
-    let name = leader.to_string();
-    let again = ask(&endpoints, &["member", "remove", &name]).await.done();
+    let again = ask(&endpoints, &format!("member remove {leader}"))
+        .await
+        .done();
     assert_eq!(again["already_done"], true);
 
     // A removed node stays out when it is restarted, with its data or without.
@@ -222,7 +83,7 @@ async fn a_cluster_grows_and_shrinks_under_load() {
     cluster.node(leader).start().expect("started");
     waits(&cluster, leader).await;
     let spec = cluster.node(leader).spec().clone();
-    let refused = with_node(&endpoints, &["member", "add"], &spec).await;
+    let refused = with_node(&endpoints, "member add", &spec).await;
     refused.refused("ID_RETIRED");
     cluster.node(leader).stop().await.expect("stopped");
 
@@ -237,16 +98,15 @@ async fn a_cluster_grows_and_shrinks_under_load() {
     cluster.wait_ready().await.expect("all come back");
     assert_eq!(voters(&endpoints).await, rest);
     load.progress(&cluster, 50).await;
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 }
 
 /// Rewrites a node's configuration so that it waits to be given a cluster.
 fn rewrite_without_members(cluster: &mut Cluster, id: u64) {
-    let file = cluster.node(id).spec().config_file();
-    let text = fs::read_to_string(&file).expect("readable");
-    let members = text.find("[[cluster.initial_members]]");
-    fs::write(&file, &text[..members.unwrap_or(text.len())]).expect("written");
+    edit_file(cluster.node(id).spec().config_file(), |text| {
+        let members = text.find("[[cluster.initial_members]]");
+        text[..members.unwrap_or(text.len())].to_owned()
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -260,8 +120,7 @@ async fn a_dead_node_is_replaced_under_a_new_id() {
     let node = start_waiting(&mut cluster, 4).await;
     let alive: Vec<u64> = (1..=3).filter(|id| *id != dead).collect();
     let endpoints = endpoints_of(&cluster, &alive);
-    let old = dead.to_string();
-    let words = ["member", "replace", &old];
+    let words = format!("member replace {dead}");
     with_node(&endpoints, &words, &node).await.done();
     let again = with_node(&endpoints, &words, &node).await.done();
     assert_eq!(again["already_done"], true);
@@ -270,32 +129,19 @@ async fn a_dead_node_is_replaced_under_a_new_id() {
     assert_eq!(voters(&endpoints).await, members);
 
     // The dead node comes back, learns that it was removed, and disturbs no other node.
-    let term = cluster
-        .status(members[0])
-        .await
-        .expect("it answers")
-        .partitions[0]
-        .term;
+    let term = term_on(&cluster, members[0]).await;
     cluster.node(dead).start().expect("started");
     ends_removed(&mut cluster, dead).await;
     load.progress(&cluster, 50).await;
-    let now = cluster
-        .status(members[0])
-        .await
-        .expect("it answers")
-        .partitions[0]
-        .term;
+    let now = term_on(&cluster, members[0]).await;
     assert_eq!(term, now, "no election was held");
 
     // A node that lost its data is refused, even though its id belongs to a member.
     cluster.node(4).kill().await.expect("killed");
     fs::remove_dir_all(node.data_dir()).expect("emptied");
     cluster.node(4).start().expect("started");
-    assert_eq!(ended(cluster.node(4)).await, 4);
-    let log = cluster.node(4).log();
-    assert!(log.contains("an id never used before"), "{log}");
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    ends_saying(cluster.node(4), 4, &["an id never used before"]).await;
+    load.check(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -307,37 +153,24 @@ async fn a_change_that_loses_the_quorum_is_refused_unless_forced() {
     load.progress(&cluster, 20).await;
     cluster.node(silent).pause().expect("paused");
     let endpoints = endpoints_of(&cluster, &[leader, live]);
-    let name = live.to_string();
-    let error = ask(&endpoints, &["member", "remove", &name])
+    let error = ask(&endpoints, &format!("member remove {live}"))
         .await
         .refused("QUORUM_AT_RISK");
-    assert!(error.contains("nothing was applied"), "{error}");
-    assert!(
-        error.contains("only 1 would be reachable and 2 are needed"),
-        "{error}"
+    assert_contains!(
+        error,
+        "nothing was applied",
+        "only 1 would be reachable and 2 are needed"
     );
     assert_eq!(voters(&endpoints).await, [1, 2, 3]);
     load.progress(&cluster, 20).await;
 
     // With `--force`, the removal is written to the log. It is finished only when the
     // silent node answers again.
-    let forced = ask(&endpoints, &["member", "remove", &name, "--force"]).await;
-    assert_eq!(forced.status, 4, "{}", forced.error);
-    assert!(
-        forced.error.contains("CHANGE_UNFINISHED"),
-        "{}",
-        forced.error
-    );
-    assert!(
-        forced
-            .error
-            .contains("--force overrides this check: QUORUM_AT_RISK"),
-        "{}",
-        forced.error
-    );
+    let forced = ask(&endpoints, &format!("member remove {live} --force")).await;
+    assert_contains!(forced.error, "--force overrides this check: QUORUM_AT_RISK");
+    forced.unavailable("CHANGE_UNFINISHED");
     // Only one change can be in progress.
-    let other = silent.to_string();
-    ask(&endpoints, &["member", "remove", &other])
+    ask(&endpoints, &format!("member remove {silent}"))
         .await
         .refused("CHANGE_IN_PROGRESS");
     cluster.node(silent).resume().expect("resumed");
@@ -352,12 +185,12 @@ async fn a_change_that_loses_the_quorum_is_refused_unless_forced() {
     // cannot.
     let acknowledged = load.finish().await;
     check_all_nodes(&cluster, &acknowledged).await;
-    let name = rest[0].to_string();
-    ask(&left, &["member", "remove", &name]).await.done();
+    ask(&left, &format!("member remove {}", rest[0]))
+        .await
+        .done();
     ends_removed(&mut cluster, rest[0]).await;
     let last = endpoints_of(&cluster, &rest[1..]);
-    let name = rest[1].to_string();
-    ask(&last, &["member", "remove", &name])
+    ask(&last, &format!("member remove {}", rest[1]))
         .await
         .refused("LAST_VOTER");
     check_all_nodes(&cluster, &acknowledged).await;
@@ -368,61 +201,57 @@ async fn who_cannot_be_added_is_told_why() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let endpoints = cluster.endpoints();
     let known = cluster.nodes()[1].spec().clone();
-    let add = ["member", "add"];
 
     let node = start_waiting(&mut cluster, 4).await;
     let as_known = NodeSpec {
         id: 2,
         ..node.clone()
     };
-    with_node(&endpoints, &add, &as_known)
+    with_node(&endpoints, "member add", &as_known)
         .await
         .refused("MEMBER_EXISTS");
     let at_known = NodeSpec {
         id: 4,
         ..known.clone()
     };
-    with_node(&endpoints, &add, &at_known)
+    with_node(&endpoints, "member add", &at_known)
         .await
         .refused("ADDRESS_TAKEN");
     let another_id = NodeSpec {
         id: 7,
         ..node.clone()
     };
-    let error = with_node(&endpoints, &add, &another_id)
+    let error = with_node(&endpoints, "member add", &another_id)
         .await
         .refused("WRONG_NODE");
-    assert!(error.contains("is node 4, not node 7"), "{error}");
-    ask(&endpoints, &["member", "promote", "4"])
+    assert_contains!(error, "is node 4, not node 7");
+    ask(&endpoints, "member promote 4")
         .await
         .refused("NOT_FOUND");
-    ask(&endpoints, &["member", "remove", "4"])
+    ask(&endpoints, "member remove 4")
         .await
         .refused("NOT_FOUND");
 
     // An address without a node, and a node of another cluster, are refused.
     let absent = cluster.prepare_node(5, "").expect("files").clone();
-    with_node(&endpoints, &add, &absent)
+    with_node(&endpoints, "member add", &absent)
         .await
         .refused("NODE_UNREACHABLE");
     let mut other = Cluster::prepare_waiting(0).expect("files");
     let foreign = start_waiting(&mut other, 6).await;
-    let itself = as_member(&other.nodes()[0]);
-    ask(&other.endpoints(), &["cluster", "init", &itself])
-        .await
-        .done();
-    let error = with_node(&endpoints, &add, &foreign)
+    run(&other, &init_line(&other)).await.done();
+    let error = with_node(&endpoints, "member add", &foreign)
         .await
         .refused("WRONG_NODE");
-    assert!(error.contains("belongs to cluster"), "{error}");
+    assert_contains!(error, "belongs to cluster");
 
     // A learner that dies is not promoted, and can be removed.
-    with_node(&endpoints, &add, &node).await.done();
+    with_node(&endpoints, "member add", &node).await.done();
     cluster.node(4).kill().await.expect("killed");
-    ask(&endpoints, &["member", "promote", "4"])
+    ask(&endpoints, "member promote 4")
         .await
         .refused("NODE_SILENT");
-    ask(&endpoints, &["member", "remove", "4"]).await.done();
+    ask(&endpoints, "member remove 4").await.done();
     assert_eq!(voters(&endpoints).await, [1, 2, 3]);
     cluster.node(4).start().expect("started");
     ends_removed(&mut cluster, 4).await;
@@ -441,17 +270,15 @@ async fn a_cluster_is_formed_by_hand_and_once() {
     assert!(probe.starts_with("HTTP/1.1 200"), "{probe}");
     let probe = get(&admin_address, "/readyz").await;
     assert!(probe.starts_with("HTTP/1.1 503"), "{probe}");
-    assert!(probe.contains("huntctl cluster init"), "{probe}");
-    let members: Vec<String> = cluster.nodes().iter().map(as_member).collect();
-    let mut init = vec!["cluster", "init"];
-    init.extend(members.iter().map(String::as_str));
+    assert_contains!(probe, "huntctl cluster init");
+    let init = init_line(&cluster);
 
     // No cluster is formed while a member is missing.
     cluster.node(3).kill().await.expect("killed");
-    let briefly = [&["--timeout", "2s"], &init[..]].concat();
+    let briefly = format!("{init} --timeout 2s");
     let error = ask(&endpoints_of(&cluster, &[1]), &briefly).await;
     assert_ne!(error.status, 0);
-    assert!(error.error.contains("NODE_UNREACHABLE"), "{}", error.error);
+    assert_contains!(error.error, "NODE_UNREACHABLE");
     waits(&cluster, 1).await;
     cluster.node(3).start().expect("started");
     waits(&cluster, 3).await;
@@ -470,14 +297,11 @@ async fn a_cluster_is_formed_by_hand_and_once() {
     }
     let load = Load::start(&cluster, 2).await;
     load.progress(&cluster, 20).await;
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 
     // A cluster formed by its nodes' configurations counts as formed.
     let configured = Cluster::start(1).await.expect("a cluster of one");
-    let there = ask(&configured.endpoints(), &["cluster", "init"])
-        .await
-        .done();
+    let there = run(&configured, "cluster init").await.done();
     assert_eq!(there["already_formed"], true);
 }
 
@@ -491,85 +315,64 @@ async fn what_is_there_is_not_taken_for_something_else() {
     }
     let first = endpoints_of(&cluster, &[1]);
     // A waiting node says what it waits for.
-    let briefly = ["--timeout", "1s", "hunt", "list"];
-    let waiting = ask(&first, &briefly).await.error;
-    assert!(waiting.contains("huntctl cluster init"), "{waiting}");
-    let members: Vec<String> = cluster.nodes().iter().map(as_member).collect();
-    let init = |members: &[String]| {
-        let words = ["cluster", "init"].map(str::to_owned);
-        [&words[..], members].concat()
-    };
-    let ask_init = async |endpoints: &[String], members: &[String]| {
-        let words = init(members);
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        ask(endpoints, &words).await
-    };
-    let formed = ask_init(&first, &members).await.done();
+    let waiting = ask(&first, "hunt list --timeout 1s").await.error;
+    assert_contains!(waiting, "huntctl cluster init");
+    let init = init_line(&cluster);
+    let formed = ask(&first, &init).await.done();
     assert_eq!(formed["already_formed"], false);
     assert_eq!(formed["warnings"], serde_json::json!([]));
-    assert_eq!(
-        ask_init(&first, &members).await.done()["already_formed"],
-        true
-    );
+    assert_eq!(ask(&first, &init).await.done()["already_formed"], true);
 
     // Every node refuses to form the cluster with three members, because it was already
     // formed with two.
     let third = start_waiting(&mut cluster, 3).await;
     let more: Vec<String> = cluster.nodes().iter().map(as_member).collect();
     for id in [1, 2, 3] {
-        let error = ask_init(&endpoints_of(&cluster, &[id]), &more)
+        let error = ask(&endpoints_of(&cluster, &[id]), &init_line(&cluster))
             .await
             .refused("MEMBERS_DIFFER");
         for listed in &more {
             let listed = listed.trim_start_matches("--member=");
             assert!(error.contains(listed), "{listed}: {error}");
         }
-        assert!(error.contains("nothing was applied"), "{error}");
+        assert_contains!(error, "nothing was applied");
     }
     // Another address for the second member is refused too.
     let unused = cluster.prepare_node(4, "").expect("files").clone();
-    let spec = cluster.nodes()[1].spec();
-    let (peer, client) = (spec.peer_address(), spec.client_address());
-    let moved = format!("--member=2={peer},{}", unused.client_address());
-    let error = ask_init(&first, &[members[0].clone(), moved])
-        .await
-        .refused("MEMBERS_DIFFER");
-    assert!(error.contains(&client), "{error}");
-    assert!(error.contains(&unused.client_address()), "{error}");
+    let client = cluster.nodes()[1].spec().client_address();
+    let moved = init.replace(&client, &unused.client_address());
+    let error = ask(&first, &moved).await.refused("MEMBERS_DIFFER");
+    assert_contains!(error, &client, &unused.client_address());
 
     // The addresses of an added member are checked too. Its client address must not be
     // that of another node. An address at which no node answers is accepted only with
     // `--force`.
     let peer = third.peer_address();
-    let add_at = async |client_address: &str, more: &[&str]| {
-        let words = ["member", "add", "3", "--peer-address", &peer];
-        let words = [&words[..], &["--client-address", client_address], more].concat();
-        ask(&first, &words).await
+    let add_at = async |client_address: &str| {
+        let line = format!("member add 3 --peer-address {peer} --client-address {client_address}");
+        ask(&first, &line).await
     };
     let mut other = Cluster::start(1).await.expect("another cluster");
     let elsewhere = other.nodes()[0].spec().client_address();
-    add_at(&elsewhere, &[]).await.refused("WRONG_NODE");
+    add_at(&elsewhere).await.refused("WRONG_NODE");
     other.node(1).kill().await.expect("killed");
-    let error = add_at(&elsewhere, &[]).await.refused("NODE_SILENT");
-    assert!(error.contains(&elsewhere), "{error}");
-    let list = ask(&first, &["member", "list"]).await.done();
+    let error = add_at(&elsewhere).await.refused("NODE_SILENT");
+    assert_contains!(error, &elsewhere);
+    let list = ask(&first, "member list").await.done();
     assert_eq!(
         list["members"].as_array().map(Vec::len),
         Some(2),
         "{list:#}"
     );
-    let replace = ["member", "replace", "2", "3", "--peer-address", &peer];
-    let replace = [&replace[..], &["--client-address", &elsewhere]].concat();
+    let replace = format!("member replace 2 3 --peer-address {peer} --client-address {elsewhere}");
     ask(&first, &replace).await.refused("NODE_SILENT");
-    let replaced = ask(&first, &[&replace[..], &["--force"]].concat()).await;
-    assert!(replaced.error.contains("warning"), "{}", replaced.error);
-    assert_eq!(replaced.done()["already_done"], false);
-    assert_eq!(add_at(&elsewhere, &[]).await.done()["already_done"], true);
-    let error = add_at(&third.client_address(), &[])
+    let replaced = ask(&first, &format!("{replace} --force")).await;
+    assert_eq!(replaced.done_saying("warning")["already_done"], false);
+    assert_eq!(add_at(&elsewhere).await.done()["already_done"], true);
+    let error = add_at(&third.client_address())
         .await
         .refused("MEMBER_EXISTS");
-    assert!(error.contains(&elsewhere), "{error}");
-    assert!(error.contains(&third.client_address()), "{error}");
+    assert_contains!(error, &elsewhere, &third.client_address());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -584,18 +387,16 @@ async fn leadership_goes_to_the_one_that_is_named() {
         } else {
             (leader + 1) % 3 + 1
         };
-        let name = to.to_string();
-        let answer = ask(&cluster.endpoints(), &["leader", "transfer", "--to", &name]).await;
+        let answer = run(&cluster, &format!("leader transfer --to {to}")).await;
         assert_eq!(answer.done()["leader_id"], to);
         assert_eq!(cluster.leader().await.expect("a leader"), to);
     }
     let endpoints = cluster.endpoints();
-    ask(&endpoints, &["leader", "transfer", "--to", "9"])
+    ask(&endpoints, "leader transfer --to 9")
         .await
         .refused("INVALID");
     load.progress(&cluster, 50).await;
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 }
 
 /// A change of the members has two steps (joint consensus). The leader dies when the
@@ -610,11 +411,10 @@ async fn a_change_whose_leader_dies_is_finished_by_the_next() {
     load.progress(&cluster, 20).await;
     cluster.node(silent).pause().expect("paused");
     let endpoints = endpoints_of(&cluster, &[leader]);
-    let name = live.to_string();
-    let briefly = ["--timeout", "2s", "member", "remove", &name, "--force"];
+    let briefly = format!("member remove {live} --force --timeout 2s");
     let forced = ask(&endpoints, &briefly).await;
     assert_eq!(forced.status, 4, "{}", forced.error);
-    let list = ask(&endpoints, &["member", "list"]).await.done();
+    let list = ask(&endpoints, "member list").await.done();
     assert_eq!(list["change_in_progress"], true, "{list:#}");
 
     cluster.node(leader).kill().await.expect("killed");
@@ -626,8 +426,7 @@ async fn a_change_whose_leader_dies_is_finished_by_the_next() {
     rest.sort_unstable();
     assert_eq!(voters(&left).await, rest);
     load.progress(&cluster, 20).await;
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 }
 
 /// The coordinator dies as soon as it has chosen the cluster's id. Repeating the same
@@ -639,19 +438,18 @@ async fn forming_a_cluster_survives_the_death_of_who_forms_it() {
     for id in 1..=3 {
         waits(&cluster, id).await;
     }
-    let members: Vec<String> = cluster.nodes().iter().map(as_member).collect();
-    let mut init = vec!["cluster", "init"];
-    init.extend(members.iter().map(String::as_str));
+    let init = init_line(&cluster);
     let endpoints = endpoints_of(&cluster, &[1]);
     let mut command = huntctl(&endpoints);
-    let mut first = command.args(&init).spawn().expect("huntctl starts");
-    let chosen = cluster
-        .wait_for("the cluster's id", async || {
-            let status = cluster.status(1).await?;
-            (!status.cluster_id.is_empty()).then_some(status.cluster_id)
-        })
-        .await
-        .expect("it is chosen");
+    let mut first = command
+        .args(init.split(' '))
+        .spawn()
+        .expect("huntctl starts");
+    let chosen = until(&cluster, "the cluster's id", async || {
+        let status = cluster.status(1).await?;
+        (!status.cluster_id.is_empty()).then_some(status.cluster_id)
+    })
+    .await;
     cluster.node(1).kill().await.expect("killed");
     first.kill().await.expect("killed");
     cluster.node(1).start().expect("started again");
@@ -673,16 +471,14 @@ async fn a_drained_node_does_not_lead_until_it_is_taken_back() {
         let leader = cluster.leader().await.expect("a leader");
         assert!(!drained.contains(&leader), "a drained node leads");
         let there = endpoints_of(&cluster, &[leader]);
-        let answer = ask(&there, &["node", "drain"]).await.done();
+        let answer = ask(&there, "node drain").await.done();
         assert_eq!(answer["draining"], true);
         drained.push(leader);
-        cluster
-            .wait_for("a leader that is in service", async || {
-                let now = cluster.leader().await.ok()?;
-                (!drained.contains(&now)).then_some(())
-            })
-            .await
-            .expect("somebody takes over");
+        until(&cluster, "a leader that is in service", async || {
+            let now = cluster.leader().await.ok()?;
+            (!drained.contains(&now)).then_some(())
+        })
+        .await;
         load.progress(&cluster, 50).await;
     }
     let away = endpoints_of(&cluster, &drained[..1]);
@@ -695,28 +491,20 @@ async fn a_drained_node_does_not_lead_until_it_is_taken_back() {
     };
     let alone = Client::connect(&away, options).expect("an address");
     let refused = alone.session("s").await.expect_err("drained").to_string();
-    assert!(refused.contains("DRAINING"), "{refused}");
-    assert!(
-        refused.contains("an operator has drained this node"),
-        "{refused}"
-    );
+    assert_contains!(refused, "DRAINING", "an operator has drained this node");
     let event = r#"{"hunt":"pier","custom":{"type":"position","text":"here"}}"#;
-    ask(&away, &["event", "append", event]).await.done();
-    let health = ask(&cluster.endpoints(), &["cluster", "health"]).await;
-    assert_eq!(health.json["healthy"], false, "{:#}", health.json);
+    ask(&away, &format!("event append {event}")).await.done();
+    let health = run(&cluster, "cluster health").await;
+    assert_eq!(health.json()["healthy"], false, "{:#}", health.json());
 
-    let name = drained[0].to_string();
-    let transfer = ["leader", "transfer", "--to", &name];
-    ask(&cluster.endpoints(), &transfer)
-        .await
-        .refused("NODE_DRAINED");
-    let answer = ask(&away, &["node", "undrain"]).await.done();
+    let transfer = format!("leader transfer --to {}", drained[0]);
+    run(&cluster, &transfer).await.refused("NODE_DRAINED");
+    let answer = ask(&away, "node undrain").await.done();
     assert_eq!(answer["draining"], false);
-    let answer = ask(&cluster.endpoints(), &transfer).await.done();
+    let answer = run(&cluster, &transfer).await.done();
     assert_eq!(answer["leader_id"], drained[0]);
     load.progress(&cluster, 50).await;
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 }
 
 /// The ids of the drained members in `list`.
@@ -736,20 +524,17 @@ async fn a_drain_and_its_undo_at_once_leave_one_state() {
     for _ in 0..6 {
         let leader = cluster.leader().await.expect("a leader");
         let there = endpoints_of(&cluster, &[leader]);
-        let (drain, undrain) = tokio::join!(
-            ask(&there, &["node", "drain"]),
-            ask(&there, &["node", "undrain"]),
-        );
+        let (drain, undrain) = tokio::join!(ask(&there, "node drain"), ask(&there, "node undrain"));
         drain.done();
         undrain.done();
         // Wait, because the leader learns the node's drain state only from the next hello.
-        let agreed = cluster.wait_for("one state of the node", async || {
-            let list = ask(&there, &["member", "list"]).await.done();
-            let health = ask(&there, &["cluster", "health"]).await;
-            (health.json["healthy"] == drained_of(&list).is_empty()).then_some(())
-        });
-        agreed.await.expect("one state of the node");
-        ask(&there, &["node", "undrain"]).await.done();
+        until(&cluster, "one state of the node", async || {
+            let list = ask(&there, "member list").await.done();
+            let health = ask(&there, "cluster health").await;
+            (health.json()["healthy"] == drained_of(&list).is_empty()).then_some(())
+        })
+        .await;
+        ask(&there, "node undrain").await.done();
     }
 }
 
@@ -765,23 +550,21 @@ async fn drained_nodes_lead_only_while_nobody_else_can() {
     drained.sort_unstable();
     for id in &drained {
         let there = endpoints_of(&cluster, &[*id]);
-        ask(&there, &["node", "drain"]).await.done();
+        ask(&there, "node drain").await.done();
     }
     // A drained node can be drained again.
     let again = endpoints_of(&cluster, &drained[..1]);
-    ask(&again, &["node", "drain"]).await.done();
+    ask(&again, "node drain").await.done();
     let there = endpoints_of(&cluster, &[last]);
-    let error = ask(&there, &["node", "drain"])
-        .await
-        .refused("LAST_IN_SERVICE");
-    assert!(error.contains("nothing was applied"), "{error}");
-    assert!(
-        error.contains(&format!("node {} is drained", drained[0])),
-        "{error}"
+    let error = ask(&there, "node drain").await.refused("LAST_IN_SERVICE");
+    assert_contains!(
+        error,
+        "nothing was applied",
+        &format!("node {} is drained", drained[0])
     );
-    let list = ask(&there, &["member", "list"]).await.done();
+    let list = ask(&there, "member list").await.done();
     assert_eq!(drained_of(&list), drained, "{list:#}");
-    let status = ask(&there, &["cluster", "status"]).await.done();
+    let status = ask(&there, "cluster status").await.done();
     for node in status.as_array().expect("nodes") {
         let serves = node["node_id"] == last;
         assert_eq!(node["draining"], !serves, "{node:#}");
@@ -794,23 +577,18 @@ async fn drained_nodes_lead_only_while_nobody_else_can() {
     load.progress(&cluster, 50).await;
     let leader = cluster.leader().await.expect("a leader");
     assert!(drained.contains(&leader));
-    let term = async || {
-        let status = cluster.status(leader).await.expect("it answers");
-        status.partitions[0].term
-    };
-    let before = term().await;
+    let before = term_on(&cluster, leader).await;
     load.progress(&cluster, 300).await;
-    assert_eq!(term().await, before, "leadership stays");
+    assert_eq!(term_on(&cluster, leader).await, before, "leadership stays");
 
     cluster.node(last).start().expect("started again");
-    let back = cluster.wait_for("leadership of the node in service", async || {
+    until(&cluster, "leadership of the node in service", async || {
         let leader = cluster.leader().await.ok()?;
         (leader == last).then_some(())
-    });
-    back.await.expect("it leads again");
+    })
+    .await;
     load.progress(&cluster, 20).await;
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 }
 
 /// A leader without a successor keeps its leadership and says so.
@@ -831,33 +609,27 @@ async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
     assert_eq!(before.0, Role::Leader);
 
     cluster.node(silent).pause().expect("paused");
-    let name = silent.to_string();
-    let transfer = ["leader", "transfer", "--to", &name];
+    let transfer = format!("leader transfer --to {silent}");
     let error = ask(&endpoints, &transfer).await.refused("NODE_SILENT");
-    assert!(error.contains("nothing was applied"), "{error}");
+    assert_contains!(error, "nothing was applied");
     load.progress(&cluster, 20).await;
     assert_eq!(leads(&cluster).await, before);
 
     // Without a quorum there is no successor, whether one is named or not.
     cluster.node(other).pause().expect("paused");
     ask(&endpoints, &transfer).await.refused("NODE_SILENT");
-    let error = ask(&endpoints, &["leader", "transfer"])
+    let error = ask(&endpoints, "leader transfer")
         .await
         .refused("NO_SUCCESSOR");
-    assert!(
-        error.contains(&format!("node {other} is not reachable")),
-        "{error}"
-    );
+    assert_contains!(error, &format!("node {other} is not reachable"));
     assert_eq!(leads(&cluster).await, before);
     // The status agrees with the readiness probe.
     let admin_address = cluster.node(leader).spec().admin_address();
-    cluster
-        .wait_for("a leader that is not ready", async || {
-            let status = cluster.status(leader).await?;
-            (!status.partitions[0].ready).then_some(())
-        })
-        .await
-        .expect("it notices");
+    until(&cluster, "a leader that is not ready", async || {
+        let status = cluster.status(leader).await?;
+        (!status.partitions[0].ready).then_some(())
+    })
+    .await;
     let probe = get(&admin_address, "/readyz").await;
     assert!(probe.starts_with("HTTP/1.1 503"), "{probe}");
 
@@ -865,107 +637,94 @@ async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
     cluster.node(other).resume().expect("resumed");
     cluster.wait_ready().await.expect("all serve");
     load.progress(&cluster, 20).await;
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 }
 
 /// Repeats a change until it is done. An operator may do so, whatever the outcome of
 /// the first attempt.
-async fn until_done(cluster: &Cluster, members: &[u64], arguments: &[&str]) {
+async fn until_done(cluster: &Cluster, members: &[u64], line: &str) {
     let mut last = String::new();
     let done = cluster.wait_for("a change of the members", async || {
-        let answer = ask(&endpoints_of(cluster, members), arguments).await;
+        let answer = ask(&endpoints_of(cluster, members), line).await;
         last = answer.error;
         (answer.status == 0).then_some(())
     });
     let done = done.await;
-    done.unwrap_or_else(|error| panic!("{arguments:?}: {last}\n{error}"));
+    done.unwrap_or_else(|error| panic!("{line}: {last}\n{error}"));
 }
 
 /// Waits for a leader among `members`. Other nodes are not asked, because a node that
 /// waits to be given a cluster knows no leader.
 async fn leader_among(cluster: &Cluster, members: &[u64]) -> u64 {
-    cluster
-        .wait_for("a leader among the members", async || {
-            for id in members {
-                let status = cluster.status(*id).await?;
-                if status.partitions.first()?.role() == Role::Leader {
-                    return Some(*id);
-                }
+    until(cluster, "a leader among the members", async || {
+        for id in members {
+            let status = cluster.status(*id).await?;
+            if status.partitions.first()?.role() == Role::Leader {
+                return Some(*id);
             }
-            None
-        })
-        .await
-        .expect("somebody leads")
+        }
+        None
+    })
+    .await
 }
 
 /// Adds and removes random nodes for HUNTLOG_MEMBER_SECONDS (10 when not set), and kills
 /// the leader in the middle of about half of the changes. HUNTLOG_MEMBER_SEED repeats
 /// the random choices.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn random_changes_with_dying_leaders_lose_and_repeat_nothing() {
-    let setting = |name: &str, default: u64| {
-        std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-    };
     let seconds = setting("HUNTLOG_MEMBER_SECONDS", 10);
-    let mut random = setting("HUNTLOG_MEMBER_SEED", u64::from(std::process::id()));
-    println!("repeat with HUNTLOG_MEMBER_SEED={random}");
+    let mut random = Random::seeded_by("HUNTLOG_MEMBER_SEED");
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
     let mut members = vec![1, 2, 3];
     let mut next_id = 4;
     let end = tokio::time::Instant::now() + Duration::from_secs(seconds);
     while tokio::time::Instant::now() < end || next_id == 4 {
-        // xorshift64: any generator that repeats its sequence for a seed will do.
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
         let grows = match members.len() {
             ..=3 => true,
-            4 => random & 1 == 0,
+            4 => random.below(2) == 0,
             _ => false,
         };
-        let kills = random & 2 == 0;
-        let commands: Vec<Vec<String>> = if grows {
+        let kills = random.below(2) == 0;
+
+        // The first member stays, because the clients were given its address.
+        let place = 1 + random.below(members.len() as u64 - 1);
+        let leaves = members[usize::try_from(place).expect("small")];
+        let commands = if grows {
             let node = start_waiting(&mut cluster, next_id).await;
-            let id = next_id.to_string();
             let add = format!(
-                "member add {id} --peer-address {} --client-address {}",
+                "member add {next_id} --peer-address {} --client-address {}",
                 node.peer_address(),
                 node.client_address()
             );
-            let promote = format!("member promote {id}");
-            [add, promote]
-                .iter()
-                .map(|line| line.split(' ').map(str::to_owned).collect())
-                .collect()
+            vec![add, format!("member promote {next_id}")]
         } else {
-            // The first member stays, because the clients were given its address.
-            let others = &members[1..];
-            let leaves = others[usize::try_from(random >> 8).unwrap_or(0) % others.len()];
-            vec![vec!["member".into(), "remove".into(), leaves.to_string()]]
+            vec![format!("member remove {leaves}")]
         };
         for command in &commands {
-            let command: Vec<&str> = command.iter().map(String::as_str).collect();
             if kills {
                 let leader = leader_among(&cluster, &members).await;
                 let endpoints = endpoints_of(&cluster, &members);
                 let mut first = huntctl(&endpoints);
-                let mut first = first.args(&command).spawn().expect("huntctl starts");
-                load.progress(&cluster, random >> 16 & 3).await;
+                let mut first = first
+                    .args(command.split(' '))
+                    .spawn()
+                    .expect("huntctl starts");
+                load.progress(&cluster, random.below(4)).await;
                 cluster.node(leader).kill().await.expect("killed");
                 cluster.node(leader).start().expect("started again");
                 // The outcome does not matter, because the change is repeated below
                 // until it is done.
                 let _ = first.wait().await.expect("a child of ours");
             }
-            until_done(&cluster, &members, &command).await;
+            until_done(&cluster, &members, command).await;
         }
         if grows {
             members.push(next_id);
             next_id += 1;
         } else {
-            let leaves: u64 = commands[0][2].parse().expect("an id");
             members.retain(|id| *id != leaves);
             ends_removed(&mut cluster, leaves).await;
         }
@@ -973,6 +732,5 @@ async fn random_changes_with_dying_leaders_lose_and_repeat_nothing() {
     }
     cluster.wait_ready().await.expect("all serve");
     assert_eq!(voters(&endpoints_of(&cluster, &members)).await, members);
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 }

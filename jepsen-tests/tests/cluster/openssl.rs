@@ -8,9 +8,8 @@ use huntlog_jepsen::Cluster;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::disk_faults::is_possible;
 use crate::security::startup::{check_says, prepare_with_files};
-use crate::support::{huntctl, succeed};
+use crate::support::{Answer, assert_contains, huntctl, is_possible, start_nodes, succeed};
 
 /// A script that replaces the certificates of a secured cluster by those that a company might
 /// have: RSA keys, an intermediate CA, and a client with only a common name. The arguments are
@@ -133,8 +132,7 @@ async fn a_clients_certificate_works_or_its_fault_is_named_in_plain_words() {
     // An X.509 version 1 certificate, which newer releases of OpenSSL do not make.
     fs::write(secrets.file("old.pem"), VERSION_1).expect("written");
     fs::copy(secrets.file("alone.key"), secrets.file("old.key")).expect("copied");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
 
     for (name, status, words) in [
         ("spiffe", 0, "as `spiffe://example.org/game`"),
@@ -157,12 +155,9 @@ async fn a_clients_certificate_works_or_its_fault_is_named_in_plain_words() {
         command
             .args(secrets.flags(name))
             .args(["cert", "check", &cluster.endpoints()[0]]);
-        let output = command.output().await.expect("huntctl starts");
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(
-            output.status.code() == Some(status) && said.contains(words),
-            "{name}: {said}"
-        );
+        let answer = Answer::of(&mut command).await;
+        assert_eq!(answer.status, status, "{name}: {}", answer.text());
+        assert_contains!(answer.text(), words);
     }
     let log = cluster.node(1).log();
     assert!(
@@ -188,8 +183,7 @@ async fn certificates_and_handshakes_of_openssl_are_understood() {
 
     // This tests all certificates: the two nodes become ready only if each accepts the other, and
     // they report their readiness only to an authenticated client.
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
 
     let spec = cluster.nodes()[0].spec();
     let (client, peer) = (spec.client_address(), spec.peer_address());
@@ -202,7 +196,7 @@ async fn certificates_and_handshakes_of_openssl_are_understood() {
         assert!(!dir.join("session").exists(), "it can be resumed: {said}");
     }
     let said = s_client(&dir, &peer, "-tls1_3", PING).await;
-    assert!(said.contains("alert certificate required"), "{said}");
+    assert_contains!(said, "alert certificate required");
     let said = s_client(&dir, &peer, AS_ROOT, PING).await;
     assert!(
         said.contains("depth=2") && !said.contains("ping-you"),
@@ -210,8 +204,5 @@ async fn certificates_and_handshakes_of_openssl_are_understood() {
     );
     let scrape = "GET /metrics HTTP/1.0\r\n\r\n";
     let said = s_client(&dir, &spec.admin_address(), AS_ROOT, scrape).await;
-    assert!(
-        said.contains(r#"{port="peer",result="wrong_identity"} 1"#),
-        "{said}"
-    );
+    assert_contains!(said, r#"{port="peer",result="wrong_identity"} 1"#);
 }

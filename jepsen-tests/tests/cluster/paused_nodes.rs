@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use huntlog_client::proto::ReadRequest;
 use huntlog_client::proto::event_service_client::EventServiceClient;
-use huntlog_jepsen::{Cluster, channel};
+use huntlog_jepsen::Cluster;
 use tonic::Code;
 
-use crate::failover::Load;
-use crate::support::{check_all_nodes, end_offset};
+use crate::support::{Load, end_offset, events_at, term_on, until};
 
 /// I6: a read returns everything that was acknowledged before it was sent, whichever
 /// node is asked. The read waits in the paused node's socket, so that it is the first
@@ -20,9 +19,7 @@ async fn a_deposed_leader_answers_no_read_from_its_past() {
     for _ in 0..3 {
         load.progress(&cluster, 50).await;
         let paused = cluster.leader().await.expect("a leader");
-        let address = cluster.node(paused).spec().client_address();
-        let channel = channel(&address).await.expect("it listens");
-        let mut client = EventServiceClient::new(channel);
+        let mut client = events_at(&cluster, paused).await;
         // The first read opens the connection, so that the next one only has to be sent.
         let before = read_end(&mut client).await.expect("it leads");
         cluster.node(paused).pause().expect("paused");
@@ -50,17 +47,16 @@ async fn a_deposed_leader_answers_no_read_from_its_past() {
                 "{status}"
             ),
         }
-        let end = cluster
-            .wait_for("an answer of the node that was paused", async || {
-                read_end(&mut client).await.ok()
-            })
-            .await
-            .expect("it follows the new leader");
+        let end = until(
+            &cluster,
+            "an answer of the node that was paused",
+            async || read_end(&mut client).await.ok(),
+        )
+        .await;
         fresh(end);
         cluster.wait_ready().await.expect("it catches up");
     }
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
     assert!(end_offset(&cluster).await > 0);
 }
 
@@ -85,13 +81,7 @@ async fn a_follower_that_comes_back_does_not_depose_the_leader() {
     }
     assert_eq!(term_on(&cluster, leader).await, term);
     assert_eq!(cluster.leader().await.expect("a leader"), leader);
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
-}
-
-async fn term_on(cluster: &Cluster, id: u64) -> u64 {
-    let status = cluster.status(id).await.expect("it answers");
-    status.partitions[0].term
+    load.check(&cluster).await;
 }
 
 /// Reads the end of the log with a linearizable read.
@@ -112,15 +102,6 @@ async fn read_end(
 
 /// Reads the end of the log on a node other than `paused`.
 async fn running_end(cluster: &Cluster, paused: u64) -> u64 {
-    let node = cluster
-        .nodes()
-        .iter()
-        .find(|node| node.spec().id != paused)
-        .expect("there are three");
-    let channel = channel(&node.spec().client_address())
-        .await
-        .expect("it listens");
-    read_end(&mut EventServiceClient::new(channel))
-        .await
-        .expect("a quorum is there")
+    let mut other = events_at(cluster, paused % 3 + 1).await;
+    read_end(&mut other).await.expect("a quorum is there")
 }

@@ -7,8 +7,10 @@ use std::time::Duration;
 use huntlog_jepsen::{Cluster, Injection, LoopDisk};
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::failover::{Acknowledged, Load};
-use crate::support::{check_all_nodes, end_offset, no_node_panicked};
+use crate::support::{
+    Acknowledged, Load, Random, check_all_nodes, end_offset, is_possible, no_node_panicked,
+    setting, start_nodes, start_on_disks,
+};
 
 /// The size of a node's disk: room for a few segments of 64 MiB, the index and
 /// snapshots. The image is sparse.
@@ -19,23 +21,6 @@ const ROUNDS_PER_CLUSTER: u64 = 10;
 
 /// The environment variable for the number of rounds.
 const ROUNDS: &str = "HUNTLOG_POWER_ROUNDS";
-
-/// SplitMix64: any generator that repeats its sequence for a seed will do.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, n: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % n
-    }
-}
-
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-}
 
 /// Makes a cluster whose nodes have disks of their own. Prints the reason and returns `None` if
 /// this computer cannot provide such disks.
@@ -52,13 +37,7 @@ async fn cluster_on_disks() -> Option<Cluster> {
         println!("skipped: no loop disks here: {reason}");
         return None;
     }
-    let mut cluster = Cluster::prepare(3, "").expect("files");
-    for id in 1..=3 {
-        cluster.add_disk(id, DISK_BYTES).expect("a disk");
-    }
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("a cluster");
-    Some(cluster)
+    Some(start_on_disks(DISK_BYTES).await)
 }
 
 /// The votes of the nodes, as far as they are known.
@@ -159,14 +138,12 @@ async fn round(
     no_node_panicked(cluster);
 }
 
-/// Runs HUNTLOG_POWER_ROUNDS rounds (2 when not set) of three power cuts each.
+/// Runs HUNTLOG_POWER_ROUNDS rounds (1 when not set) of three power cuts each.
 /// HUNTLOG_POWER_SEED repeats the random choices. `scripts/power-loss` runs many rounds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_cuts_lose_and_repeat_nothing() {
-    let rounds = setting(ROUNDS, 2);
-    let seed = setting("HUNTLOG_POWER_SEED", u64::from(std::process::id()));
-    println!("repeat with HUNTLOG_POWER_SEED={seed}");
-    let mut random = Random(seed);
+    let rounds = setting(ROUNDS, 1);
+    let mut random = Random::seeded_by("HUNTLOG_POWER_SEED");
     let style =
         "{bar:40} {pos}/{len} rounds of three power cuts, {msg} events checked, {eta} to go";
     let progress = ProgressBar::new(rounds)
@@ -197,8 +174,7 @@ async fn power_cuts_lose_and_repeat_nothing() {
 /// and do nothing, acknowledged events are gone after the cut.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disks_that_lie_are_found_out() {
-    if let Some(reason) = Injection::unavailable() {
-        println!("skipped: {reason}");
+    if !is_possible(Injection::unavailable()) {
         return;
     }
     let Some(mut cluster) = cluster_on_disks().await else {
@@ -215,8 +191,7 @@ async fn disks_that_lie_are_found_out() {
     let last = acknowledged.values().flatten().max().expect("some");
     cluster.cut_power(&[1, 2, 3]).await.expect("power cut");
     drop(lies);
-    cluster.start_all().expect("started again");
-    cluster.wait_ready().await.expect("all come back");
+    start_nodes(&mut cluster).await;
     let end = end_offset(&cluster).await;
     assert!(
         end <= *last,

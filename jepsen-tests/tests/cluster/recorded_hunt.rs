@@ -3,7 +3,7 @@
 use huntlog_jepsen::Cluster;
 use serde_json::Value;
 
-use crate::support::{huntctl, recorded_hunt, succeed, wait_for_file};
+use crate::support::{huntctl, recorded_hunt, run, run_text, start_nodes, wait_for_file};
 
 const HUNT: &str = "gph2018";
 const GUESSES: u64 = 38_508;
@@ -55,14 +55,10 @@ async fn replay_through(cluster: &mut Cluster, disturb: impl AsyncFnOnce(&mut Cl
     assert_eq!(summary["agreements"], GUESSES, "{summary}");
     assert_eq!(summary["disagreements"], 0, "{summary}");
 
-    let mut verify = huntctl(&endpoints);
-    verify.arg("verify").arg("--ledger").arg(&ledger);
-    succeed(verify).await;
+    run_text(cluster, "verify --ledger ledger").await;
 
-    let mut scoreboard = huntctl(&endpoints);
-    scoreboard.args(["-o", "json", "hunt", "scoreboard", HUNT, "--limit", "6"]);
-    let output = succeed(scoreboard).await;
-    let board: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let line = format!("hunt scoreboard {HUNT} --limit 6");
+    let board = run(cluster, &line).await.done();
     let rows = board["rows"].as_array().expect("rows");
     let first: Vec<&str> = rows
         .iter()
@@ -108,8 +104,7 @@ async fn the_real_hunt_survives_the_death_of_all_nodes() {
         for id in 1..=3 {
             cluster.node(id).kill().await.expect("killed");
         }
-        cluster.start_all().expect("started again");
-        cluster.wait_ready().await.expect("all come back");
+        start_nodes(cluster).await;
     })
     .await;
 }

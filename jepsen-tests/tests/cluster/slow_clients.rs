@@ -6,19 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use huntlog_client::proto::{Clue, CreateGroupRequest, HuntDefinition, ReadRequest};
+use huntlog_client::proto::{CreateGroupRequest, ReadRequest};
 use huntlog_client::{
     Appended, ByteStream, Client, ClientOptions, Dialer, Done, WorkerOptions, event,
 };
-use huntlog_jepsen::run::Plan;
-use huntlog_jepsen::{Cluster, Network, NodeSpec};
+use huntlog_jepsen::Cluster;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{huntctl, patient_client, succeed};
+use crate::support::{HUNT, append_batch, created, on_network, patient_client, run_text, spec_of};
 
-const HUNT: &str = "pier";
 /// Four events of this size make nearly the largest batch.
 const EVENT_BYTES: usize = 1_040_000;
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -72,25 +70,14 @@ fn slow_client(address: String) -> (Client, Arc<AtomicUsize>) {
 }
 
 async fn create_hunt(cluster: &Cluster) {
-    let definition = HuntDefinition {
-        clues: vec![Clue {
-            id: "bollard".to_owned(),
-            answers: vec!["seven".to_owned()],
-            ..Clue::default()
-        }],
-        ..HuntDefinition::default()
-    };
     let producer = patient_client(cluster).session("setup").await;
-    let producer = producer.expect("opened");
-    let ticket = producer.append(event::hunt_created(HUNT, definition)).await;
-    ticket.expect("taken").await.expect("acknowledged");
+    append_batch(&producer.expect("opened"), vec![created(HUNT)]).await;
 }
 
 async fn append(client: &Client, events: usize, event_bytes: usize) -> Appended {
     let producer = client.session("large").await.expect("opened");
     let events = vec![event::custom(HUNT, "", "note", vec![7; event_bytes]); events];
-    let ticket = producer.append_batch(events).await;
-    ticket.expect("taken").await.expect("acknowledged")
+    append_batch(&producer, events).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,33 +142,15 @@ async fn a_worker_receives_a_large_event_over_a_slow_link() {
 #[test]
 #[ignore = "scripts/test --all slow"]
 fn large_batches_are_forwarded_backed_up_and_replicated_over_slow_links() {
-    if let Some(why) = Plan::namespaces_missing() {
-        return eprintln!("skipped: {why}");
-    }
-    // The runtime's threads inherit this thread's namespace.
-    let network = Network::create(3).expect("a network");
-    network.enter().expect("entered");
-    let throttle = |id| {
-        let tbf = "qdisc replace dev eth0 root tbf rate 2mbit burst 16kb latency 50ms";
-        let mut tc = Command::new("tc");
-        tc.args(["-n", &network.namespace(id)]).args(tbf.split(' '));
-        assert!(tc.status().expect("tc starts").success());
-    };
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    runtime.block_on(async {
-        let dir = tempfile::tempdir().expect("a directory");
-        let spec = |id| NodeSpec {
-            id,
-            ip: Network::address(id),
-            dir: dir.path().join(format!("node{id}")),
-            namespace: Some(network.namespace(id)),
+    let timers = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
+    on_network(3, timers, async |network, cluster| {
+        let throttle = |id| {
+            let tbf = "qdisc replace dev eth0 root tbf rate 2mbit burst 16kb latency 50ms";
+            let mut tc = Command::new("tc");
+            tc.args(["-n", &network.namespace(id)]).args(tbf.split(' '));
+            assert!(tc.status().expect("tc starts").success());
         };
-        let timers = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
-        let cluster = Cluster::prepare_at(dir.path(), (1..=3).map(spec).collect(), timers);
-        let mut cluster = cluster.expect("files");
-        cluster.start_all().expect("started");
-        cluster.wait_ready().await.expect("ready");
-        create_hunt(&cluster).await;
+        create_hunt(cluster).await;
 
         let follower = cluster.leader().await.expect("a leader") % 3 + 1;
         throttle(follower);
@@ -190,16 +159,14 @@ fn large_batches_are_forwarded_backed_up_and_replicated_over_slow_links() {
             follow_leader: false,
             ..ClientOptions::default()
         };
-        let client = Client::connect([spec(follower).client_address()], options);
+        let client = Client::connect([spec_of(cluster, follower).client_address()], options);
         let appended = append(&client.expect("an address"), 4, EVENT_BYTES).await;
         assert_eq!(appended.attempts, 1);
 
         (1..=3).for_each(throttle);
-        let mut backup = huntctl(&cluster.endpoints());
-        backup.arg("backup").arg(dir.path().join("backup"));
-        succeed(backup).await;
+        run_text(cluster, "backup backup").await;
 
-        let appended = append(&patient_client(&cluster), 2, EVENT_BYTES).await;
+        let appended = append(&patient_client(cluster), 2, EVENT_BYTES).await;
         assert_eq!(appended.attempts, 1);
     });
 }

@@ -19,7 +19,7 @@ use tonic_reflection::pb::v1alpha::{
     self, server_reflection_client::ServerReflectionClient as OldReflectionClient,
 };
 
-use crate::support::get;
+use crate::support::{get, until};
 
 /// Asks the node's reflection service, and checks that both versions of the protocol
 /// agree.
@@ -147,13 +147,15 @@ async fn health_reflection_metrics_and_probes_answer() {
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.node(id).kill().await.expect("killed");
     }
-    cluster
-        .wait_for("the node noticing that nobody leads", async || {
+    until(
+        &cluster,
+        "the node noticing that nobody leads",
+        async || {
             let ready = get(&spec.admin_address(), "/readyz").await;
             ready.starts_with("HTTP/1.1 503").then_some(())
-        })
-        .await
-        .expect("it notices");
+        },
+    )
+    .await;
     let live = get(&spec.admin_address(), "/livez").await;
     assert!(live.starts_with("HTTP/1.1 200"), "{live}");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use huntlog_jepsen::{Cluster, ClusterError, binary};
 
-use crate::support::{copy_dir, ended};
+use crate::support::{bring_up, copy_dir, ends_saying};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_port_that_is_taken_is_named() {
@@ -15,24 +15,14 @@ async fn a_port_that_is_taken_is_named() {
     let address = cluster.nodes()[0].spec().client_address();
     let _holder = std::net::TcpListener::bind(&address).expect("a free address");
     cluster.node(1).start().expect("started");
-    assert_eq!(ended(cluster.node(1)).await, 3);
-    let log = cluster.node(1).log();
-    assert!(
-        log.contains(&address) && log.contains("listen.client"),
-        "{log}"
-    );
+    ends_saying(cluster.node(1), 3, &[&address, "listen.client"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_key_is_named_with_a_suggestion() {
     let mut cluster = Cluster::prepare(1, "[raft]\nheartbeet_ms = 50\n").expect("files");
     cluster.start_all().expect("started");
-    assert_eq!(ended(cluster.node(1)).await, 2);
-    let log = cluster.node(1).log();
-    assert!(
-        log.contains("heartbeet_ms") && log.contains("heartbeat_ms"),
-        "{log}"
-    );
+    ends_saying(cluster.node(1), 2, &["heartbeet_ms", "heartbeat_ms"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,9 +42,7 @@ async fn an_unusable_data_directory_is_named() {
     let data_dir = cluster.nodes()[0].spec().data_dir();
     fs::write(&data_dir, "not a directory").expect("written");
     cluster.start_all().expect("started");
-    assert_eq!(ended(cluster.node(1)).await, 3);
-    let log = cluster.node(1).log();
-    assert!(log.contains(&data_dir.display().to_string()), "{log}");
+    ends_saying(cluster.node(1), 3, &[&data_dir.display().to_string()]).await;
 }
 
 /// Lists the files below `path` that users other than their owner can access.
@@ -94,9 +82,7 @@ async fn an_emptied_node_is_refused_under_its_old_id() {
     fs::remove_dir_all(&data_dir).expect("emptied");
     cluster.leader().await.expect("another leader");
     cluster.node(victim).start().expect("started");
-    assert_eq!(ended(cluster.node(victim)).await, 4);
-    let log = cluster.node(victim).log();
-    assert!(log.contains("an id never used before"), "{log}");
+    ends_saying(cluster.node(victim), 4, &["an id never used before"]).await;
     assert!(
         cluster.status(victim % 3 + 1).await.is_some(),
         "the others go on"
@@ -112,15 +98,13 @@ async fn an_older_copy_of_the_data_is_refused_where_a_peer_remembers() {
     let data_dir = cluster.node(victim).spec().data_dir();
     let copy = cluster.dir().join("copy");
     copy_dir(&data_dir, &copy);
-    cluster.node(victim).start().expect("started");
-    cluster.wait_ready().await.expect("it is back");
+    bring_up(&mut cluster, victim).await;
     // Make sure that the victim reaches a higher term than the copy has.
     let leader = cluster.leader().await.expect("a leader");
     if leader != victim {
         cluster.node(leader).kill().await.expect("killed");
         cluster.leader().await.expect("another leader");
-        cluster.node(leader).start().expect("started");
-        cluster.wait_ready().await.expect("it is back");
+        bring_up(&mut cluster, leader).await;
     }
     cluster.node(victim).kill().await.expect("killed");
     let leader = cluster.leader().await.expect("a leader");
@@ -128,9 +112,7 @@ async fn an_older_copy_of_the_data_is_refused_where_a_peer_remembers() {
     fs::remove_dir_all(&data_dir).expect("removed");
     copy_dir(&copy, &data_dir);
     cluster.node(victim).start().expect("started");
-    assert_eq!(ended(cluster.node(victim)).await, 4);
-    let log = cluster.node(victim).log();
-    assert!(log.contains("older copy"), "{log}");
+    ends_saying(cluster.node(victim), 4, &["older copy"]).await;
 }
 
 /// Starts a node twice while the machine lacks its peer address. The first is told to stop, and the

@@ -16,8 +16,7 @@ use huntlog_proto::peer::{
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-use crate::failover::Load;
-use crate::support::{check_all_nodes, ended};
+use crate::support::{Load, ends_saying};
 
 /// The time limit for thousands of requests, with a wide margin.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -62,9 +61,7 @@ async fn a_second_node_of_an_id_is_refused() {
     let like = cluster.nodes()[1].spec().clone();
     let mut second = stranger(&cluster, &like, |text| text);
     second.start().expect("started");
-    assert_eq!(ended(&mut second).await, 4, "{}", second.log());
-    let log = second.log();
-    assert!(log.contains("an id never used before"), "{log}");
+    ends_saying(&mut second, 4, &["an id never used before"]).await;
     cluster.wait_ready().await.expect("the others go on");
 }
 
@@ -76,12 +73,7 @@ async fn a_node_of_another_cluster_is_refused() {
         text.replace("name = \"test\"", "name = \"other\"")
     });
     other.start().expect("started");
-    assert_eq!(ended(&mut other).await, 4, "{}", other.log());
-    let log = other.log();
-    assert!(
-        log.contains("belongs to cluster `test`, not `other`"),
-        "{log}"
-    );
+    ends_saying(&mut other, 4, &["belongs to cluster `test`, not `other`"]).await;
     cluster.wait_ready().await.expect("the others go on");
 }
 
@@ -107,12 +99,7 @@ async fn a_node_that_uses_another_s_address_cannot_listen() {
         format!("{listen}[cluster]{members}")
     });
     second.start().expect("started");
-    assert_eq!(ended(&mut second).await, 3, "{}", second.log());
-    let log = second.log();
-    assert!(
-        log.contains(&taken.peer_address()) && log.contains("listen.peer"),
-        "{log}"
-    );
+    ends_saying(&mut second, 3, &[&taken.peer_address(), "listen.peer"]).await;
 }
 
 fn refused(status: Result<(), Status>, words: &str) {
@@ -396,8 +383,7 @@ async fn impossible_numbers_of_a_member_change_nothing() {
     cluster.node(absent).start().expect("started");
     load.progress(&cluster, 20).await;
     cluster.wait_ready().await.expect("all is well");
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 }
 
 /// A node that is not a member keeps sending requests while the members work. The
@@ -444,6 +430,5 @@ async fn one_who_is_no_member_cannot_bring_a_node_to_a_stop() {
     let asked = tokio::time::timeout(PATIENCE, asking.join_all()).await;
     asked.expect("the node answers every question");
     load.progress(&cluster, 20).await;
-    let acknowledged = load.finish().await;
-    check_all_nodes(&cluster, &acknowledged).await;
+    load.check(&cluster).await;
 }

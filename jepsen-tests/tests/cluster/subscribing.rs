@@ -5,8 +5,7 @@ use std::time::Duration;
 use huntlog_client::Start;
 use huntlog_jepsen::Cluster;
 
-use crate::failover::Load;
-use crate::support::{check_all_nodes, end_offset, patient_client};
+use crate::support::{Load, bring_up, check_all_nodes, end_offset, patient_client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscription_goes_on_when_its_node_dies() {
@@ -32,8 +31,7 @@ async fn a_subscription_goes_on_when_its_node_dies() {
             .wait_for(|next| *next > before)
             .await
             .expect("the subscriber goes on");
-        cluster.node(id).start().expect("started again");
-        cluster.wait_ready().await.expect("it catches up");
+        bring_up(&mut cluster, id).await;
     }
     let acknowledged = load.finish().await;
     let end = end_offset(&cluster).await;

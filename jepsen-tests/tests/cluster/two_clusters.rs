@@ -3,22 +3,10 @@
 
 use std::time::Duration;
 
-use huntlog_client::{CallError, Client, ClientOptions, proto};
+use huntlog_client::{CallError, Client, ClientOptions, event, proto};
 use huntlog_jepsen::Cluster;
 
-use crate::members::ask;
-use crate::support::end_offset;
-
-fn event(text: &str) -> proto::Event {
-    proto::Event {
-        hunt: "pier".to_owned(),
-        kind: Some(proto::event::Kind::Custom(proto::Custom {
-            r#type: "position".to_owned(),
-            payload: text.as_bytes().to_vec().into(),
-        })),
-        ..Default::default()
-    }
-}
+use crate::support::{append_batch, ask, assert_contains, bring_up, end_offset, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_keeps_to_the_cluster_that_answered_first() {
@@ -31,43 +19,40 @@ async fn a_client_keeps_to_the_cluster_that_answered_first() {
         ..ClientOptions::default()
     };
     let client = Client::connect(&endpoints, options).expect("addresses");
+    let position = event::custom("pier", "", "position", "here");
     let producer = client.session("s").await.expect("opened");
-    let batch = producer.append_batch(vec![event("a")]).await;
-    batch.expect("taken").await.expect("acknowledged");
+    append_batch(&producer, vec![position.clone()]).await;
     let before = end_offset(&other).await;
 
     // The client's own cluster is down, and the other one would accept everything.
     own.node(1).kill().await.expect("killed");
-    let batch = producer.append_batch(vec![event("b")]).await;
+    let batch = producer.append_batch(vec![position.clone()]).await;
     batch.expect("taken").await.expect_err("nobody is there");
     let refused = client.session("t").await.expect_err("nobody is there");
     let CallError::Unavailable { .. } = &refused else {
         panic!("{refused}");
     };
     let words = refused.to_string();
-    assert!(words.contains("belong to another cluster"), "{words}");
-    assert!(words.contains(&foreign), "{words}");
+    assert_contains!(words, "belong to another cluster", &foreign);
     let listed = client.hunts(proto::ListHuntsRequest::default()).await;
     let words = listed.expect_err("nobody is there").to_string();
-    assert!(words.contains(&foreign), "{words}");
+    assert_contains!(words, &foreign);
     assert_eq!(
         end_offset(&other).await,
         before,
         "nothing was written there"
     );
-    let sessions = ask(&other.endpoints(), &["session", "list"]).await.done();
+    let sessions = run(&other, "session list").await.done();
     assert!(!sessions.to_string().contains("\"s\""), "{sessions:#}");
 
     // The client continues once its own cluster is back.
-    own.node(1).start().expect("started again");
-    own.wait_ready().await.expect("it serves");
+    bring_up(&mut own, 1).await;
     let producer = client.session("t").await.expect("opened");
-    let batch = producer.append_batch(vec![event("c")]).await;
-    batch.expect("taken").await.expect("acknowledged");
+    append_batch(&producer, vec![position.clone()]).await;
     assert_eq!(end_offset(&other).await, before);
 
     // `cluster health` reports both clusters.
-    let health = ask(&endpoints, &["cluster", "health"]).await;
+    let health = ask(&endpoints, "cluster health").await;
     let ids = [&own, &other].map(async |cluster| {
         let status = cluster.status(1).await.expect("it answers");
         status.cluster_id
@@ -77,6 +62,5 @@ async fn a_client_keeps_to_the_cluster_that_answered_first() {
         let id = id.await;
         assert!(faults.contains(&id), "{id} is not in {faults}");
     }
-    assert!(faults.contains(&foreign), "{faults}");
-    assert!(faults.contains("belongs to another cluster"), "{faults}");
+    assert_contains!(faults, &foreign, "belongs to another cluster");
 }

@@ -8,75 +8,30 @@
 //! --test cluster -- --ignored write_the_fixture`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::path::Path;
 
-use huntlog_client::proto::TakeSnapshotRequest;
-use huntlog_client::proto::admin_service_client::AdminServiceClient;
-use huntlog_jepsen::{Cluster, channel};
+use futures::{StreamExt as _, stream};
+use huntlog_jepsen::Cluster;
 use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL};
-use prost::Message as _;
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
 
-use crate::failover::Load;
-use crate::members::ask;
-use crate::monitoring::CALM;
-use crate::support::{check_all_nodes, huntctl, read_node, succeed};
-
-pub(crate) fn fixture(version: u32, name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join(format!("tests/data/v{version}"))
-        .join(name)
-}
-
-pub(crate) fn tar(arguments: &[&str], archive: &Path, dir: &Path) {
-    let mut tar = Command::new("tar");
-    tar.args(arguments).arg(archive).arg("-C").arg(dir);
-    if arguments.contains(&"-cf") {
-        tar.arg("data");
-    }
-    let status = tar.status().expect("tar runs");
-    assert!(status.success(), "{tar:?} ended with {status}");
-}
+use crate::support::{
+    Answer, CALM, Load, ask, assert_contains, bring_up, check_all_nodes, content, ends_saying,
+    fixture, huntctl_on, old_release, on_fixture, prepare, read_json, run, run_text, start_nodes,
+    take_snapshot, tar,
+};
 
 /// Creates a hunt that stays in the draft state.
 async fn create_hunt(cluster: &Cluster) {
     let created = r#"{"hunt":"told","hunt_created":{"definition":{"title":"Told","clues":[{"id":"well","answers":["water"]}]}}}"#;
-    let mut command = huntctl(&cluster.endpoints());
-    command.args(["event", "append", created]);
-    succeed(command).await;
+    let line = format!("event append {created}");
+    run(cluster, &line).await.done();
 }
 
 /// Appends an event that a log of feature level 1 must not contain.
-async fn announce(cluster: &Cluster) -> Output {
+async fn announce(cluster: &Cluster) -> Answer {
     let event = r#"{"hunt":"told","announced":{"clue":"well","text":"It is not the well"}}"#;
-    let mut command = huntctl(&cluster.endpoints());
-    command.args(["event", "append", event]);
-    command.output().await.expect("huntctl runs")
-}
-
-/// Summarises the data of the cluster's only node.
-pub(crate) async fn content(cluster: &Cluster) -> Value {
-    let status = cluster.status(1).await.expect("it answers");
-    let partition = &status.partitions[0];
-    let events = read_node(cluster, 1, partition.end_offset).await;
-    let mut hash = Sha256::new();
-    for event in &events {
-        hash.update(event.encode_length_delimited_to_vec());
-    }
-    json!({
-        "cluster_id": status.cluster_id,
-        "node_uuid": status.node_uuid,
-        "end_offset": partition.end_offset,
-        "events": events.len(),
-        "events_sha256": hex::encode(hash.finalize()),
-        // The node appends an entry when it begins to lead, and the digest includes it.
-        "digest_log_index": partition.digest_log_index,
-        "digest": hex::encode(&partition.digest),
-        "hunts": partition.hunts,
-        "sessions": partition.sessions,
-    })
+    Answer::of(huntctl_on(cluster, "event append").arg(event)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,29 +39,18 @@ pub(crate) async fn content(cluster: &Cluster) -> Value {
 async fn write_the_fixture() {
     let mut cluster = Cluster::start(1).await.expect("a cluster");
     for (hunt, seed) in [("before", "1"), ("after", "2")] {
-        let mut play = huntctl(&cluster.endpoints());
-        play.args(["play", "--hunt", hunt, "--seed", seed, "--sessions", "3"]);
-        play.args([
-            "--teams",
-            "6",
-            "--clues",
-            "8",
-            "--treasures",
-            "2",
-            "--events",
-            "400",
-        ]);
-        succeed(play).await;
+        let size = "--sessions 3 --teams 6 --clues 8 --treasures 2 --events 400";
+        run_text(
+            &cluster,
+            &format!("play --hunt {hunt} --seed {seed} {size}"),
+        )
+        .await;
         if hunt == "before" {
-            let channel = channel(&cluster.endpoints()[0]).await;
-            AdminServiceClient::new(channel.expect("it listens"))
-                .take_snapshot(TakeSnapshotRequest::default())
-                .await
-                .expect("a snapshot");
+            take_snapshot(&cluster, 1).await;
         }
     }
     create_hunt(&cluster).await;
-    assert!(announce(&cluster).await.status.success());
+    announce(&cluster).await.done();
     for words in [
         "create g --beginning --on-rejected park",
         "hold g told",
@@ -114,14 +58,9 @@ async fn write_the_fixture() {
         // A new leader would record the group's progress, with a time that changes the digest.
         "delete g",
     ] {
-        let mut command = huntctl(&cluster.endpoints());
-        command.arg("group").args(words.split(' '));
-        succeed(command).await;
+        run_text(&cluster, &format!("group {words}")).await;
     }
-    let backup = cluster.dir().join("backup");
-    ask(&cluster.endpoints(), &["backup", &backup.to_string_lossy()])
-        .await
-        .done();
+    run(&cluster, "backup backup").await.done();
     cluster.node(1).stop().await.expect("stopped");
     let dir = cluster.node(1).spec().dir.clone();
     fs::create_dir_all(fixture(LATEST_LEVEL, "")).expect("made");
@@ -132,22 +71,13 @@ async fn write_the_fixture() {
         &fixture(LATEST_LEVEL, "data.tar.gz"),
         &dir,
     );
-    cluster.node(1).start().expect("started");
-    cluster.wait_ready().await.expect("it is back");
+    bring_up(&mut cluster, 1).await;
     let content = content(&cluster).await;
     fs::write(
         fixture(LATEST_LEVEL, "content.json"),
         format!("{content:#}\n"),
     )
     .expect("written");
-}
-
-/// Makes a cluster of one node on the fixture's directory without starting it.
-pub(crate) fn on_fixture(version: u32) -> Cluster {
-    let mut cluster = Cluster::prepare(1, "").expect("files");
-    let dir = cluster.node(1).spec().dir.clone();
-    tar(&["-xf"], &fixture(version, "data.tar.gz"), &dir);
-    cluster
 }
 
 async fn data_version(cluster: &mut Cluster) -> Value {
@@ -158,21 +88,14 @@ async fn data_version(cluster: &mut Cluster) -> Value {
 
 /// Starts the node on its existing directory, and returns the level in force.
 async fn start(cluster: &mut Cluster) -> u32 {
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("it runs");
+    start_nodes(cluster).await;
     let status = cluster.status(1).await.expect("it answers");
     status.partitions[0].feature_level
 }
 
-async fn finalize(cluster: &Cluster) {
-    let mut command = huntctl(&cluster.endpoints());
-    command.args(["cluster", "finalize"]);
-    succeed(command).await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_of_each_data_version_opens_with_everything_in_it() {
-    for version in FIRST_LEVEL..=LATEST_LEVEL {
+    let opens = async |version: u32| {
         let mut cluster = on_fixture(version);
         assert_eq!(data_version(&mut cluster).await, version);
         assert_eq!(
@@ -180,12 +103,13 @@ async fn a_directory_of_each_data_version_opens_with_everything_in_it() {
             version,
             "the level is the version"
         );
-        let text = fs::read_to_string(fixture(version, "content.json")).expect("there");
-        let expected: Value = serde_json::from_str(&text).expect("JSON");
+        let expected = read_json(&fixture(version, "content.json"));
         assert_eq!(content(&cluster).await, expected);
         let log = cluster.node(1).log();
         assert!(log.contains(r#""index":"Replayed"#), "not rebuilt: {log}");
-    }
+    };
+    let versions = stream::iter(FIRST_LEVEL..=LATEST_LEVEL);
+    versions.for_each_concurrent(3, opens).await;
 }
 
 /// An event that needs a new level is refused before that level is in force, and accepted
@@ -195,26 +119,17 @@ async fn a_directory_goes_to_the_next_version_when_it_is_finalized() {
     let mut cluster = on_fixture(1);
     assert_eq!(start(&mut cluster).await, 1);
     create_hunt(&cluster).await;
-    let refused = announce(&cluster).await;
-    let told = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert_eq!(refused.status.code(), Some(3), "{told}");
-    for part in ["FEATURE_LEVEL", "nothing was applied", "level 2", "level 1"] {
-        assert!(told.contains(part), "{part}: {told}");
-    }
+    let told = announce(&cluster).await.refused("FEATURE_LEVEL");
+    assert_contains!(told, "nothing was applied", "level 2", "level 1");
     let before = content(&cluster).await;
     cluster.node(1).stop().await.expect("stopped");
     assert_eq!(data_version(&mut cluster).await, 1, "nothing new is in it");
 
     start(&mut cluster).await;
-    finalize(&cluster).await;
-    finalize(&cluster).await;
-    let taken = announce(&cluster).await;
-    assert!(taken.status.success(), "{taken:?}");
-    let channel = channel(&cluster.endpoints()[0]).await.expect("it listens");
-    AdminServiceClient::new(channel)
-        .take_snapshot(TakeSnapshotRequest::default())
-        .await
-        .expect("a snapshot of the new level");
+    run(&cluster, "cluster finalize").await.done();
+    run(&cluster, "cluster finalize").await.done();
+    announce(&cluster).await.done();
+    take_snapshot(&cluster, 1).await;
     cluster.node(1).kill().await.expect("killed");
     assert_eq!(data_version(&mut cluster).await, LATEST_LEVEL);
     assert_eq!(start(&mut cluster).await, LATEST_LEVEL);
@@ -223,17 +138,6 @@ async fn a_directory_goes_to_the_next_version_when_it_is_finalized() {
         after["events"].as_u64(),
         before["events"].as_u64().map(|n| n + 1)
     );
-}
-
-/// Returns the binary of the release `name`, if `scripts/upgrade NAME` has built it.
-pub(crate) fn old_release(name: &str) -> Option<PathBuf> {
-    let mut releases = include_str!("../../../scripts/releases").lines();
-    let release = releases.find_map(|line| line.strip_prefix(name));
-    let (commit, _level) = release?.trim().split_once(' ')?;
-    let own = std::env::current_exe().expect("this test");
-    let target = own.ancestors().find(|dir| dir.join("upgrade").is_dir())?;
-    let node = target.join(format!("upgrade/{commit}/target/release/huntlog-node"));
-    node.is_file().then_some(node)
 }
 
 /// An earlier release can read a directory written by this release until the upgrade is
@@ -253,20 +157,13 @@ async fn give_directory_back(old: &Path, level: u32) {
     start(&mut cluster).await;
     // The directory gets every kind of file that a node writes: entries, records,
     // snapshots, the identity.
-    let mut play = huntctl(&cluster.endpoints());
-    play.args(["play", "--hunt", "mixed", "--seed", "3", "--events", "400"]);
-    succeed(play).await;
-    let listening = channel(&cluster.endpoints()[0]).await.expect("it listens");
-    AdminServiceClient::new(listening)
-        .take_snapshot(TakeSnapshotRequest::default())
-        .await
-        .expect("a snapshot");
+    run_text(&cluster, "play --hunt mixed --seed 3 --events 400").await;
+    take_snapshot(&cluster, 1).await;
     let written = content(&cluster).await;
     cluster.node(1).stop().await.expect("stopped");
 
     cluster.node(1).set_program(old);
-    cluster.node(1).start().expect("started");
-    cluster.wait_ready().await.expect("it reads all of it");
+    bring_up(&mut cluster, 1).await;
     let read = content(&cluster).await;
     for key in ["events", "events_sha256", "hunts", "sessions", "end_offset"] {
         assert_eq!(read[key], written[key], "{key}");
@@ -276,19 +173,12 @@ async fn give_directory_back(old: &Path, level: u32) {
     let new = huntlog_jepsen::binary("huntlog-node").expect("built");
     cluster.node(1).set_program(&new);
     start(&mut cluster).await;
-    finalize(&cluster).await;
+    run(&cluster, "cluster finalize").await.done();
     cluster.node(1).stop().await.expect("stopped");
     cluster.node(1).set_program(old);
     cluster.node(1).start().expect("started");
-    let status = cluster.node(1).wait().await.expect("it ends");
-    assert_eq!(status.and_then(|status| status.code()), Some(4));
-    let log = cluster.node(1).log();
-    assert!(
-        log.contains(&format!(
-            "has data version {LATEST_LEVEL}, this release reads"
-        )),
-        "{log}"
-    );
+    let refusal = format!("has data version {LATEST_LEVEL}, this release reads");
+    ends_saying(cluster.node(1), 4, &[&refusal]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -296,25 +186,24 @@ async fn finalize_raises_every_partition_of_the_release_before() {
     let Some(old) = old_release("v0.4.0") else {
         return eprintln!("skipped: no binary of v0.4.0, which scripts/upgrade v0.4.0 builds");
     };
-    let cluster = Cluster::prepare(3, CALM).and_then(|it| it.with_partitions(4));
-    let mut cluster = cluster.expect("files");
+    let mut cluster = prepare(3, 4, CALM);
     cluster
         .nodes_mut()
         .iter_mut()
         .for_each(|node| node.set_program(&old));
     assert_eq!(start(&mut cluster).await, 4);
-    let (endpoints, create) = (cluster.endpoints(), ["group", "create", "g"]);
     for id in 1..=3 {
         cluster.node(id).stop().await.expect("stopped");
         cluster
             .node(id)
             .set_program(&huntlog_jepsen::binary("huntlog-node").expect("built"));
-        cluster.node(id).start().expect("started");
-        cluster.wait_ready().await.expect("ready");
+        bring_up(&mut cluster, id).await;
     }
-    ask(&endpoints, &create).await.refused("FEATURE_LEVEL");
-    finalize(&cluster).await;
-    assert_eq!(ask(&endpoints, &create).await.done()["changed"], 4);
+    run(&cluster, "group create g")
+        .await
+        .refused("FEATURE_LEVEL");
+    run(&cluster, "cluster finalize").await.done();
+    assert_eq!(run(&cluster, "group create g").await.done()["changed"], 4);
 }
 
 /// 0.10.0 runs another version of openraft. With the third voter down, a transfer needs the old
@@ -330,7 +219,7 @@ async fn leadership_moves_to_and_from_the_release_before() {
     let (load, endpoints) = (Load::start(&cluster, 2).await, cluster.endpoints());
     cluster.node(3).stop().await.expect("stopped");
     for to in [1, 2, 1, 2] {
-        let transfer = ["leader", "transfer", "--to", &to.to_string()];
+        let transfer = format!("leader transfer --to {to}");
         assert_eq!(ask(&endpoints, &transfer).await.done()["leader_id"], to);
         load.progress(&cluster, 50).await;
     }
@@ -349,7 +238,6 @@ async fn leadership_moves_to_and_from_the_release_before() {
     cluster.node(3).kill().await.expect("killed");
     cluster.node(3).start().expect("started");
     load.progress(&cluster, 50).await;
-    cluster.node(2).start().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    bring_up(&mut cluster, 2).await;
     check_all_nodes(&cluster, &load.finish().await).await;
 }

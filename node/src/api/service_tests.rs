@@ -68,16 +68,8 @@ impl Cluster {
     }
 
     async fn open(&self, session: &str, nonce: u8) -> v1::OpenSessionResponse {
-        self.events()
-            .open_session(v1::OpenSessionRequest {
-                partition: 0,
-                session: session.to_owned(),
-                nonce: vec![nonce; 8].into(),
-                epoch: 0,
-            })
-            .await
-            .expect("it opens")
-            .into_inner()
+        let opened = self.events().open_session(opening(session, nonce)).await;
+        opened.expect("it opens").into_inner()
     }
 
     async fn append(&self, batch: v1::Batch) -> Result<v1::AppendResponse, Status> {
@@ -94,7 +86,9 @@ impl Cluster {
     /// Opens a session and creates a hunt `h`, which takes custom events. The next sequence
     /// is 2, the next offset 1.
     async fn with_hunt(&self) -> u64 {
-        let epoch = self.open("s", 1).await.epoch;
+        let opened = self.open("s", 1).await;
+        assert!(opened.fresh && opened.last_sequence == 0);
+        let epoch = opened.epoch;
         let answer = self
             .append(batch(epoch, 1, vec![created("h")]))
             .await
@@ -131,6 +125,15 @@ async fn serve_on_small_port(cluster: &Cluster) -> Endpoint {
     let connections = connections(acceptor, crate::platform::Port::Client, security);
     tokio::spawn(server.serve_with_incoming(connections));
     Endpoint::from_shared(format!("http://{address}")).expect("an address")
+}
+
+fn opening(session: &str, nonce: u8) -> v1::OpenSessionRequest {
+    v1::OpenSessionRequest {
+        partition: 0,
+        session: session.to_owned(),
+        nonce: vec![nonce; 8].into(),
+        epoch: 0,
+    }
 }
 
 fn batch(epoch: u64, sequence: u64, events: Vec<v1::Event>) -> v1::Batch {
@@ -199,6 +202,29 @@ fn info(status: &Status) -> ErrorInfo {
     status.get_details_error_info().expect("details")
 }
 
+/// Expects a write that was refused for `reason` and not applied. Returns the details.
+#[track_caller]
+fn conflict<T>(result: Result<T, Status>, reason: &str) -> ErrorInfo {
+    let status = result.map(drop).expect_err(reason);
+    assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
+    let info = info(&status);
+    assert_eq!(info.reason, reason);
+    assert_eq!(info.metadata["disposition"], "NOT_APPLIED");
+    info
+}
+
+/// Expects a write that was refused as invalid and not applied. Returns the fields at fault.
+#[track_caller]
+fn faulty_fields<T>(result: Result<T, Status>) -> Vec<String> {
+    let status = result.map(drop).expect_err("invalid");
+    assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
+    assert_eq!(info(&status).reason, "INVALID");
+    assert_eq!(info(&status).metadata["disposition"], "NOT_APPLIED");
+    let bad = status.get_details_bad_request().expect("the fields");
+    let fields = bad.field_violations.into_iter().map(|it| it.field);
+    fields.collect()
+}
+
 fn from_offset(offset: u64) -> v1::ReadRequest {
     v1::ReadRequest {
         from_offset: offset,
@@ -236,60 +262,83 @@ async fn appends_are_applied_once_and_fenced() {
     assert_eq!(again.log_index, first.log_index);
     assert_eq!(again.committed_at, first.committed_at);
 
-    let gap = cluster
-        .append(batch(epoch, 4, vec![custom("h", "", 1)]))
-        .await
-        .expect_err("3 is missing");
-    assert_eq!(gap.code(), Code::FailedPrecondition);
-    let details = info(&gap);
-    assert_eq!(details.reason, "SEQUENCE_GAP");
-    assert_eq!(details.metadata["expected"], "3");
-    assert_eq!(details.metadata["sequence"], "4");
-    assert_eq!(details.metadata["disposition"], "NOT_APPLIED");
+    let other = |sequence| batch(epoch, sequence, vec![custom("h", "", 1)]);
+    conflict(cluster.append(other(2)).await, "PAYLOAD_MISMATCH");
+    let gap = conflict(cluster.append(other(4)).await, "SEQUENCE_GAP");
+    assert_eq!(gap.metadata["expected"], "3");
+    assert_eq!(gap.metadata["sequence"], "4");
+    let mut unknown = other(1);
+    unknown.session = "nobody".to_owned();
+    conflict(cluster.append(unknown).await, "SESSION_UNKNOWN");
 
     let same = cluster.open("s", 1).await;
     assert_eq!((same.epoch, same.last_sequence), (epoch, 2));
     let reopened = cluster.open("s", 2).await;
     assert!(reopened.epoch > epoch && !reopened.fresh);
-    let fenced = cluster
-        .append(batch(epoch, 3, vec![custom("h", "", 1)]))
-        .await
-        .expect_err("fenced");
-    assert_eq!(info(&fenced).reason, "FENCED");
-    assert_eq!(info(&fenced).metadata["actual"], reopened.epoch.to_string());
+    assert_eq!(reopened.last_sequence, 2);
+    let fenced = conflict(cluster.append(other(3)).await, "FENCED");
+    assert_eq!(fenced.metadata["actual"], reopened.epoch.to_string());
+    // A fenced producer cannot take the session back by opening it again.
+    let back = v1::OpenSessionRequest {
+        epoch,
+        ..opening("s", 3)
+    };
+    conflict(cluster.events().open_session(back).await, "FENCED");
+}
+
+#[tokio::test]
+async fn a_batch_with_a_wrong_revision_uses_up_its_sequence() {
+    let cluster = Cluster::start().await;
+    let epoch = cluster.with_hunt().await;
+    let expecting = |sequence, revision| v1::Batch {
+        expected_revisions: vec![v1::ExpectedRevision {
+            hunt: "h".to_owned(),
+            expected: Some(v1::expected_revision::Expected::Exactly(revision)),
+        }],
+        ..batch(epoch, sequence, vec![custom("h", "", 1)])
+    };
+    let wrong = conflict(cluster.append(expecting(2, 7)).await, "REVISION_MISMATCH");
+    assert_eq!(wrong.metadata["expected"], "7");
+    assert_eq!(wrong.metadata["actual"], "1");
+    let right = cluster.append(expecting(3, 1)).await.expect("applied");
+    assert!(is_accepted(&right.outcomes[0]));
 }
 
 #[tokio::test]
 async fn requests_with_faults_are_refused_whole() {
     let cluster = Cluster::start().await;
-    let status = cluster
-        .append(batch(1, 0, vec![custom("", "", 1)]))
-        .await
-        .expect_err("two faults");
-    assert_eq!(status.code(), Code::InvalidArgument);
-    let bad = status.get_details_bad_request().expect("the fields");
-    let fields: Vec<_> = bad
-        .field_violations
-        .iter()
-        .map(|v| v.field.as_str())
-        .collect();
+    let epoch = cluster.with_hunt().await;
+    let fields = faulty_fields(cluster.append(batch(1, 0, vec![custom("", "", 1)])).await);
     assert_eq!(fields, ["batch.sequence", "batch.events[0].hunt"]);
-    let status = cluster
-        .events()
-        .append(v1::AppendRequest {
-            partition: 9,
-            batch: None,
-        })
+    let odd_player = batch(epoch, 2, vec![custom("h", "a\u{7}b", 1)]);
+    let fields = faulty_fields(cluster.append(odd_player).await);
+    assert_eq!(fields, ["batch.events[0].player"]);
+    let nameless = v1::OpenSessionRequest {
+        nonce: vec![1; 3].into(),
+        ..opening("", 1)
+    };
+    let fields = faulty_fields(cluster.events().open_session(nameless).await);
+    assert_eq!(fields, ["session", "nonce"]);
+
+    // A batch above the transport's limit reaches no handler, and is refused in the same way.
+    let mut unlimited = EventServiceClient::new(cluster.channel.clone());
+    let huge = batch(epoch, 2, vec![custom("h", "", 1_000_000); 7]);
+    let request = |partition, batch| v1::AppendRequest { partition, batch };
+    for batch in [None, Some(huge)] {
+        let fields = faulty_fields(unlimited.append(request(0, batch)).await);
+        assert_eq!(fields, ["batch"]);
+    }
+    let status = unlimited
+        .append(request(9, None))
         .await
         .expect_err("no such partition");
+    assert_eq!(status.code(), Code::NotFound);
     assert_eq!(info(&status).reason, "UNKNOWN_PARTITION");
-    let status = cluster
-        .events()
-        .append(v1::AppendRequest::default())
-        .await
-        .expect_err("no batch");
-    let bad = status.get_details_bad_request().expect("the fields");
-    assert_eq!(bad.field_violations[0].field, "batch");
+
+    // No refusal has used up a sequence.
+    let next = batch(epoch, 2, vec![custom("h", "", 1)]);
+    let next = cluster.append(next).await.expect("applied");
+    assert_eq!(offset_of(&next.outcomes[0]), 1);
 }
 
 /// I5: answers come in the order of the requests, and so do the events.
@@ -403,7 +452,7 @@ async fn history_is_read_in_bounded_messages() {
         }),
         ..from_offset(0)
     };
-    let messages = cluster.read(filtered).await.expect("read");
+    let messages = cluster.read(filtered.clone()).await.expect("read");
     let matched: Vec<_> = messages
         .iter()
         .flat_map(|message| &message.events)
@@ -411,6 +460,18 @@ async fn history_is_read_in_bounded_messages() {
     assert_eq!(matched.len(), 200);
     assert!(matched.iter().all(|event| event.offset % 2 == 0));
     assert_eq!(messages.last().expect("one").next_offset, 401);
+
+    // The limit counts the events that match.
+    let mut request = filtered;
+    request.max_events = 2;
+    let messages = cluster.read(request.clone()).await.expect("read");
+    let events = messages.iter().flat_map(|message| &message.events);
+    assert_eq!(Vec::from_iter(events.map(|event| event.offset)), [2, 4]);
+    request.filter.get_or_insert_default().types = vec![99];
+    let status = cluster.read(request).await.expect_err("no such type");
+    assert_eq!(status.code(), Code::InvalidArgument);
+    assert_eq!(info(&status).reason, "INVALID");
+    assert_eq!(info(&status).metadata.get("disposition"), None);
 }
 
 #[tokio::test]
@@ -588,7 +649,6 @@ async fn hunts_are_answered_and_what_is_missing_is_named() {
         .get_hunt(v1::GetHuntRequest {
             partition: 0,
             hunt: "h".to_owned(),
-            consistency: None,
             ..Default::default()
         })
         .await
@@ -596,7 +656,9 @@ async fn hunts_are_answered_and_what_is_missing_is_named() {
         .into_inner();
     let hunt = answer.hunt.expect("it");
     assert_eq!((hunt.id.as_str(), hunt.revision), ("h", 3));
-    assert_eq!(hunt.state(), v1::HuntState::Open);
+    assert_eq!((hunt.state(), hunt.players), (v1::HuntState::Open, 1));
+    let clue = &hunt.definition.expect("its definition").clues[0];
+    assert!(clue.answers.is_empty() && clue.answer_hashes.len() == 1);
     let as_of = answer.as_of.expect("a moment");
     assert_eq!((as_of.offset, as_of.staleness), (5, None));
 
@@ -629,7 +691,6 @@ async fn hunts_are_answered_and_what_is_missing_is_named() {
                 partition: 0,
                 hunt: hunt.to_owned(),
                 player: player.to_owned(),
-                consistency: None,
                 ..Default::default()
             })
             .await
@@ -639,7 +700,9 @@ async fn hunts_are_answered_and_what_is_missing_is_named() {
     for (hunt, id, missing) in [("h", "q", "player"), ("x", "p", "hunt")] {
         let status = player(hunt, id).await.expect_err("missing");
         assert_eq!(status.code(), Code::NotFound);
+        assert_eq!(info(&status).reason, "NOT_FOUND");
         assert_eq!(info(&status).metadata["missing"], missing);
+        assert_eq!(info(&status).metadata.get("disposition"), None);
     }
     let scoreboard = cluster
         .hunts()
@@ -677,6 +740,7 @@ async fn an_operator_sees_the_node_and_its_sessions() {
         (1, env!("CARGO_PKG_VERSION"))
     );
     assert_eq!(status.cluster_name, "test");
+    assert!(!status.cluster_id.is_empty());
     let partition = &status.partitions[0];
     assert_eq!(partition.role(), v1::Role::Leader);
     assert_eq!((partition.leader_id, partition.end_offset), (1, 1));

@@ -4,9 +4,8 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::{Console, MARKUP, Site, command};
-use crate::documents::repository;
 use crate::past::ask_about_too_large_a_hunt;
-use crate::support::{recorded_hunt, succeed};
+use crate::support::{recorded_hunt, repository, succeed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all console"]

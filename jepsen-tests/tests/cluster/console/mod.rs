@@ -12,8 +12,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::monitoring::CALM;
-use crate::support::{huntctl, succeed};
+use crate::support::{CALM, append, clue, hunt_of, huntctl, prepare, start_nodes, succeed};
 
 /// Text that would run a script if a page took it for markup, and its escaped form.
 const MARKUP: &str = "\"><img src=x onerror=alert(1)>";
@@ -29,12 +28,10 @@ struct Site {
 
 impl Site {
     async fn start() -> Self {
-        let cluster = Cluster::prepare(3, CALM).and_then(|it| it.with_partitions(2));
-        let mut cluster = cluster.expect("files");
+        let mut cluster = prepare(3, 2, CALM);
         let secrets = cluster.secure("[[identity]]\nname = 'fan'\nroles = ['public']\n");
         secrets.issue("fan", "client/fan", valid_for(90));
-        cluster.start_all().expect("started");
-        cluster.wait_ready().await.expect("ready");
+        start_nodes(&mut cluster).await;
         let options = ClientOptions {
             tls: Some(secrets.tls(Some("root"))),
             ..ClientOptions::default()
@@ -42,16 +39,12 @@ impl Site {
         let client = Client::connect(cluster.endpoints(), options).expect("addresses");
 
         let clue = proto::Clue {
-            id: "steps".to_owned(),
             title: MARKUP.to_owned(),
-            answers: vec!["eight".to_owned()],
-            points: 5,
-            ..Default::default()
+            ..clue("steps", "eight", 5)
         };
         let definition = proto::HuntDefinition {
             title: MARKUP.to_owned(),
-            clues: vec![clue],
-            ..Default::default()
+            ..hunt_of([clue])
         };
         let at = |seconds, event| proto::Event {
             occurred_at: Some(prost_types::Timestamp { seconds, nanos: 0 }),
@@ -79,12 +72,6 @@ impl Site {
             _worker,
         }
     }
-}
-
-async fn append(client: &Client, events: Vec<proto::Event>) {
-    let producer = client.session("console-test").await.expect("opened");
-    let ticket = producer.append_batch(events).await.expect("room");
-    ticket.await.expect("appended");
 }
 
 /// Returns a huntctl command with the certificate of `identity`.

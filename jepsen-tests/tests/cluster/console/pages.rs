@@ -6,9 +6,8 @@ use futures::future::join_all;
 use huntlog_client::{Client, ClientOptions, event, partition_of, proto};
 use tokio::time::{Instant, sleep};
 
-use super::{Console, ESCAPED, Site, append, command};
-use crate::members::Answer;
-use crate::support::succeed;
+use super::{Console, ESCAPED, Site, command};
+use crate::support::{Answer, append, clue, created, hunt_in, hunt_of, succeed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pages_show_the_cluster_until_it_is_gone() {
@@ -147,16 +146,7 @@ async fn recorded_times_follow_new_events(site: &Site, console: &Console) {
         ..event
     };
     let attempt = |player, answer| event::clue_attempted("reef", player, "c", answer);
-    let clue = proto::Clue {
-        id: "c".to_owned(),
-        answers: vec!["a".to_owned()],
-        points: 1,
-        ..Default::default()
-    };
-    let definition = proto::HuntDefinition {
-        clues: vec![clue],
-        ..Default::default()
-    };
+    let definition = hunt_of([clue("c", "a", 1)]);
     let mut first = vec![
         event::hunt_created("reef", definition),
         event::hunt_started("reef"),
@@ -202,7 +192,7 @@ async fn bad_input_is_explained(site: &Site, console: &Console) {
     }
     let port = console.address.rsplit(':').next().expect("a port");
     let mut second = command(&site.cluster, "root", &format!("console --port {port}"));
-    Answer::from(second.output().await.expect("started")).failed(2, "another --port");
+    Answer::of(&mut second).await.failed(2, "another --port");
 }
 
 async fn missing_roles_are_named(site: &Site) {
@@ -220,13 +210,8 @@ async fn missing_roles_are_named(site: &Site) {
 
 async fn paging_finds_every_event_once(site: &Site, console: &Console) {
     // Each partition gets a dense run of matches, some of them large, and then a long gap.
-    let is_elsewhere = |id: &String| partition_of(id, 2) != partition_of("cove", 2);
-    let other = (0..)
-        .map(|it| format!("bay-{it}"))
-        .find(is_elsewhere)
-        .expect("endless");
-    let definition = crate::past::definition();
-    append(&site.client, vec![event::hunt_created(&other, definition)]).await;
+    let other = hunt_in("bay", 1 - partition_of("cove", 2), 2);
+    append(&site.client, vec![created(&other)]).await;
     for (hunt, numbers) in [("cove", 0..260), (other.as_str(), 260..300)] {
         let note = |number: usize| {
             let payload = "x".repeat(if number % 100 == 7 { 300_000 } else { 1 });

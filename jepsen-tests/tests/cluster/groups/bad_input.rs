@@ -8,20 +8,14 @@ use huntlog_client::proto::{
 use tonic::{Code, Status, Streaming};
 
 use super::Stage;
-use crate::answers::expect;
-use crate::members::ask;
-use crate::upgrade::on_fixture;
+use crate::support::{NOT_APPLIED, ask, assert_refusal, channel_to, on_fixture, start_nodes};
 
 async fn attach(
     stage: &Stage,
     group: &str,
     credit: u32,
 ) -> Result<(UnboundedSender<WorkRequest>, Streaming<WorkResponse>), Status> {
-    let channel = stage
-        .cluster
-        .channel(&stage.cluster.endpoints()[0])
-        .await
-        .expect("it listens");
+    let channel = channel_to(&stage.cluster, 1).await;
     let attach = Attach {
         group: group.to_owned(),
         worker: "raw".to_owned(),
@@ -58,7 +52,7 @@ async fn a_worker_cannot_settle_what_it_was_not_given() {
             .await
             .map(drop)
             .expect_err(reason);
-        expect(&refused, code, reason, Some("NOT_APPLIED"));
+        assert_refusal(&refused, code, reason, &[NOT_APPLIED]);
     }
 
     stage.append(&["h0", "h0"], "one").await;
@@ -160,8 +154,7 @@ async fn every_fault_of_a_policy_is_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_wait_for_their_feature_level() {
     let mut cluster = on_fixture(4);
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     let endpoints = cluster.endpoints();
     for words in [
         "create g",
@@ -171,9 +164,10 @@ async fn groups_wait_for_their_feature_level() {
         "delete g",
         "work g --exec true",
     ] {
-        let words = Vec::from_iter(["group"].into_iter().chain(words.split(' ')));
-        ask(&endpoints, &words).await.refused("FEATURE_LEVEL");
+        ask(&endpoints, &format!("group {words}"))
+            .await
+            .refused("FEATURE_LEVEL");
     }
-    ask(&endpoints, &["cluster", "finalize"]).await.done();
-    ask(&endpoints, &["group", "create", "g"]).await.done();
+    ask(&endpoints, "cluster finalize").await.done();
+    ask(&endpoints, "group create g").await.done();
 }

@@ -4,29 +4,20 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use huntlog_machine::groups::Key;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
 use super::{HUNTS, PATIENCE, Stage};
-use crate::support::{huntctl, wait_for_file};
+use crate::support::{assert_contains, huntctl, huntctl_on, send_signal, until, wait_for_file};
 
 /// Starts a worker that runs `script` in the cluster's directory.
 pub(super) fn work(stage: &Stage, script: &str, flags: &str) -> Child {
     fs::write(stage.cluster.dir().join("handler"), script).expect("written");
-    let mut command = huntctl(&stage.cluster.endpoints());
-    command
-        .args(["group", "work", "g", "--exec", "sh handler"])
-        .args(flags.split(' '));
-    command
-        .current_dir(stage.cluster.dir())
+    huntctl_on(&stage.cluster, &format!("group work g {flags}"))
+        .args(["--exec", "sh handler"])
         .stderr(fs::File::create(stage.cluster.dir().join("said")).expect("created"))
         .spawn()
         .expect("huntctl starts")
-}
-
-fn signal(child: &Child, signal: Signal) {
-    let pid = Pid::from_raw(child.id().expect("it runs").cast_signed());
-    kill_process(pid.expect("not 0"), signal).expect("sent");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,17 +40,8 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
         "./foreign",
         "./dos",
     ] {
-        let mut command = huntctl(&stage.cluster.endpoints());
-        let output = command
-            .current_dir(stage.cluster.dir())
-            .args(["group", "work", "g", "--exec", missing])
-            .output()
-            .await
-            .expect("huntctl starts");
-        assert!(
-            output.status.code() == Some(2)
-                && String::from_utf8_lossy(&output.stderr).contains("no delivery was received")
-        );
+        let refused = stage.ask(&format!("work g --exec {missing}")).await;
+        refused.misused("no delivery was received");
     }
     let script = r#"case $(cat) in
         *'"h0"'*) printf '{\n  "hunt": "h0",\n  "custom": {"type": "badge"}\n}\n'
@@ -105,11 +87,12 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
     );
     assert_eq!(stage.count_effects().await, 1);
     let said = fs::read_to_string(stage.cluster.dir().join("said")).expect("written");
-    assert!(
-        said.contains("rejected: REJECT_REASON_HUNT_UNKNOWN") && said.contains("it is down"),
-        "{said}"
+    assert_contains!(
+        said,
+        "rejected: REJECT_REASON_HUNT_UNKNOWN",
+        "it is down",
+        "working for group g as worker-"
     );
-    assert!(said.contains("working for group g as worker-"), "{said}");
     assert_eq!(stage.order("get g").await["rejected_effects"], 1);
 }
 
@@ -139,11 +122,7 @@ async fn wait_for_death(stage: &Stage, file: &str) {
     let stat = format!("/proc/{}/stat", pid.trim());
     let has_ended =
         async || (!fs::read_to_string(&stat).is_ok_and(|it| !it.contains(") Z "))).then_some(());
-    stage
-        .cluster
-        .wait_for("the command's end", has_ended)
-        .await
-        .expect("killed");
+    until(&stage.cluster, "the command's end", has_ended).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -190,7 +169,7 @@ async fn a_stopping_worker_gives_up_all_other_keys_and_a_second_signal_costs_no_
     stage.append(&["h0"], "slow").await;
     let mut stopping = work(&stage, "echo $$ > pid; : > runs; exec sleep 600", "-j 8");
     wait_for_file(&stage.cluster.dir().join("runs"), &mut stopping).await;
-    signal(&stopping, Signal::TERM);
+    send_signal(stopping.id(), Signal::TERM);
     stage
         .reaches(0, |it| {
             it.workers.iter().map(|it| u64::from(it.shares)).sum()
@@ -209,7 +188,7 @@ async fn a_stopping_worker_gives_up_all_other_keys_and_a_second_signal_costs_no_
         );
         handler.done();
     }
-    signal(&stopping, Signal::TERM);
+    send_signal(stopping.id(), Signal::TERM);
     assert_eq!(
         stopping.wait().await.expect("a child of ours").code(),
         Some(1)
@@ -268,7 +247,7 @@ async fn standard_error_that_nobody_reads_blocks_no_time_limit_and_no_signal() {
             "{key}"
         );
     }
-    signal(&worker, Signal::TERM);
+    send_signal(worker.id(), Signal::TERM);
     let ended = tokio::time::timeout(PATIENCE, worker.wait()).await;
     assert!(ended.expect("it ends").expect("a child of ours").success());
 }
@@ -351,10 +330,10 @@ async fn a_worker_that_stands_still_loses_its_keys_and_its_late_effects_are_refu
     }
     stage.lags(0).await;
 
-    signal(&stopped, Signal::CONT);
+    send_signal(stopped.id(), Signal::CONT);
     wait_for_death(&stage, "pid").await;
     stage.reaches(2, |it| it.workers.len() as u64).await;
-    signal(&stopped, Signal::TERM);
+    send_signal(stopped.id(), Signal::TERM);
     assert!(stopped.wait().await.expect("a child of ours").success());
     assert_eq!(stage.count_effects().await, 2, "I19");
 }

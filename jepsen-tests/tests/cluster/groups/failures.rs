@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use huntlog_client::{Client, ClientOptions, Done, NotDone, WorkerOptions, partition_of};
+use huntlog_client::{Done, NotDone, WorkerOptions, partition_of};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -10,8 +10,7 @@ use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{HUNTS, Handler, Stage};
-use crate::members::ask;
-use crate::support::no_node_panicked;
+use crate::support::{direct_client, no_node_panicked, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_living_worker_gets_nothing_twice_when_leaders_die_hang_or_are_drained() {
@@ -31,18 +30,11 @@ async fn a_living_worker_gets_nothing_twice_when_leaders_die_hang_or_are_drained
         // Half of the deliveries are in hand during the fault; the others are not yet confirmed.
         handlers.drain(..4).for_each(Handler::done);
         let node = stage.cluster.node(leader);
-        let address = node.spec().client_address();
+        let drain = format!("node drain --node {}", node.spec().client_address());
         match fault {
             "kill" => node.kill().await.expect("killed"),
             "pause" => node.pause().expect("paused"),
-            "drain" => drop(
-                ask(
-                    &stage.cluster.endpoints(),
-                    &["node", "drain", "--node", &address],
-                )
-                .await
-                .done(),
-            ),
+            "drain" => drop(run(&stage.cluster, &drain).await.done()),
             _ => {}
         }
         for handler in handlers {
@@ -222,11 +214,7 @@ async fn a_cut_connection_brings_nothing_again() {
 
     // The worker's connections go through a relay, which drops them all when it is told to.
     let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let options = ClientOptions {
-        follow_leader: false,
-        ..ClientOptions::default()
-    };
-    let relayed = Client::connect([relay.local_addr().expect("bound").to_string()], options);
+    let relayed = direct_client(&relay.local_addr().expect("bound").to_string());
     let (node, (cut, mut cuts)) = (stage.cluster.endpoints().remove(0), mpsc::channel(1));
     let _relay = AbortOnDropHandle::new(tokio::spawn(async move {
         let mut connections = JoinSet::new();
@@ -240,7 +228,7 @@ async fn a_cut_connection_brings_nothing_again() {
             }
         }
     }));
-    stage.client = relayed.expect("an address");
+    stage.client = relayed;
     let mut worker = stage.worker("w");
 
     for word in ["one", "two"] {

@@ -8,6 +8,7 @@ use huntlog_jepsen::Cluster;
 use super::commands::work;
 use super::operating::{delete_history, start_with_gap};
 use super::{HUNTS, Stage};
+use crate::support::until;
 
 const LOST: &str = "retention has deleted events";
 
@@ -20,11 +21,7 @@ async fn is_told_until_acknowledged(stage: &Stage) {
             .ok()
             .filter(|it| it.contains(LOST))
     };
-    stage
-        .cluster
-        .wait_for("the worker's warning", has_said)
-        .await
-        .expect("said");
+    until(&stage.cluster, "the worker's warning", has_said).await;
     // Once the group is at the end of the log, retention can take nothing more from it.
     stage.append(&["h0"], "kept").await;
     stage.lags(0).await;

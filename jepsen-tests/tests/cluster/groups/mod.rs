@@ -9,17 +9,16 @@ mod restored;
 
 use std::time::Duration;
 
-use huntlog_client::proto::{Clue, GetGroupRequest, GroupPartition, HuntDefinition, ReadRequest};
+use huntlog_client::proto::{GetGroupRequest, GroupPartition, ReadRequest};
 use huntlog_client::{
-    CallError, Client, ClientOptions, Delivery, Done, NotDone, WorkerOptions, event, partition_of,
+    CallError, Client, Delivery, Done, NotDone, WorkerOptions, event, partition_of,
 };
 use huntlog_jepsen::Cluster;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::members::{Answer, ask};
-use crate::monitoring::CALM;
+use crate::support::{Answer, CALM, append_batch, client_of, created, prepare, run, start_nodes};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 const HUNTS: [&str; 8] = ["h0", "h1", "h2", "h3", "h4", "h5", "h6", "h7"];
@@ -33,15 +32,12 @@ pub(crate) struct Stage {
 impl Stage {
     /// Starts the nodes. `policy` holds further arguments of `group create`.
     async fn start(nodes: u64, partitions: u32, policy: &str) -> Self {
-        let cluster = Cluster::prepare(nodes, CALM).and_then(|it| it.with_partitions(partitions));
-        Self::of(cluster.expect("files"), policy).await
+        Self::of(prepare(nodes, partitions, CALM), policy).await
     }
 
     pub(crate) async fn of(mut cluster: Cluster, policy: &str) -> Self {
-        cluster.start_all().expect("started");
-        cluster.wait_ready().await.expect("ready");
-        let client =
-            Client::connect(cluster.endpoints(), ClientOptions::default()).expect("addresses");
+        start_nodes(&mut cluster).await;
+        let client = client_of(&cluster);
         let stage = Self { cluster, client };
         stage.create_hunts(&HUNTS).await;
         stage.order(&format!("create g --player p {policy}")).await;
@@ -49,17 +45,7 @@ impl Stage {
     }
 
     async fn create_hunts(&self, hunts: &[&str]) {
-        let clue = Clue {
-            id: "a".to_owned(),
-            answers: vec!["b".to_owned()],
-            ..Clue::default()
-        };
-        let definition = HuntDefinition {
-            clues: vec![clue],
-            ..HuntDefinition::default()
-        };
-        let create = |hunt: &&str| event::hunt_created(hunt, definition.clone());
-        self.append_events(hunts.iter().map(create)).await;
+        self.append_events(hunts.iter().copied().map(created)).await;
     }
 
     async fn append_events(&self, events: impl IntoIterator<Item = huntlog_client::proto::Event>) {
@@ -75,12 +61,7 @@ impl Stage {
                 partition_of(&it.hunt, self.cluster.partitions()) == partition
             };
             for event in events.iter().filter(is_here) {
-                producer
-                    .append(event.clone())
-                    .await
-                    .expect("queued")
-                    .await
-                    .expect("appended");
+                append_batch(&producer, vec![event.clone()]).await;
             }
         }
     }
@@ -93,8 +74,7 @@ impl Stage {
 
     /// Runs `huntctl group` with `words`.
     async fn ask(&self, words: &str) -> Answer {
-        let words = Vec::from_iter(["group"].into_iter().chain(words.split_whitespace()));
-        ask(&self.cluster.endpoints(), &words).await
+        run(&self.cluster, &format!("group {words}")).await
     }
 
     pub(crate) async fn order(&self, words: &str) -> Value {

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{HUNTS, Handler, PATIENCE, Stage};
-use crate::members::ask;
+use crate::support::{assert_contains, run, transcript, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_held_released_and_skipped_and_parked_events_replayed() {
@@ -56,11 +56,7 @@ async fn keys_are_held_released_and_skipped_and_parked_events_replayed() {
             let list = stage.order("parked list g").await;
             (list[0]["replaying"] == false && list[parked].is_null()).then_some(())
         };
-        stage
-            .cluster
-            .wait_for("the replay's end", is_over)
-            .await
-            .expect("over");
+        until(&stage.cluster, "the replay's end", is_over).await;
     }
     // An event that is discarded during its replay does not come again.
     stage.order("parked replay g").await;
@@ -161,9 +157,10 @@ async fn a_change_that_fails_in_the_middle_names_its_partitions_and_can_be_repea
         .await
         .expect_err("partition 1 refuses")
         .to_string();
-    assert!(
-        told.contains("GROUP_EXISTS") && told.contains("done in partitions [0,2], not in [1]. In"),
-        "{told}"
+    assert_contains!(
+        told,
+        "GROUP_EXISTS",
+        "done in partitions [0,2], not in [1]. In"
     );
     stage.ask("get half").await.refused("partitions [1] differ");
     for (words, changed) in [
@@ -196,17 +193,11 @@ async fn a_reset_that_is_run_again_with_its_id_leaves_the_partitions_that_are_do
     stage.lags(in_first as u64).await;
 
     let is_shown = async || {
-        let top = ask(&stage.cluster.endpoints(), &["top", "--interval=100ms"])
-            .await
-            .done();
+        let top = run(&stage.cluster, "top --interval=100ms").await.done();
         (top["groups"][0]["lag_events"] == in_first).then_some(())
     };
     let _worker = stage.worker("w");
-    stage
-        .cluster
-        .wait_for("the lag in the metrics", is_shown)
-        .await
-        .expect("shown");
+    until(&stage.cluster, "the lag in the metrics", is_shown).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -332,18 +323,12 @@ async fn a_repeated_request_says_that_nothing_changed_and_one_without_a_target_f
         );
     }
 
-    stage
-        .ask("create early --hunt nosuch")
-        .await
-        .done_saying("no hunt `nosuch` yet");
-    stage
-        .ask("reset g --to-time 2099-01-01T00:00:00Z")
-        .await
-        .done_saying("in the future");
-    stage
-        .ask("reset g --beginning")
-        .await
-        .done_saying("about 0 before, and 8 now");
+    let steps = "
+        group create early --hunt nosuch => 0 no hunt `nosuch` yet
+        group reset g --to-time 2099-01-01T00:00:00Z => 0 in the future
+        group reset g --beginning => 0 about 0 before, and 8 now
+    ";
+    transcript(&stage.cluster, steps).await;
     assert_eq!(
         stage.order("create one --hunt h1 --from-offset 1").await["changed"],
         2

@@ -8,9 +8,8 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::{HUNTS, Stage};
-use crate::members::{Answer, ask};
-use crate::recovery::{back_up, restore, start};
-use crate::support::huntctl;
+use crate::recovery::{back_up, restore};
+use crate::support::{Answer, ask, assert_contains, huntctl, start_nodes, until};
 
 /// Replaces the only node's data with the backup in the cluster's directory.
 async fn restore_backup(stage: &mut Stage) {
@@ -19,7 +18,7 @@ async fn restore_backup(stage: &mut Stage) {
     fs::remove_dir_all(cluster.node(1).spec().data_dir()).expect("removed");
     let backup = cluster.dir().join("backup");
     restore(cluster, 1, &backup, &[]).await.done();
-    start(cluster).await;
+    start_nodes(cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,7 +44,7 @@ async fn tail_across_a_restore_offers_no_position_that_skips_events() {
     let said = ended.refused("HISTORY_FORKED");
     let offered = said.lines().find_map(|it| it.split_once("--from "));
     let (_, position) = offered.expect("a position");
-    let read = ask(&endpoints, &["event", "read", "--from", position]).await;
+    let read = ask(&endpoints, &format!("event read --from {position}")).await;
     read.refused("HISTORY_FORKED");
 }
 
@@ -68,14 +67,13 @@ async fn restored_groups_show_every_cut_until_all_are_resumed() {
 
     let state = stage.order("list").await[0]["state"].to_string();
     let words = format!("offsets from 0:{},1:{} on are new", cuts[0], cuts[1]);
-    assert!(state.contains(&words), "{state}");
+    assert_contains!(state, &words);
     let both = json!(["g", "other"]);
     let is_reported = async || {
-        let report = ask(&endpoints, &["doctor", "--fast"]).await;
+        let report = ask(&endpoints, "doctor --fast").await;
         (report.json()["paused_groups"] == both).then_some(())
     };
-    let reported = stage.cluster.wait_for("paused groups", is_reported).await;
-    reported.expect("the doctor names them");
+    until(&stage.cluster, "paused groups", is_reported).await;
 
     stage.order("resume g").await;
     stage.order("create third").await;

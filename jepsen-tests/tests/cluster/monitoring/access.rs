@@ -2,14 +2,15 @@
 
 use std::fs;
 
+use huntlog_client::proto::OpenSessionRequest;
 use huntlog_client::proto::event_service_client::EventServiceClient;
-use huntlog_client::proto::{OpenSessionRequest, SubscribeRequest, subscribe_request::Start};
 use huntlog_conditions::Condition::*;
 use huntlog_jepsen::{Cluster, Secrets, tls_channel, write_access};
 use huntlog_tls::issue::valid_for;
 use tonic::Code;
 
-use super::ward::{CALM, Ward, run_huntctl};
+use super::ward::Ward;
+use crate::support::{CALM, ask_text, from_offset, start_nodes};
 
 const READER: &str =
     "[[identity]]\nname = 'ada'\nroles = ['reader']\nquota = { subscriptions = 1 }\n";
@@ -26,20 +27,18 @@ fn prepare_with_reader(count: u64) -> (Cluster, Secrets) {
 async fn a_node_that_refuses_the_doctor_is_not_called_down() {
     let (mut cluster, secrets) = prepare_with_reader(2);
     write_access(cluster.node(2).spec(), "");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     let (endpoints, flags) = (cluster.endpoints(), secrets.flags("ada"));
-    let ada = flags.each_ref().map(String::as_str);
-    let (doctor, top) = (["doctor", "--fast"], ["top", "--interval=1s"]);
+    let (doctor, top) = ("doctor --fast", "top --interval=1s");
     for (command, flags, status, reasons) in [
-        (doctor, &[][..], 3, &["requires TLS"][..]),
-        (top, &ada[..1], 3, &["wants an identity"]),
+        (doctor, &flags[..0], 3, &["requires TLS"][..]),
+        (top, &flags[..1], 3, &["wants an identity"]),
         // Node 1 knows ada, but not as an operator. Node 2 does not know her.
-        (doctor, &ada, 5, &["FORBIDDEN", "`ada` is unknown"]),
-        (top, &ada, 0, &["partial_answer", "`ada` is unknown"]),
+        (doctor, &flags[..], 5, &["FORBIDDEN", "`ada` is unknown"]),
+        (top, &flags[..], 0, &["partial_answer", "`ada` is unknown"]),
     ] {
-        let words = [&command[..], &["--timeout=20s"], flags].concat();
-        let (found, said) = run_huntctl(&endpoints, &words).await;
+        let line = format!("{command} --timeout=20s {}", flags.join(" "));
+        let (found, said) = ask_text(&endpoints, &line).await;
         assert_eq!(found, status, "{said}");
         assert!(reasons.iter().all(|it| said.contains(it)), "{said}");
         for untrue in ["node_down", "no_quorum", "no node responds"] {
@@ -91,10 +90,7 @@ async fn callers_are_refused_again_and_again() {
     let spec = ward.cluster.nodes()[0].spec();
     let ada = tls_channel(&spec.client_address(), secrets.connector(Some("ada"))).await;
     let mut ada = EventServiceClient::new(ada.expect("admitted"));
-    let from_start = SubscribeRequest {
-        start: Some(Start::FromOffset(0)),
-        ..SubscribeRequest::default()
-    };
+    let from_start = from_offset(0);
     let _first = ada.subscribe(from_start.clone()).await.expect("opened");
     let second = ada.subscribe(from_start).await;
     assert_eq!(

@@ -6,13 +6,11 @@ use std::process::Command;
 
 use huntlog_access::hash_token;
 use huntlog_client::event;
+use huntlog_client::proto::HuntDefinition;
 use huntlog_client::proto::event_service_client::EventServiceClient;
-use huntlog_client::proto::{Clue, HuntDefinition};
 use huntlog_jepsen::{Cluster, channel, write_access};
 
-use super::ward::run_huntctl;
-use crate::hostile::{open, request};
-use crate::support::get;
+use crate::support::{ask_text, assert_contains, clue, get, hunt_of, open, request, start_nodes};
 
 /// Returns the names and the contents of an archive's files, as the system's tar reads them.
 fn unpacked(archive: &Path, members: &str) -> String {
@@ -43,8 +41,7 @@ async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
     cluster
         .node(1)
         .set_env("DATABASE_PASSWORD", "sesame-password");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     let spec = cluster.node(1).spec().clone();
     for stray in [
         "sesame-file",
@@ -55,29 +52,23 @@ async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
     }
     // At startup, the node logs any stray files that it finds.
     cluster.node(1).stop().await.expect("stopped");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     get(&spec.admin_address(), "/sesame-path?sesame-query").await;
 
     // Secrets in requests, accepted and refused.
     let mut events = EventServiceClient::new(channel(&spec.client_address()).await.expect("open"));
     let epoch = open(&mut events, "sesame-session").await.epoch;
-    let (hunt, player, clue) = ("sesame-hunt", "sesame-player", "sesame-clue");
+    let (hunt, player, clue_id) = ("sesame-hunt", "sesame-player", "sesame-clue");
     let definition = HuntDefinition {
         title: "sesame-title".to_owned(),
-        clues: vec![Clue {
-            id: clue.to_owned(),
-            answers: vec!["sesame-answer".to_owned()],
-            ..Clue::default()
-        }],
-        ..HuntDefinition::default()
+        ..hunt_of([clue(clue_id, "sesame-answer", 0)])
     };
     let accepted = vec![
         event::hunt_created(hunt, definition),
         event::hunt_opened(hunt),
         event::player_registered(hunt, player, "sesame-name"),
         event::hunt_started(hunt),
-        event::clue_attempted(hunt, player, clue, "sesame-guess"),
+        event::clue_attempted(hunt, player, clue_id, "sesame-guess"),
         event::custom(hunt, player, "sesame-type", "sesame-payload".repeat(70_000)),
     ];
     let invalid = vec![event::hunt_opened(&"sesame-invalid".repeat(20))];
@@ -89,10 +80,10 @@ async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
         assert_eq!(events.append(append).await.is_ok(), sequence == 1);
     }
     let endpoints = cluster.endpoints();
-    run_huntctl(&endpoints, &["hunt", "get", "sesame-missing"]).await;
+    ask_text(&endpoints, "hunt get sesame-missing").await;
     write_access(&spec, "token_sha256 = 'sesame-misplaced'\n");
-    assert_eq!(run_huntctl(&endpoints, &["node", "reload"]).await.0, 3);
-    let (_, plain) = run_huntctl(&endpoints, &["debug", "log"]).await;
+    assert_eq!(ask_text(&endpoints, "node reload").await.0, 3);
+    let (_, plain) = ask_text(&endpoints, "debug log").await;
     assert!(
         plain.contains("sesame-session") && plain.contains("SESAME_NAME"),
         "the log has some"
@@ -100,18 +91,9 @@ async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
 
     // Collect one bundle without `--names` and one with it.
     let file = cluster.dir().join("bundle.tar.gz");
-    for names in [&[][..], &["--names"]] {
-        let words = [
-            &[
-                "debug",
-                "bundle",
-                "--timeout=20s",
-                file.to_str().expect("text"),
-            ],
-            names,
-        ]
-        .concat();
-        let (status, said) = run_huntctl(&endpoints, &words).await;
+    for names in ["", "--names"] {
+        let words = format!("debug bundle --timeout=20s {} {names}", file.display());
+        let (status, said) = ask_text(&endpoints, &words).await;
         assert!(status == 0 && !said.contains("warning"), "{said}");
         let all = unpacked(&file, "*").to_lowercase();
         assert_eq!(all.contains("sesame-session"), !names.is_empty());
@@ -140,24 +122,16 @@ async fn a_bundle_of_a_broken_cluster_has_the_rest_and_says_what_it_lacks() {
     cluster.node(1).kill().await.expect("killed");
     cluster.node(2).pause().expect("paused");
     let file = cluster.dir().join("bundle.tar.gz");
-    let words = [
-        "debug",
-        "bundle",
-        "--timeout=1s",
-        file.to_str().expect("text"),
-    ];
-    assert_eq!(run_huntctl(&endpoints, &words).await.0, 0);
+    let words = format!("debug bundle --timeout=1s {}", file.display());
+    assert_eq!(ask_text(&endpoints, &words).await.0, 0);
     assert!(unpacked(&file, "*/doctor.txt").contains("CRITICAL no_quorum"));
     assert!(unpacked(&file, "*/node-3/log.jsonl").contains("the data directory is open"));
     let errors = unpacked(&file, "*/errors.txt");
-    assert!(
-        errors.contains(&endpoints[0]) && errors.contains(&endpoints[1]),
-        "{errors}"
-    );
+    assert_contains!(errors, &endpoints[0], &endpoints[1]);
 
-    assert_eq!(run_huntctl(&endpoints[..1], &words).await.0, 4);
+    assert_eq!(ask_text(&endpoints[..1], &words).await.0, 4);
     assert!(unpacked(&file, "*/doctor.txt").contains("node_down"));
-    let (status, said) = run_huntctl(&endpoints, &["debug", "bundle", "/no/such/b.tar.gz"]).await;
+    let (status, said) = ask_text(&endpoints, "debug bundle /no/such/b.tar.gz").await;
     assert!(
         status == 1 && said.contains("writing /no/such/b.tar.gz"),
         "{said}"

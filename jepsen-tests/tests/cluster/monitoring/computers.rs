@@ -1,20 +1,19 @@
 //! Conditions of a node's disk, clock and process.
 
 use std::fs::{self, OpenOptions};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
 use huntlog_conditions::Condition::*;
 use huntlog_jepsen::{Cluster, LoopDisk};
 
-use super::ward::{CALM, Ward, run_huntctl, start_bench};
-use crate::clocks::libfaketime;
-use crate::disk_faults::is_possible;
-use crate::failover::Load;
-use crate::hostile::{create_hunt, open, request, resident_bytes};
-use crate::members::{start_waiting, with_node};
-use crate::surroundings::started_by;
+use super::ward::{Ward, start_bench};
+use crate::support::{
+    CALM, Load, ask_text, assert_contains, create_hunt, events_at, get, is_possible, libfaketime,
+    limit_descriptors, log_into_unread_pipe, open, open_writer, resident_bytes, start_nodes,
+    start_waiting, until, with_node, write,
+};
 
 fn run_program(program: &str, words: &[&str]) {
     let status = Command::new(program).args(words).status();
@@ -24,11 +23,9 @@ fn run_program(program: &str, words: &[&str]) {
 /// Gives a node the clock that `faketime` describes, from its next start on.
 fn fake_clock(cluster: &mut Cluster, id: u64, faketime: &str) -> bool {
     let Some(library) = libfaketime() else {
-        return is_possible(Some("there is no libfaketime"));
+        return false;
     };
-    cluster
-        .node(id)
-        .set_env("LD_PRELOAD", &library.display().to_string());
+    cluster.node(id).set_env("LD_PRELOAD", &library);
     cluster.node(id).set_env("FAKETIME", faketime);
     if !faketime.contains('x') {
         cluster
@@ -76,7 +73,7 @@ async fn hung_disks_of_followers_stall_a_replica_and_then_commits() {
     ward.cluster.disk(3).freeze().expect("frozen");
     let _thaw = Thaw(ward.cluster.disk(3));
     ward.finds(CommitStalled, "the disk of node 3").await;
-    let (status, said) = run_huntctl(&ward.cluster.endpoints(), &["cluster", "health"]).await;
+    let (status, said) = ask_text(&ward.cluster.endpoints(), "cluster health").await;
     assert!(status != 0 && said.contains("the disk of node 3"), "{said}");
 }
 
@@ -100,8 +97,7 @@ async fn a_disk_fills_steadily() {
         return;
     }
     cluster.add_disk(1, 2 << 30).expect("a disk");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     let _load = start_bench(&cluster, "--batch=1 --event-bytes=500000 --rate=10");
     let ward = Ward {
         prometheus: None,
@@ -119,18 +115,15 @@ async fn one_clock_is_wrong_and_then_all() {
     }
     let mut ward = Ward::admit(cluster).await;
     ward.finds(ClockSkew, "30.0 s behind").await;
-    create_hunt(&mut ward.events_of(1).await).await;
+    create_hunt(&mut events_at(&ward.cluster, 1).await).await;
     for id in 1..=3 {
         ward.cluster.node(id).kill().await.expect("killed");
         fake_clock(&mut ward.cluster, id, "+800d");
     }
     ward.cluster.start_all().expect("started");
     ward.finds(TimeJump, "accept-time").await;
-    let (_, said) = run_huntctl(&ward.cluster.endpoints(), &["doctor", "--fast"]).await;
-    assert!(
-        said.contains("ahead of the machine that runs huntctl"),
-        "{said}"
-    );
+    let (_, said) = ask_text(&ward.cluster.endpoints(), "doctor --fast").await;
+    assert_contains!(said, "ahead of the machine that runs huntctl");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -138,17 +131,12 @@ async fn one_clock_is_wrong_and_then_all() {
 async fn files_of_the_data_directory_go_bad() {
     let mut ward = Ward::start(1, "[snapshot]\nevery_seconds = 1\n").await;
     let data = ward.cluster.node(1).spec().data_dir();
-    let mut events = ward.events_of(1).await;
-    create_hunt(&mut events).await;
-    let epoch = open(&mut events, "writer").await.epoch;
-    events
-        .append(request("writer", epoch, 1, 100_000))
-        .await
-        .expect("appended");
+    let mut events = events_at(&ward.cluster, 1).await;
+    let epoch = open_writer(&mut events).await;
+    write(&mut events, epoch, 1, 100_000).await;
     // A restart seals the segment, and the scrub reads it ten seconds later.
     ward.cluster.node(1).stop().await.expect("stopped");
-    ward.cluster.start_all().expect("started");
-    ward.cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut ward.cluster).await;
     let segment = OpenOptions::new()
         .write(true)
         .open(data.join("segments/00000000000000000001.segment"));
@@ -159,7 +147,7 @@ async fn files_of_the_data_directory_go_bad() {
 
     fs::rename(data.join("snapshots"), data.join("away")).expect("moved");
     fs::write(data.join("snapshots"), "").expect("written");
-    open(&mut ward.events_of(1).await, "another").await;
+    open(&mut events_at(&ward.cluster, 1).await, "another").await;
     ward.finds(SnapshotFailed, "partition 0").await;
     ward.finds(SnapshotStale, "bytes of new log").await;
     ward.finds(SegmentDamaged, "is damaged at byte").await;
@@ -176,21 +164,13 @@ async fn the_members_cannot_be_written_down() {
     fs::create_dir(&obstacle).expect("made");
     let endpoints = ward.cluster.endpoints();
     let new = start_waiting(&mut ward.cluster, 2).await;
-    with_node(&endpoints, &["member", "add"], &new).await.done();
+    with_node(&endpoints, "member add", &new).await.done();
     ward.finds(JobFailed, "`members`").await;
 
     fs::remove_dir(&obstacle).expect("removed");
     let admin = ward.cluster.node(1).spec().admin_address();
-    let over = async || {
-        (!crate::support::get(&admin, "/readyz")
-            .await
-            .contains("job_failed"))
-        .then_some(())
-    };
-    ward.cluster
-        .wait_for("the next attempt", over)
-        .await
-        .expect("it succeeds");
+    let over = async || (!get(&admin, "/readyz").await.contains("job_failed")).then_some(());
+    until(&ward.cluster, "the next attempt", over).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -198,8 +178,7 @@ async fn the_members_cannot_be_written_down() {
 async fn a_node_has_few_descriptors_and_its_data_in_memory() {
     let memory = tempfile::tempdir_in("/dev/shm").expect("a directory");
     let mut cluster = Cluster::prepare(1, "").expect("files");
-    let program = started_by(cluster.dir(), "ulimit -n 256\nexec \"$node\" \"$@\"");
-    cluster.node(1).set_program(&program);
+    limit_descriptors(&mut cluster, 256);
     cluster.node(1).set_env(
         "HUNTLOG_NODE__DATA_DIR",
         &memory.path().display().to_string(),
@@ -209,7 +188,7 @@ async fn a_node_has_few_descriptors_and_its_data_in_memory() {
     ward.finds(DescriptorLimitLow, "256 descriptors").await;
     let mut clients = Vec::new();
     for _ in 0..100 {
-        clients.push(ward.events_of(1).await);
+        clients.push(events_at(&ward.cluster, 1).await);
     }
     ward.finds(NearLimit, "client_connections").await;
     let pid = ward.cluster.node(1).pid().expect("it runs").to_string();
@@ -231,16 +210,7 @@ async fn a_node_has_few_descriptors_and_its_data_in_memory() {
 #[ignore = "scripts/test --all conditions"]
 async fn nobody_reads_a_node_s_log() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
-    let pipe = cluster.dir().join("errors").display().to_string();
-    run_program("mkfifo", &[&pipe]);
-    let _reader = OpenOptions::new()
-        .read(true)
-        .custom_flags(libc::O_NONBLOCK)
-        .open(&pipe)
-        .expect("opened");
-    let program = started_by(cluster.dir(), &format!("exec \"$node\" \"$@\" 2>'{pipe}'"));
-    cluster.node(1).set_program(&program);
-    cluster.node(1).set_env("RUST_LOG", "trace");
+    let _reader = log_into_unread_pipe(&mut cluster);
     let ward = Ward::admit(cluster).await;
     let _load = Load::start(&ward.cluster, 1).await;
     ward.finds(LogLinesDropped, "dropped in the last").await;

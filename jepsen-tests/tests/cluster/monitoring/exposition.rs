@@ -8,9 +8,8 @@ use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
 
 use super::prometheus::{promtool, shipped};
-use super::ward::{CALM, Ward};
-use crate::hostile::{create_hunt, open, request};
-use crate::support::get;
+use super::ward::Ward;
+use crate::support::{CALM, assert_contains, events_at, get, open_writer, request};
 
 /// All allowed labels. Each has low cardinality. Only `group` has values that an operator chooses.
 const LABELS: &str = "cluster cluster_id code direction file_system group hash key kind le limit \
@@ -129,16 +128,15 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
     let mut ward = Ward::admit(cluster).await;
     let leader = ward.leader().await;
     let admin = ward.cluster.node(leader).spec().admin_address();
-    let mut follower = ward.events_of(leader % 3 + 1).await;
-    create_hunt(&mut follower).await;
-    let epoch = open(&mut follower, "writer").await.epoch;
+    let mut follower = events_at(&ward.cluster, leader % 3 + 1).await;
+    let epoch = open_writer(&mut follower).await;
     ward.order("hunt list").await;
     ward.order("group create idle --effect hunt_won").await;
     let text = get(&admin, "/metrics").await;
     assert_eq!(lint(&text), [""; 0]);
     assert!(text.len() < 300_000, "{} bytes", text.len());
     let forwarded = r#",port="peer",method="huntlog.v1.EventService/Append",code="OK"} 1"#;
-    assert!(text.contains(forwarded), "{text}");
+    assert_contains!(text, forwarded);
     let Some(prometheus) = &ward.prometheus else {
         return;
     };

@@ -4,10 +4,11 @@ use huntlog_conditions::thresholds::UNSAFE_FILE_SYSTEMS;
 use huntlog_jepsen::Cluster;
 use tokio::net::TcpListener;
 
-use super::ward::{CALM, run_huntctl, start_bench};
-use crate::failover::Load;
-use crate::members::{ask, start_waiting_with, with_node};
-use crate::support::{end_offset, get};
+use super::ward::start_bench;
+use crate::support::{
+    CALM, Load, ask, ask_text, end_offset, get, run, start_cluster, start_waiting_with, until,
+    with_node,
+};
 
 /// Waits until every node has reached all others, and asks the doctor once.
 async fn expect_healthy(cluster: &Cluster, shape: &str) {
@@ -16,37 +17,27 @@ async fn expect_healthy(cluster: &Cluster, shape: &str) {
         "huntlog_failure_tolerance{{partition=\"0\"}} {}\n",
         cluster.nodes().len() / 2
     );
-    let mut words = vec!["doctor", "--interval=2s"];
+    let mut words = "doctor --interval=2s";
     for node in cluster.nodes() {
         let admin = node.spec().admin_address();
         let connected =
             async || Some(get(&admin, "/metrics").await).filter(|it| it.contains(&spare));
-        let metrics = cluster
-            .wait_for("all peers", connected)
-            .await
-            .expect("reached");
+        let metrics = until(cluster, "all peers", connected).await;
         // Some computers keep temporary directories in memory.
         if UNSAFE_FILE_SYSTEMS
             .iter()
             .any(|name| metrics.contains(&format!("\"{name}\"")))
         {
-            words.push("--ignore=unsafe_file_system");
+            words = "doctor --interval=2s --ignore=unsafe_file_system";
         }
     }
-    let answer = run_huntctl(&cluster.endpoints()[..1], &words).await;
+    let answer = ask_text(&cluster.endpoints()[..1], words).await;
     assert_eq!(
         answer,
         (0, "healthy\n".to_owned()),
         "{} nodes, {shape}",
         cluster.nodes().len()
     );
-}
-
-async fn start_calm(count: u64, extra: &str) -> Cluster {
-    let mut cluster = Cluster::prepare(count, &format!("{CALM}{extra}")).expect("files");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
-    cluster
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,15 +52,12 @@ async fn twenty_healthy_clusters_are_called_healthy() {
             "with a new member",
         ] {
             let retention = "[retention]\nmax_age_seconds = 1\n[snapshot]\nevery_seconds = 2\n";
-            let mut cluster = start_calm(
-                count,
-                if shape.ends_with("retention") {
-                    retention
-                } else {
-                    ""
-                },
-            )
-            .await;
+            let extra = if shape.ends_with("retention") {
+                retention
+            } else {
+                ""
+            };
+            let mut cluster = start_cluster(count, &format!("{CALM}{extra}")).await;
             let endpoints = cluster.endpoints();
             if shape == "new" {
                 expect_healthy(&cluster, shape).await;
@@ -83,12 +71,12 @@ async fn twenty_healthy_clusters_are_called_healthy() {
                 cluster.start_all().expect("started");
             } else if shape == "with a new member" {
                 let new = start_waiting_with(&mut cluster, 9, CALM).await;
-                with_node(&endpoints, &["member", "add"], &new).await.done();
+                with_node(&endpoints, "member add", &new).await.done();
                 // Order the steps so that the cluster always has one to seven voters.
-                let mut steps = [["member", "promote", "9"], ["member", "remove", "1"]];
+                let mut steps = ["member promote 9", "member remove 1"];
                 steps.rotate_left(usize::from(count == 7));
                 for step in steps {
-                    ask(&cluster.endpoints(), &step).await.done();
+                    run(&cluster, step).await.done();
                 }
                 cluster.remove(1).await.expect("ended");
             }
@@ -107,17 +95,14 @@ async fn a_new_cluster_of_twelve_partitions_is_called_healthy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_under_full_load_is_healthy_and_top_shows_the_load() {
-    let mut cluster = start_calm(3, "").await;
+    let mut cluster = start_cluster(3, CALM).await;
     let load = start_bench(&cluster, "--batch=128 --in-flight=16");
     let flowing = async || (end_offset(&cluster).await > 10_000).then_some(());
-    cluster
-        .wait_for("the load", flowing)
-        .await
-        .expect("it flows");
+    until(&cluster, "the load", flowing).await;
     expect_healthy(&cluster, "under full load").await;
 
     let endpoints = cluster.endpoints();
-    let top = ask(&endpoints, &["top"]).await.done();
+    let top = ask(&endpoints, "top").await.done();
     let nodes = top["nodes"].as_array().expect("a list");
     let leader = nodes
         .iter()
@@ -141,7 +126,7 @@ async fn a_cluster_under_full_load_is_healthy_and_top_shows_the_load() {
     );
     drop(load);
     cluster.node(3).kill().await.expect("killed");
-    let (status, table) = run_huntctl(&endpoints, &["top", "--timeout=500ms"]).await;
+    let (status, table) = ask_text(&endpoints, "top --timeout=500ms").await;
     let row = table.lines().nth(3).unwrap_or_default();
     assert!(
         status == 0 && row.contains(&endpoints[2]) && row.ends_with("node_down"),
@@ -163,7 +148,7 @@ async fn ports_that_are_not_a_node_s_client_port_get_exit_status_4() {
         format!("{}:1", spec.ip),
     ];
     for command in ["doctor", "top"] {
-        let (status, said) = run_huntctl(&wrong, &[command, "--timeout=500ms"]).await;
+        let (status, said) = ask_text(&wrong, &format!("{command} --timeout=500ms")).await;
         assert_eq!(status, 4, "{said}");
         assert!(wrong.iter().all(|address| said.contains(address)), "{said}");
     }

@@ -1,23 +1,20 @@
 //! Conditions of the members and of the network between them.
 
-use std::fs;
 use std::time::Duration;
 
-use huntlog_client::proto::{SubscribeRequest, subscribe_request::Start};
 use huntlog_conditions::Condition::*;
 use huntlog_jepsen::Cluster;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::ward::{CALM, Ward, run_huntctl};
-use crate::disk_faults::is_possible;
-use crate::failover::Load;
-use crate::members::{ask, start_waiting_with, with_node};
-use crate::partitions::{quarantine::make_node_3_differ, start_three};
+use super::ward::Ward;
+use crate::partitions::start_three;
 use crate::placement::{POOLS, Settings, ZONE, add_node, start_placed};
-use crate::support::get;
-use crate::upgrade::{old_release, on_fixture};
+use crate::support::{
+    CALM, Load, ask, ask_text, assert_contains, edit_file, events_at, from_end, get, is_possible,
+    make_node_3_differ, old_release, on_fixture, relay, run, start_waiting_with, started_by, until,
+    with_node,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_is_killed_and_another_paused() {
@@ -27,14 +24,9 @@ async fn one_node_is_killed_and_another_paused() {
     ward.cluster.node(killed).kill().await.expect("killed");
     ward.finds(NodeDown, &format!("node {killed} (")).await;
     ward.finds(FailureToleranceZero, "2 of 3 voters").await;
-    let words = [
-        "doctor",
-        "--fast",
-        "--severity=critical",
-        "--ignore=failure_tolerance_zero",
-    ];
+    let words = "doctor --fast --severity=critical --ignore=failure_tolerance_zero";
     assert_eq!(
-        run_huntctl(&ward.cluster.endpoints(), &words).await,
+        ask_text(&ward.cluster.endpoints(), words).await,
         (0, "healthy\n".to_owned())
     );
 
@@ -61,7 +53,7 @@ async fn an_operator_leaves_things_half_done() {
     let ward = Ward::watch(cluster).await;
     ward.finds(Starting, "node 4 (").await;
     ward.finds(Forming, "member add").await;
-    with_node(&endpoints, &["member", "add"], &new).await.done();
+    with_node(&endpoints, "member add", &new).await.done();
     ward.finds(LearnerWaiting, "huntctl member promote 4").await;
     ward.finds(
         SettingsDiffer,
@@ -80,7 +72,7 @@ async fn an_operator_leaves_things_half_done() {
     .await;
     for _ in 0..6 {
         // Ignore the result: the leader changes even if a node other than the target wins.
-        ask(&endpoints, &["leader", "transfer"]).await;
+        ask(&endpoints, "leader transfer").await;
     }
     ward.finds(LeaderChanges, "changes in the last").await;
 }
@@ -125,7 +117,7 @@ async fn a_node_ends_again_and_again() {
     // no process behind.
     let supervisor = "while :; do\n\
         setpriv --pdeathsig KILL \"$node\" \"$@\" & sleep 3; kill -9 $!; wait\ndone";
-    let program = crate::surroundings::started_by(cluster.dir(), supervisor);
+    let program = started_by(cluster.dir(), supervisor);
     cluster.node(1).set_program(&program);
     let ward = Ward::admit(cluster).await;
     ward.finds(NodeRestarts, "between the two samples").await;
@@ -149,10 +141,7 @@ async fn a_retention_is_taken_back_too_late() {
     let cluster = &ward.cluster;
     let deleted =
         async || (cluster.status(1).await?.partitions.first()?.first_log_index > 0).then_some(());
-    cluster
-        .wait_for("deleted history", deleted)
-        .await
-        .expect("it is old");
+    until(cluster, "deleted history", deleted).await;
     ward.cluster.node(1).stop().await.expect("stopped");
     ward.cluster.start_all().expect("started");
     ward.finds(HistoryDiffers, "0 on node 2, 3").await;
@@ -181,15 +170,12 @@ async fn one_of_four_partitions_loses_replica_after_replica() {
     ward.finds(NoLeader, "partition 2: 0 of 1 responding").await;
     ward.finds(LeaderSilent, "partition 2: ").await;
     let probe = get(&ward.cluster.node(1).spec().admin_address(), "/readyz").await;
-    assert!(
-        probe.contains(r#""ready":true,"reasons":[]"#) && probe.contains(r#""partition":2"#),
-        "{probe}"
-    );
+    assert_contains!(probe, r#""ready":true,"reasons":[]"#, r#""partition":2"#);
 
     ward.order("leader transfer --partition 0 --to 1").await;
     let endpoints = ward.cluster.endpoints();
     let new = start_waiting_with(&mut ward.cluster, 4, CALM).await;
-    with_node(&endpoints, &["member", "add"], &new)
+    with_node(&endpoints, "member add", &new)
         .await
         .unavailable("CHANGE_UNFINISHED");
     ward.finds(PartitionsBehind, "node 1 (").await;
@@ -203,11 +189,10 @@ async fn a_placed_node_dies_without_a_spare_and_is_healed_once_there_is_one() {
         .await;
 
     // A subscription through generated stubs does not announce that it knows pools.
-    let request = SubscribeRequest {
-        start: Some(Start::FromEnd(())),
-        ..Default::default()
-    };
-    let old = ward.events_of(1).await.subscribe(request).await;
+    let old = events_at(&ward.cluster, 1)
+        .await
+        .subscribe(from_end())
+        .await;
     ward.order("pool add gps --partitions 1 --force").await;
     ward.finds(OldConsumers, "node 1 (").await;
     drop(old.expect("subscribed"));
@@ -217,23 +202,15 @@ async fn a_placed_node_dies_without_a_spare_and_is_healed_once_there_is_one() {
     ward.finds(MoveBlocked, "placement show").await;
 
     add_node(&mut ward.cluster, 4, &[]).await;
-    let words = [
-        "doctor",
-        "--fast",
-        "--timeout=1s",
-        "--severity=warning",
-        // An old consumer is reported for a minute after it has left.
-        "--ignore=unsafe_file_system,sync_slow,leader_changes,old_consumers",
-    ];
+    // An old consumer is reported for a minute after it has left.
+    let words = "doctor --fast --timeout=1s --severity=warning \
+        --ignore=unsafe_file_system,sync_slow,leader_changes,old_consumers";
     let only_down = async || {
-        let answer = ask(&ward.cluster.endpoints(), &words).await;
+        let answer = run(&ward.cluster, words).await;
         let findings = answer.json()["findings"].as_array()?;
         (findings.len() == 1 && findings[0]["id"] == "node_down").then_some(())
     };
-    ward.cluster
-        .wait_for("the healing", only_down)
-        .await
-        .expect("healed");
+    until(&ward.cluster, "the healing", only_down).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -252,30 +229,6 @@ async fn the_only_node_of_a_zone_gives_its_replicas_up() {
     ward.finds(DormantReplicas, "node 4 (").await;
 }
 
-/// Relays connections to `target`, and delays the data sent to `target` by `delay`.
-pub(crate) async fn relay(listener: TcpListener, target: String, delay: watch::Receiver<Duration>) {
-    while let Ok((mut near, _)) = listener.accept().await {
-        let (target, delay) = (target.clone(), delay.clone());
-        tokio::spawn(async move {
-            let mut far = TcpStream::connect(target).await?;
-            let ((mut asked, mut answer), (mut answered, mut ask)) = (near.split(), far.split());
-            let forth = async {
-                let mut bytes = vec![0; 1 << 16];
-                while let count @ 1.. = asked.read(&mut bytes).await? {
-                    let delay = *delay.borrow();
-                    tokio::time::sleep(delay).await;
-                    ask.write_all(&bytes[..count]).await?;
-                }
-                Ok(())
-            };
-            tokio::select! {
-                ended = forth => ended,
-                ended = tokio::io::copy(&mut answered, &mut answer) => ended.map(drop),
-            }
-        });
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn the_links_to_a_node_are_slow_and_then_cut() {
@@ -287,8 +240,7 @@ async fn the_links_to_a_node_are_slow_and_then_cut() {
     tokio::spawn(relay(listener, real.clone(), delayed));
     for file in cluster.nodes().iter().map(|node| node.spec().config_file()) {
         let [from, to] = [&real, &relayed].map(|it| format!("peer_address = \"{it}\""));
-        let text = fs::read_to_string(&file).expect("readable");
-        fs::write(file, text.replace(&from, &to)).expect("written");
+        edit_file(file, |text| text.replace(&from, &to));
     }
     let ward = Ward::admit(cluster).await;
     ward.order("leader transfer --to 1").await;

@@ -12,8 +12,6 @@ mod service;
 mod ward;
 
 use huntlog_conditions::Condition;
-pub(crate) use members::relay;
-pub(crate) use ward::CALM;
 
 #[test]
 fn each_condition_is_provoked_unless_the_table_says_why_not() {

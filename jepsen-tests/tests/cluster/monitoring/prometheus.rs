@@ -8,8 +8,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::disk_faults::is_possible;
-use crate::documents::repository;
+use crate::support::{is_possible, repository, succeed, until};
 
 /// Finds `prometheus` or `promtool` where `scripts/test` unpacks them, or on the PATH.
 pub(super) fn program(name: &str) -> Option<PathBuf> {
@@ -37,7 +36,7 @@ pub(crate) async fn promtool(arguments: [&str; 2], file: &Path) {
         if Path::new("/dev/shm").is_dir() {
             command.env("TMPDIR", "/dev/shm");
         }
-        crate::support::succeed(command).await;
+        succeed(command).await;
     }
 }
 
@@ -88,10 +87,7 @@ impl Prometheus {
             _process: process.expect("it starts"),
         };
         let scraped = async || (started.series("huntlog:up").await == targets.len()).then_some(());
-        cluster
-            .wait_for("the first scrapes", scraped)
-            .await
-            .expect("it runs");
+        until(cluster, "the first scrapes", scraped).await;
         Some(started)
     }
 

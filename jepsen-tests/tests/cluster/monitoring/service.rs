@@ -1,18 +1,19 @@
 //! Conditions of the service that clients get, and the log of slow requests.
 
-use huntlog_client::proto::{SubscribeRequest, subscribe_request::Start};
 use huntlog_client::{NotDone, WorkerOptions, event, partition_of};
 use huntlog_conditions::Condition::*;
-use huntlog_jepsen::{Cluster, Injection};
+use huntlog_jepsen::Injection;
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::ward::{CALM, Ward, run_huntctl};
-use crate::disk_faults::is_possible;
+use super::ward::Ward;
 use crate::groups::Stage;
 use crate::groups::operating::start_with_gap;
-use crate::hostile::{create_hunt, open, request};
+use crate::support::{
+    CALM, append_batch, ask_text, client_of, create_hunt, events_at, from_offset, is_possible,
+    open, open_writer, prepare, request, run, start_cluster, write,
+};
 
 const SLOW_SYNC: &str = "fdatasync:delay_enter=600000";
 
@@ -22,30 +23,24 @@ async fn one_line_says_where_the_time_of_a_slow_append_went() {
         return;
     }
     let timers = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
-    let mut cluster = Cluster::prepare(2, timers).expect("files");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    let cluster = start_cluster(2, timers).await;
     let mut ward = Ward {
         prometheus: None,
         cluster,
     };
     let leader = ward.leader().await;
     let follower = 3 - leader;
-    let mut events = ward.events_of(follower).await;
-    create_hunt(&mut events).await;
-    let epoch = open(&mut events, "writer").await.epoch;
+    let mut events = events_at(&ward.cluster, follower).await;
+    let epoch = open_writer(&mut events).await;
 
     // With two voters, each commit waits for both disks.
     for (sequence, slow) in [(1, leader), (2, follower)] {
         let injection = Injection::attach(ward.cluster.node(slow), SLOW_SYNC, &[]).await;
-        events
-            .append(request("writer", epoch, sequence, 10))
-            .await
-            .expect("appended");
+        write(&mut events, epoch, sequence, 10).await;
         drop(injection.expect("attached"));
         let mut last_line = async |id| {
             let node = [ward.cluster.node(id).spec().client_address()];
-            let (_, lines) = run_huntctl(&node, &["debug", "slow", "-o", "json"]).await;
+            let (_, lines) = ask_text(&node, "debug slow -o json").await;
             let line: Value =
                 serde_json::from_str(lines.lines().last().expect("one")).expect(&lines);
             assert!(
@@ -73,8 +68,8 @@ async fn one_line_says_where_the_time_of_a_slow_append_went() {
 }
 
 /// Starts callers that keep resending one batch over one connection, and ignore the answers.
-async fn start_callers(ward: &mut Ward, id: u64, count: usize, bytes: usize) -> JoinSet<()> {
-    let mut events = ward.events_of(id).await;
+async fn start_callers(ward: &Ward, id: u64, count: usize, bytes: usize) -> JoinSet<()> {
+    let mut events = events_at(&ward.cluster, id).await;
     create_hunt(&mut events).await;
     let append = request("writer", open(&mut events, "writer").await.epoch, 1, bytes);
     let mut callers = JoinSet::new();
@@ -98,7 +93,7 @@ async fn a_slow_disk_meets_more_load_than_there_is_room_for() {
         return;
     }
     let mut ward = Ward::start(1, CALM).await;
-    let _callers = start_callers(&mut ward, 1, 12, 1_000_000).await;
+    let _callers = start_callers(&ward, 1, 12, 1_000_000).await;
     let injection = Injection::attach(ward.cluster.node(1), SLOW_SYNC, &[]).await;
     let _injection = injection.expect("attached");
     ward.finds(SyncSlow, "ms a sync").await;
@@ -109,8 +104,8 @@ async fn a_slow_disk_meets_more_load_than_there_is_room_for() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_leader_loses_its_quorum_again_and_again() {
-    let mut ward = Ward::start(2, CALM).await;
-    let _callers = start_callers(&mut ward, 1, 4, 10).await;
+    let ward = Ward::start(2, CALM).await;
+    let _callers = start_callers(&ward, 1, 4, 10).await;
     let other = &ward.cluster.nodes()[1];
     let pauses = async {
         let mut pace = tokio::time::interval(std::time::Duration::from_secs(3));
@@ -119,11 +114,7 @@ async fn a_leader_loses_its_quorum_again_and_again() {
             other.pause().expect("paused");
             pace.tick().await;
             other.resume().expect("goes on");
-            crate::members::ask(
-                &ward.cluster.endpoints(),
-                &["leader", "transfer", "--to", "1"],
-            )
-            .await;
+            run(&ward.cluster, "leader transfer --to 1").await;
         }
     };
     tokio::select! {
@@ -135,20 +126,16 @@ async fn a_leader_loses_its_quorum_again_and_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_subscriber_takes_nothing() {
-    let mut ward = Ward::start(1, "").await;
-    let mut events = ward.events_of(1).await;
-    create_hunt(&mut events).await;
-    let epoch = open(&mut events, "writer").await.epoch;
+    let ward = Ward::start(1, "").await;
+    let mut events = events_at(&ward.cluster, 1).await;
+    let epoch = open_writer(&mut events).await;
     for sequence in 1..=50 {
         let mut append = request("writer", epoch, sequence, 100);
         let batch = append.batch.as_mut().expect("it has one");
         batch.events = vec![batch.events[0].clone(); 4_000];
         events.append(append).await.expect("appended");
     }
-    let from_start = SubscribeRequest {
-        start: Some(Start::FromOffset(0)),
-        ..SubscribeRequest::default()
-    };
+    let from_start = from_offset(0);
     let _unread = events.subscribe(from_start).await.expect("opened");
     ward.finds(SubscriberLagging, "events behind").await;
     ward.finds(SubscribersDropped, "1 disconnected").await;
@@ -158,16 +145,14 @@ async fn a_subscriber_takes_nothing() {
 #[ignore = "scripts/test --all conditions"]
 async fn a_hunt_is_too_large_to_be_folded() {
     let ward = Ward::start(1, "").await;
-    let client = huntlog_client::Client::connect(ward.cluster.endpoints(), Default::default());
-    crate::past::ask_about_too_large_a_hunt(&client.expect("addresses")).await;
+    crate::past::ask_about_too_large_a_hunt(&client_of(&ward.cluster)).await;
     ward.finds(FoldsRefused, "1 refused").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_group_fails_at_more_keys_than_it_can_list() {
-    let cluster = Cluster::prepare(1, CALM).and_then(|it| it.with_partitions(2));
-    let stage = Stage::of(cluster.expect("files"), "--max-deliveries 1").await;
+    let stage = Stage::of(prepare(1, 2, CALM), "--max-deliveries 1").await;
     stage.append(&["h0", "h1"], "poison").await;
     let mut worker = stage.worker("w");
     worker.next().await.end(Err(NotDone::retry("no")));
@@ -187,12 +172,7 @@ async fn a_group_fails_at_more_keys_than_it_can_list() {
         .expect("opened");
     for thousand in 0..76 {
         let events = (0..1_000).map(|n| event::custom("h2", &format!("{thousand}-{n}"), "t", ""));
-        producer
-            .append_batch(events.collect())
-            .await
-            .expect("queued")
-            .await
-            .expect("appended");
+        append_batch(&producer, events.collect()).await;
     }
     let crowd = stage.client.worker("crowd", WorkerOptions::default());
     let _crowd = AbortOnDropHandle::new(tokio::spawn(

@@ -8,10 +8,8 @@ use huntlog_jepsen::{Cluster, Rule};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{on_network, probe, ready_among, roles};
-use crate::failover::{HUNT, open_hunt};
-use crate::members::ask;
-use crate::support::patient_client;
+use super::{probe, ready_among, roles};
+use crate::support::{HUNT, assert_contains, on_network, open_hunt, patient_client, run, until};
 
 /// The time for which progress is required.
 const CUT_LASTS: Duration = Duration::from_secs(2);
@@ -79,7 +77,7 @@ fn nodes_named(text: &str) -> BTreeSet<u64> {
 
 /// Returns the doctor's findings.
 async fn doctor(cluster: &Cluster) -> Vec<Value> {
-    let report = ask(&cluster.endpoints(), &["doctor", "--interval=1s"]).await;
+    let report = run(cluster, "doctor --interval=1s").await;
     let findings = report.json()["findings"].as_array();
     findings.expect("a report").clone()
 }
@@ -108,27 +106,28 @@ fn health_and_the_doctor_name_the_followers_that_get_heartbeats_but_no_entries()
             let named = nodes_named(&text);
             followers.iter().all(|id| named.contains(id)).then_some(())
         };
-        let unhealthy = cluster.wait_for("health naming both followers", async || {
-            let health = ask(&cluster.endpoints(), &["cluster", "health"]).await;
+        until(cluster, "health naming both followers", async || {
+            let health = run(cluster, "cluster health").await;
             names_followers(health.json()["faults"].to_string()).await?;
             Some(health)
-        });
-        unhealthy.await.expect("unhealthy").unavailable("fault");
-        let found = cluster.wait_for("the doctor naming both followers", async || {
+        })
+        .await
+        .unavailable("fault");
+        until(cluster, "the doctor naming both followers", async || {
             let mut findings = doctor(cluster).await;
             findings.retain(|found| usual.iter().all(|it| it["id"] != found["id"]));
             let evidence = findings.iter().map(|found| found["evidence"].to_string());
             names_followers(evidence.collect()).await
-        });
-        found.await.expect("reported");
+        })
+        .await;
 
         network.set_rules(&[]).expect("healed");
         ticket.await.expect("acknowledged");
-        let healthy = cluster.wait_for("health", async || {
-            let health = ask(&cluster.endpoints(), &["cluster", "health"]).await;
+        until(cluster, "health", async || {
+            let health = run(cluster, "cluster health").await;
             (health.json()["healthy"] == true).then_some(())
-        });
-        healthy.await.expect("healthy again");
+        })
+        .await;
     });
 }
 
@@ -151,10 +150,10 @@ fn a_wrong_mtu_stalls_one_replica_and_on_both_links_moves_the_leader() {
 
         append_past(followers[0]).await;
         only_the_quorum_is_ready(cluster, &[leader, followers[1]], &followers[..1]).await;
-        let health = ask(&cluster.endpoints(), &["cluster", "health"]).await;
+        let health = run(cluster, "cluster health").await;
         let faults = health.json()["faults"].to_string();
         let link = format!("the link from node {leader}");
-        assert!(faults.contains(&link), "{faults}");
+        assert_contains!(faults, &link);
 
         append_past(followers[1]).await;
         assert_eq!(cluster.leader().await.expect("a leader"), followers[1]);

@@ -5,37 +5,10 @@ mod cuts;
 mod slow_links;
 
 use huntlog_client::ClientOptions;
+use huntlog_jepsen::Cluster;
 use huntlog_jepsen::liveness::Probe;
-use huntlog_jepsen::run::Plan;
-use huntlog_jepsen::{Cluster, Network, NodeSpec};
 
-use crate::disk_faults::is_possible;
 use crate::support::get;
-
-/// Runs `test` on a new cluster, whose configurations end in `extra`. Skips it without namespaces.
-fn on_network(nodes: u64, extra: &str, test: impl AsyncFnOnce(&Network, &mut Cluster)) {
-    if !is_possible(Plan::namespaces_missing().as_deref()) {
-        return;
-    }
-    // The runtime's threads inherit this thread's namespace.
-    let network = Network::create(nodes).expect("a network");
-    network.enter().expect("entered");
-    let dir = tempfile::tempdir().expect("a directory");
-    let spec = |id| NodeSpec {
-        id,
-        ip: Network::address(id),
-        dir: dir.path().join(format!("node{id}")),
-        namespace: Some(network.namespace(id)),
-    };
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    runtime.block_on(async {
-        let cluster = Cluster::prepare_at(dir.path(), (1..=nodes).map(spec).collect(), extra);
-        let mut cluster = cluster.expect("files");
-        cluster.start_all().expect("started");
-        cluster.wait_ready().await.expect("ready");
-        test(&network, &mut cluster).await;
-    });
-}
 
 /// Returns the leader, and the other nodes.
 async fn roles(cluster: &Cluster) -> (u64, Vec<u64>) {

@@ -10,10 +10,10 @@ use huntlog_jepsen::{Cluster, Network};
 use huntlog_node::limits::BATCH_BYTES_MAX;
 use tokio::time::sleep;
 
-use super::{on_network, probe, ready_among, roles};
-use crate::failover::{HUNT, open_hunt};
-use crate::members::ask;
-use crate::support::patient_client;
+use super::{probe, ready_among, roles};
+use crate::support::{
+    HUNT, append_batch, ask, on_network, open_hunt, patient_client, run, until_within,
+};
 
 const BITS_PER_SECOND: u64 = 2_000_000;
 /// The time limit for catching up: several times what the link needs.
@@ -21,11 +21,6 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(90);
 
 async fn status(cluster: &Cluster, id: u64) -> PartitionStatus {
     cluster.replica(id, 0).await.expect("it responds")
-}
-
-async fn append(producer: &Producer, events: Vec<Event>) {
-    let ticket = producer.append_batch(events).await.expect("room");
-    ticket.await.expect("acknowledged");
 }
 
 fn kilobytes(count: usize) -> Vec<Event> {
@@ -55,7 +50,7 @@ fn the_largest_batch_commits_on_slow_links_while_the_cluster_stays_healthy() {
             loop {
                 sleep(Duration::from_secs(1)).await;
                 assert_eq!(ready_among(cluster, &[1, 2, 3]).await, [1, 2, 3]);
-                let health = ask(&cluster.endpoints(), &["cluster", "health"]).await;
+                let health = run(cluster, "cluster health").await;
                 assert_eq!(health.json()["healthy"], true, "{}", health.json());
             }
         };
@@ -89,7 +84,7 @@ async fn catch_up(network: &Network, cluster: &mut Cluster, follower: u64, lacks
     limited.expect("limited");
     cluster.node(follower).start().expect("started");
 
-    let caught_up = cluster.wait_within(CATCH_UP_LIMIT, "catching up", async || {
+    until_within(cluster, CATCH_UP_LIMIT, "catching up", async || {
         sleep(Duration::from_millis(200)).await;
         let received = network.limited_bytes(follower).expect("counted");
         let received = received.expect("limited");
@@ -100,8 +95,8 @@ async fn catch_up(network: &Network, cluster: &mut Cluster, follower: u64, lacks
         let members = cluster.replica(leader, 0).await?.members;
         let member = members.iter().find(|it| it.node_id == follower)?;
         (member.matched_log_index >= Some(end)).then_some(())
-    });
-    caught_up.await.expect("it catches up");
+    })
+    .await;
     cluster.wait_ready().await.expect("ready");
 }
 
@@ -112,7 +107,7 @@ fn a_follower_on_a_slow_link_gets_the_log_once() {
         let (leader, follower, producer) = stop_a_follower(cluster).await;
         let before = status(cluster, leader).await.bytes_since_snapshot;
         for _ in 0..40 {
-            append(&producer, kilobytes(100)).await;
+            append_batch(&producer, kilobytes(100)).await;
         }
         let lacks = status(cluster, leader).await.bytes_since_snapshot - before;
         catch_up(network, cluster, follower, lacks).await;
@@ -133,7 +128,7 @@ fn a_follower_on_a_slow_link_gets_a_snapshot_once() {
                 let id = format!("player-{batch}-{number:04}");
                 event::player_registered(HUNT, &id, &id)
             };
-            append(&producer, (0..4_096).map(register).collect()).await;
+            append_batch(&producer, (0..4_096).map(register).collect()).await;
         }
 
         // Retention deletes whole segments, up to a snapshot. So fill the first segment, with
@@ -144,18 +139,18 @@ fn a_follower_on_a_slow_link_gets_a_snapshot_once() {
         let first = segments().expect("readable");
         while segments().expect("readable") == first {
             let megabyte = event::custom(HUNT, "", "map", vec![7; 1_000_000]);
-            append(&producer, vec![megabyte]).await;
+            append_batch(&producer, vec![megabyte]).await;
             needs.iter_mut().for_each(|(_, bytes)| *bytes += 1_000_000);
             written += 1;
             if written > 50 {
-                let taken = ask(&[spec.client_address()], &["snapshot"]).await.done();
+                let taken = ask(&[spec.client_address()], "snapshot").await.done();
                 let number = |name| taken[name].as_u64().expect("a number");
                 needs.push((number("log_index"), number("size_bytes")));
             }
         }
         let purged = cluster.wait_for("a purged log", async || {
             // The log's time advances only with its entries.
-            append(&producer, vec![event::custom(HUNT, "", "tick", vec![])]).await;
+            append_batch(&producer, vec![event::custom(HUNT, "", "tick", vec![])]).await;
             sleep(Duration::from_millis(500)).await;
             let first = status(cluster, leader).await.first_log_index;
             needs.iter().find(|(index, _)| index + 1 == first).copied()

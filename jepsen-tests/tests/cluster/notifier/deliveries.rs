@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::sink::{NEW_SECRET, SECRET, Sink};
 use super::{PORT, Stage};
-use crate::documents::repository;
 use crate::monitoring::prometheus::{promtool, shipped};
+use crate::support::{Answer, repository};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_s_rights_suffice_for_every_format() {
@@ -218,7 +218,7 @@ async fn a_name_that_resolves_to_loopback_is_not_dialled() {
         .args(["test", "a", "--config"])
         .arg(file.path())
         .output();
-    crate::members::Answer::from(output.expect("it starts")).refused("is not a public address");
+    Answer::from(output.expect("it starts")).refused("is not a public address");
     assert!(listener.accept().is_err());
 }
 

@@ -6,20 +6,20 @@ mod scoreboard;
 mod sink;
 
 use std::fs::{self, File};
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 
 use huntlog_client::proto::{self, Clue, HuntDefinition};
 use huntlog_client::{Client, ClientOptions, event};
 use huntlog_jepsen::{Cluster, binary};
 use huntlog_tls::issue::valid_for;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::members::Answer;
-use crate::monitoring::CALM;
-use crate::support::huntctl;
+use crate::support::{
+    Answer, CALM, append_batch, assert_contains, clue, hunt_of, offsets_of, prepare, run,
+    send_signal, start_nodes, try_get, until_within,
+};
 
 const IDENTITIES: &str = "
 [[identity]]
@@ -41,8 +41,7 @@ struct Stage {
 
 impl Stage {
     async fn start(nodes: u64, partitions: u32, is_secure: bool) -> Self {
-        let cluster = Cluster::prepare(nodes, CALM).and_then(|it| it.with_partitions(partitions));
-        let mut cluster = cluster.expect("files");
+        let mut cluster = prepare(nodes, partitions, CALM);
         let mut options = ClientOptions {
             timeout: std::time::Duration::from_mins(2),
             ..ClientOptions::default()
@@ -54,24 +53,19 @@ impl Stage {
             }
             options.tls = Some(secrets.tls(Some("root")));
         }
-        cluster.start_all().expect("started");
-        cluster.wait_ready().await.expect("ready");
+        start_nodes(&mut cluster).await;
         let stage = Self {
             client: Client::connect(cluster.endpoints(), options).expect("addresses"),
             ip: cluster.nodes()[0].spec().ip.clone(),
             cluster,
         };
-        let clue = |id: &str, title: &str| Clue {
-            id: id.to_owned(),
+        let titled = |id: &str, title: &str| Clue {
             title: title.to_owned(),
-            answers: vec!["seven".to_owned()],
-            points: 5,
-            ..Clue::default()
+            ..clue(id, "seven", 5)
         };
         let definition = HuntDefinition {
             title: "Harbour".to_owned(),
-            clues: vec![clue("a", "The Pier"), clue("b", "")],
-            ..HuntDefinition::default()
+            ..hunt_of([titled("a", "The Pier"), titled("b", "")])
         };
         for hunt in ["pier", "the reef"] {
             let created = event::hunt_created(hunt, definition.clone());
@@ -84,24 +78,11 @@ impl Stage {
     async fn append(&self, events: impl IntoIterator<Item = proto::Event>) {
         let session = format!("game-{}", rand::random::<u64>());
         let producer = self.client.session(&session).await.expect("opened");
-        let ticket = producer.append_batch(Vec::from_iter(events)).await;
-        let appended = ticket.expect("queued").await.expect("appended");
-        assert!(
-            !format!("{appended:?}").contains("Rejected"),
-            "{appended:?}"
-        );
+        offsets_of(&append_batch(&producer, Vec::from_iter(events)).await);
     }
 
     async fn huntctl(&self, words: &str) -> Value {
-        let mut command = huntctl(&self.cluster.endpoints());
-        command.args(
-            self.cluster
-                .secrets()
-                .iter()
-                .flat_map(|it| it.flags("root")),
-        );
-        command.args(["-o", "json"]).args(words.split(' '));
-        Answer::from(command.output().await.expect("it starts")).done()
+        run(&self.cluster, words).await.done()
     }
 
     /// Returns the keys of a table for the identity `name`, if the cluster has identities.
@@ -137,15 +118,10 @@ impl Stage {
 
     /// Runs a command with the file of the instance [`PORT`], and expects this status and text.
     async fn expect(&self, words: &str, status: i32, text: &str) -> String {
-        let output = self.command(PORT, words).output().await;
-        let Output { stdout, stderr, .. } = output.as_ref().expect("it starts");
-        let said = String::from_utf8_lossy(&[&stdout[..], stderr].concat()).into_owned();
-        assert_eq!(
-            output.expect("it starts").status.code(),
-            Some(status),
-            "{said}"
-        );
-        assert!(said.contains(text), "{said}");
+        let answer = Answer::of(&mut self.command(PORT, words)).await;
+        let said = answer.text();
+        assert_eq!(answer.status, status, "{said}");
+        assert_contains!(said, text);
         said
     }
 
@@ -178,14 +154,13 @@ impl Stage {
 
     async fn until<T>(&self, what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
         let limit = std::time::Duration::from_secs(90);
-        let met = self.cluster.wait_within(limit, what, condition).await;
-        met.unwrap_or_else(|error| panic!("{error}"))
+        until_within(&self.cluster, limit, what, condition).await
     }
 
     /// Waits until a page of the notifier's admin port has `text`.
     async fn shows(&self, notifier: &Notifier, path: &str, text: &str) -> String {
         let page = async || {
-            get(&notifier.admin, path)
+            try_get(&notifier.admin, path)
                 .await
                 .filter(|it| it.contains(text))
         };
@@ -204,8 +179,7 @@ struct Notifier {
 
 impl Notifier {
     fn signal(&self, signal: Signal) {
-        let id = self.process.id().expect("it runs").cast_signed();
-        kill_process(Pid::from_raw(id).expect("positive"), signal).expect("our child");
+        send_signal(self.process.id(), signal);
     }
 
     fn log(&self) -> String {
@@ -220,11 +194,4 @@ impl Drop for Notifier {
             println!("{}", self.log());
         }
     }
-}
-
-/// Returns the whole response to a GET, if anything listens.
-async fn get(address: &str, path: &str) -> Option<String> {
-    let stream = TcpStream::connect(address).await.ok()?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}");
-    huntlog_jepsen::http_exchange(stream, &request).await.ok()
 }

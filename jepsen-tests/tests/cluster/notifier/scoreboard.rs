@@ -10,8 +10,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::process::Command;
 
-use super::{Notifier, PORT, Stage, get};
-use crate::documents::repository;
+use super::{Notifier, PORT, Stage};
+use crate::support::{get, repository};
 
 const HUNT: &str = "the reef";
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
@@ -110,11 +110,7 @@ async fn only_the_public_view_is_shown(is_secure: bool) {
     let board = browser.sees("title", "Harbour").await;
     assert_eq!(standings(&board), json!([["ada", 5], ["bo", 0]]));
     let response = get(&stage.site(), "/hunts/the%20reef/scoreboard.json").await;
-    assert!(
-        response
-            .expect("served")
-            .ends_with(&format!("\r\n\r\n{board}\n"))
-    );
+    assert!(response.ends_with(&format!("\r\n\r\n{board}\n")));
 
     // One batch, so that any read of the frozen hunt could see all of it.
     stage
@@ -167,7 +163,7 @@ async fn only_the_public_view_is_shown(is_secure: bool) {
         ("/hunts/later/scoreboard.json", "503"),
         ("/hunts/later", "200"),
     ] {
-        let response = get(&stage.site(), path).await.expect("served");
+        let response = get(&stage.site(), path).await;
         assert!(
             response.starts_with(&format!("HTTP/1.1 {status}")),
             "{response}"
@@ -186,7 +182,7 @@ async fn browsers_cost_the_cluster_nothing_and_outlast_reloads_and_outages() {
         browsers.last_mut().expect("pushed").sees("total", 2).await;
     }
     let admin = stage.cluster.node(1).spec().admin_address();
-    let metrics = get(&admin, "/metrics").await.expect("served");
+    let metrics = get(&admin, "/metrics").await;
     let lines = metrics
         .lines()
         .filter(|it| it.contains("_total{") && it.contains("GetScoreboard"));

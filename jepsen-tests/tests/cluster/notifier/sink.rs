@@ -9,9 +9,8 @@ use serde_json::Value;
 use tokio::process::{Child, Command};
 
 use super::Stage;
-use crate::disk_faults::is_possible;
-use crate::documents::repository;
 use crate::python_client::interpreter;
+use crate::support::{is_possible, repository};
 
 pub(super) const SECRET: &str = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYX";
 pub(super) const NEW_SECRET: &str = "whsec_Hx4dHBsaGRgXFhUUExIREA8ODQwLCgkIBwYFBAMCAQA=";

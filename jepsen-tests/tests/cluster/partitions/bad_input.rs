@@ -1,18 +1,15 @@
 //! A wrong partition count, and a client that is unaware of partitions, get clear answers.
 
 use huntlog_client::event;
-use huntlog_client::proto::GetHuntRequest;
 use huntlog_client::proto::event_service_client::EventServiceClient;
 use huntlog_client::proto::hunt_service_client::HuntServiceClient;
 use huntlog_jepsen::Cluster;
 use tonic::Code;
 
-use super::client_of;
-use crate::answers::not_applied;
-use crate::failover::{hunt_of_each, open_hunts};
-use crate::hostile::{open, request};
-use crate::members::{ask, waits, with_node};
-use crate::support::{end_offset, ended};
+use crate::support::{
+    NOT_APPLIED, ask, assert_refusal, client_of, end_offset, ended, hunt_of_each, hunt_request,
+    open, open_hunts, prepare, request, start_nodes, until, waits, with_node,
+};
 
 const VARIABLE: &str = "HUNTLOG_CLUSTER__PARTITIONS";
 
@@ -30,8 +27,7 @@ fn names_both(text: &str, numbers: [&str; 2]) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_number_out_of_range_is_refused_with_the_range() {
     for number in [0, 65] {
-        let cluster = Cluster::prepare(1, "").and_then(|it| it.with_partitions(number));
-        let mut cluster = cluster.expect("files");
+        let mut cluster = prepare(1, number, "");
         cluster.start_all().expect("started");
         assert_eq!(ended(cluster.node(1)).await, 2);
         let log = cluster.node(1).log().replace('\n', " ");
@@ -41,26 +37,21 @@ async fn a_number_out_of_range_is_refused_with_the_range() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_form_no_cluster_until_their_numbers_agree() {
-    let cluster = Cluster::prepare(2, "").and_then(|it| it.with_partitions(4));
-    let mut cluster = cluster.expect("files");
+    let mut cluster = prepare(2, 4, "");
     cluster
         .node(2)
         .start_with(&[(VARIABLE, "63")])
         .expect("started");
     cluster.start_all().expect("started");
     let told = async || names_both(&cluster.last_lines(), ["4", "63"]).then_some(());
-    cluster
-        .wait_for("a message with both numbers", told)
-        .await
-        .expect("told");
+    until(&cluster, "a message with both numbers", told).await;
 
     // Neither directory is bound to a partition count yet.
     for node in cluster.nodes_mut() {
         node.kill().await.expect("killed");
         node.set_env(VARIABLE, "2");
     }
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("formed");
+    start_nodes(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,7 +67,7 @@ async fn a_cluster_keeps_its_number_against_newcomers_and_restarts() {
             .start_with(&[(VARIABLE, other)])
             .expect("started");
         waits(&cluster, 2).await;
-        let said = with_node(&endpoints, &["member", "add"], &new)
+        let said = with_node(&endpoints, "member add", &new)
             .await
             .refused("cluster.partitions");
         assert!(names_both(&said, [&formed, other]), "{said}");
@@ -90,7 +81,7 @@ async fn a_cluster_keeps_its_number_against_newcomers_and_restarts() {
         assert!(names_both(&node.log(), [&formed, other]), "{}", node.log());
         node.start().expect("started");
         cluster.wait_ready().await.expect("nothing is harmed");
-        let list = ask(&endpoints, &["member", "list"]).await.done();
+        let list = ask(&endpoints, "member list").await.done();
         assert_eq!(
             list["members"].as_array().map(Vec::len),
             Some(1),
@@ -124,7 +115,12 @@ async fn a_client_that_knows_only_partition_0_is_told_where_other_hunts_are() {
             .append(batch_for(&hunts[3], 1))
             .await
             .expect_err("elsewhere");
-        let told = not_applied(&refused, Code::FailedPrecondition, "NOT_HERE");
+        let told = assert_refusal(
+            &refused,
+            Code::FailedPrecondition,
+            "NOT_HERE",
+            &[NOT_APPLIED],
+        );
         assert_eq!(
             [&told["hunt"], &told["partition"], &told["partitions"]],
             [hunts[3].as_str(), "3", "4"]
@@ -135,15 +131,9 @@ async fn a_client_that_knows_only_partition_0_is_told_where_other_hunts_are() {
         .await
         .expect("it is here");
     let applied = async || (end_offset(&cluster).await == before + 1).then_some(());
-    cluster
-        .wait_for("exactly one more event", applied)
-        .await
-        .expect("accepted");
+    until(&cluster, "exactly one more event", applied).await;
 
-    let question = GetHuntRequest {
-        hunt: hunts[3].clone(),
-        ..Default::default()
-    };
+    let question = hunt_request(&hunts[3]);
     HuntServiceClient::new(channel)
         .get_hunt(question)
         .await
@@ -152,5 +142,10 @@ async fn a_client_that_knows_only_partition_0_is_told_where_other_hunts_are() {
     let mut beyond = batch_for(&hunts[0], 3);
     beyond.partition = 4;
     let refused = events.append(beyond).await.expect_err("there are four");
-    not_applied(&refused, Code::NotFound, "UNKNOWN_PARTITION");
+    assert_refusal(
+        &refused,
+        Code::NotFound,
+        "UNKNOWN_PARTITION",
+        &[NOT_APPLIED],
+    );
 }

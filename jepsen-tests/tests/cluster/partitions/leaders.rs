@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 
 use huntlog_jepsen::Cluster;
 
-use super::{ROUNDS, SESSIONS, check_load, client_of, start_three, with_4_and_12};
-use crate::failover::Load;
-use crate::members::ask;
-use crate::support::get;
+use super::{ROUNDS, SESSIONS, check_load, start_three, with_4_and_12};
+use crate::support::{Load, ask, client_of, get, run, start_nodes, until};
 
 const ALL: [u64; 3] = [1, 2, 3];
 
@@ -22,7 +20,7 @@ async fn led_by(cluster: &Cluster, ids: &[u64], slack: usize) -> Vec<u64> {
         (all_are_led && counts.iter().max()? - counts.iter().min()? <= slack).then_some(leaders)
     };
     let what = format!("leaders on {ids:?} whose counts differ by {slack} at most");
-    cluster.wait_for(&what, spread).await.expect("spread")
+    until(cluster, &what, spread).await
 }
 
 fn count_led(leaders: &[u64], id: u64) -> usize {
@@ -63,15 +61,11 @@ async fn kill_and_return(cluster: &mut Cluster, load: &Load) {
     load.progress(cluster, ROUNDS).await;
 
     let earlier = count_balanced(cluster).await;
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(cluster).await;
     led_by(cluster, &ALL, 1).await;
     load.progress(cluster, ROUNDS).await;
     let counted = async || Some(count_balanced(cluster).await - earlier).filter(|it| *it > 0);
-    let transfers = cluster
-        .wait_for("counted transfers", counted)
-        .await
-        .expect("counted");
+    let transfers = until(cluster, "counted transfers", counted).await;
     // A third of the partitions has to move.
     assert!(
         transfers <= cluster.partitions() / 2 + 1,
@@ -87,14 +81,14 @@ async fn leaders_even_out_after_a_death_and_a_drain(partitions: u32) {
     kill_and_return(&mut cluster, &load).await;
 
     let endpoints = cluster.endpoints();
-    ask(&endpoints, &["node", "drain", "--node", &endpoints[0]])
+    ask(&endpoints, &format!("node drain --node {}", endpoints[0]))
         .await
         .done();
     let replicas = cluster.status(1).await.expect("it answers").partitions;
     assert!(replicas.iter().all(|it| it.leader_id != 1), "{replicas:?}");
     led_by(&cluster, &[2, 3], 1).await;
     load.progress(&cluster, ROUNDS).await;
-    ask(&endpoints, &["node", "undrain", "--node", &endpoints[0]])
+    ask(&endpoints, &format!("node undrain --node {}", endpoints[0]))
         .await
         .done();
     led_by(&cluster, &ALL, 1).await;
@@ -122,8 +116,6 @@ async fn the_most_partitions_bear_300_transfers_and_a_death() {
     check_load(&cluster, load).await;
 
     let file = cluster.dir().join("bundle.tar.gz").display().to_string();
-    let manifest = ask(&cluster.endpoints(), &["debug", "bundle", &file])
-        .await
-        .done();
+    let manifest = run(&cluster, &format!("debug bundle {file}")).await.done();
     assert_eq!(manifest["errors"], serde_json::json!([]));
 }

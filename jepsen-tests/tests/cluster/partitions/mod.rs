@@ -4,14 +4,11 @@ mod bad_input;
 mod commands;
 mod leaders;
 mod operations;
-pub(crate) mod quarantine;
+mod quarantine;
 
-use huntlog_client::{Client, ClientOptions};
 use huntlog_jepsen::Cluster;
 
-use crate::failover::Load;
-use crate::monitoring::CALM;
-use crate::support::{check_all_nodes, no_node_panicked};
+use crate::support::{CALM, Load, prepare, start_nodes};
 
 /// The sessions of a load. Each appends to all partitions.
 const SESSIONS: u32 = 2;
@@ -40,26 +37,19 @@ use with_4_and_12;
 
 /// Starts three nodes, and waits until they are ready.
 pub(crate) async fn start_three(partitions: u32, balance_after_seconds: u64) -> Cluster {
-    let cluster = Cluster::prepare(3, CALM).and_then(|it| it.with_partitions(partitions));
-    let mut cluster = cluster.expect("files");
+    let mut cluster = prepare(3, partitions, CALM);
     for node in cluster.nodes_mut() {
         node.set_env(
             "HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS",
             &balance_after_seconds.to_string(),
         );
     }
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     cluster
-}
-
-fn client_of(cluster: &Cluster) -> Client {
-    Client::connect(cluster.endpoints(), ClientOptions::default()).expect("addresses")
 }
 
 /// Ends a load after further rounds, and compares what was acknowledged with every node.
 async fn check_load(cluster: &Cluster, load: Load) {
     load.progress(cluster, ROUNDS).await;
-    check_all_nodes(cluster, &load.finish().await).await;
-    no_node_panicked(cluster);
+    load.check(cluster).await;
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use huntlog_jepsen::Cluster;
 
 use super::{ROUNDS, SESSIONS, check_load, start_three, with_4_and_12};
-use crate::failover::Load;
-use crate::members::{Answer, ask, ends_removed, start_waiting_with, with_node};
-use crate::monitoring::CALM;
-use crate::support::check_all_nodes;
+use crate::support::{
+    Answer, CALM, Load, ask, check_all_nodes, ends_removed, start_nodes, start_waiting_with, until,
+    with_node,
+};
 
 with_4_and_12!(transfers_snapshots_and_a_restart_of_all_lose_nothing);
 async fn transfers_snapshots_and_a_restart_of_all_lose_nothing(partitions: u32) {
@@ -18,18 +18,14 @@ async fn transfers_snapshots_and_a_restart_of_all_lose_nothing(partitions: u32) 
     load.progress(&cluster, ROUNDS).await;
     for partition in 0..partitions {
         let to = cluster.leader_of(partition).await.expect("a leader") % 3 + 1;
-        let flags = [format!("--partition={partition}"), format!("--to={to}")];
-        ask(&endpoints, &["leader", "transfer", &flags[0], &flags[1]])
-            .await
-            .done();
+        let transfer = format!("leader transfer --partition={partition} --to={to}");
+        ask(&endpoints, &transfer).await.done();
         assert_eq!(cluster.leader_of(partition).await.expect("a leader"), to);
     }
 
     // Node 1 starts again from snapshots, node 2 from one snapshot, node 3 from its log alone.
-    ask(&endpoints[..1], &["snapshot"]).await.done();
-    ask(&endpoints[1..2], &["snapshot", "--partition=1"])
-        .await
-        .done();
+    ask(&endpoints[..1], "snapshot").await.done();
+    ask(&endpoints[1..2], "snapshot --partition=1").await.done();
     load.progress(&cluster, ROUNDS).await;
     for node in cluster.nodes_mut() {
         node.kill().await.expect("killed");
@@ -46,8 +42,7 @@ async fn transfers_snapshots_and_a_restart_of_all_lose_nothing(partitions: u32) 
             "{found:#}"
         );
     }
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     check_load(&cluster, load).await;
 }
 
@@ -59,11 +54,7 @@ async fn change_members(
     change: impl AsyncFn() -> Answer,
 ) {
     let finished = async || Some(change().await).filter(|it| !it.is_unfinished());
-    cluster
-        .wait_for("a finished change", finished)
-        .await
-        .expect("finished")
-        .done();
+    until(cluster, "a finished change", finished).await.done();
     let followed = async || {
         let replicas = cluster.status(3).await?.partitions;
         let mut known = replicas.iter().map(|replica| {
@@ -71,10 +62,7 @@ async fn change_members(
         });
         known.all(|it| it == *members).then_some(())
     };
-    cluster
-        .wait_for("the members in all partitions", followed)
-        .await
-        .expect("they follow");
+    until(cluster, "the members in all partitions", followed).await;
 }
 
 with_4_and_12!(a_cluster_grows_to_four_voters_and_shrinks_to_one);
@@ -86,12 +74,12 @@ async fn a_cluster_grows_to_four_voters_and_shrinks_to_one(partitions: u32) {
     let new = start_waiting_with(&mut cluster, 4, CALM).await;
     let mut members = BTreeMap::from([(1, true), (2, true), (3, true), (4, false)]);
     change_members(&cluster, &members, async || {
-        with_node(&staying, &["member", "add"], &new).await
+        with_node(&staying, "member add", &new).await
     })
     .await;
     members.insert(4, true);
     change_members(&cluster, &members, async || {
-        ask(&staying, &["member", "promote", "4"]).await
+        ask(&staying, "member promote 4").await
     })
     .await;
     load.progress(&cluster, ROUNDS).await;
@@ -102,7 +90,7 @@ async fn a_cluster_grows_to_four_voters_and_shrinks_to_one(partitions: u32) {
     let load = Load::start(&cluster, SESSIONS).await;
     for id in [1, 2, 4] {
         members.remove(&id);
-        let remove = async || ask(&staying, &["member", "remove", &id.to_string()]).await;
+        let remove = async || ask(&staying, &format!("member remove {id}")).await;
         change_members(&cluster, &members, remove).await;
         ends_removed(&mut cluster, id).await;
         load.progress(&cluster, ROUNDS).await;

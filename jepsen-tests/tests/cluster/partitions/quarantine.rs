@@ -1,51 +1,14 @@
 //! I7 with several partitions: a node stops only the partition whose state differs.
 
-use huntlog_client::proto::Role;
 use huntlog_jepsen::Cluster;
 use huntlog_machine::EntryBuilder;
 use tonic::Code;
 
 use super::{ROUNDS, SESSIONS, check_load, start_three, with_4_and_12};
-use crate::answers::expect;
-use crate::digests::{append_entry, append_wrong_digest};
-use crate::failover::Load;
-use crate::support::{each_event, end_offset_of, get};
-
-/// The setting with which a node applies an entry in spite of its digest.
-const TRUSTING: [(&str, &str); 1] = [("HUNTLOG_RAFT__IGNORE_DIGESTS_THROUGH", "999999")];
-
-/// Restarts three idle nodes with a wrong digest in the log of `partition`. Nodes 1 and 2 are
-/// configured to ignore the digest; node 3 is not.
-pub(crate) async fn make_node_3_differ(cluster: &mut Cluster, partition: u32) {
-    // Wait for equal logs, so that the wrong digest is appended at the same position in each.
-    let synced = async || {
-        let (mut ends, mut is_led) = (Vec::new(), false);
-        for id in 1..=3 {
-            let it = cluster.replica(id, partition).await?;
-            ends.extend([
-                it.last_log_index,
-                it.durable_log_index,
-                it.applied_log_index,
-            ]);
-            is_led |= it.role() == Role::Leader;
-        }
-        (is_led && ends.iter().all(|end| *end == ends[0])).then_some(())
-    };
-    cluster.wait_for("equal logs", synced).await.expect("idle");
-    for node in cluster.nodes_mut() {
-        node.kill().await.expect("killed");
-    }
-    let ends = [1, 2, 3].map(|id| append_wrong_digest(cluster.node(id), partition));
-    assert_eq!(ends, [ends[0]; 3], "the partition was not idle");
-    for id in [1, 2] {
-        cluster.node(id).set_env(
-            "HUNTLOG_RAFT__IGNORE_DIGESTS_PARTITION",
-            &partition.to_string(),
-        );
-        cluster.node(id).start_with(&TRUSTING).expect("started");
-    }
-    cluster.node(3).start().expect("started");
-}
+use crate::support::{
+    Load, TRUSTING, append_entry, assert_refusal, each_event, end_offset_of, get,
+    make_node_3_differ, until,
+};
 
 /// Checks that node 3 refuses partition 0, and serves all others.
 async fn expect_quarantine(cluster: &Cluster) {
@@ -57,10 +20,7 @@ async fn expect_quarantine(cluster: &Cluster) {
             .pop()
             .filter(|_| ready + 1 == cluster.partitions() as usize)
     };
-    let stopped = cluster
-        .wait_for("a quarantine", stopped)
-        .await
-        .expect("it differs");
+    let stopped = until(cluster, "a quarantine", stopped).await;
     assert!(
         stopped.partition == 0 && stopped.reason.contains("differs"),
         "{stopped:?}"
@@ -70,15 +30,13 @@ async fn expect_quarantine(cluster: &Cluster) {
         let probe = get(&admin, "/readyz").await;
         (probe.starts_with("HTTP/1.1 200") && probe.contains("partition_quarantined")).then_some(())
     };
-    cluster
-        .wait_for("a ready node that warns", warned)
-        .await
-        .expect("it serves");
+    until(cluster, "a ready node that warns", warned).await;
 
     let refused = each_event(cluster, 3, 0, 0..0, drop)
         .await
         .expect_err("it is stopped");
-    expect(&refused, Code::Unavailable, "QUARANTINED", None);
+    let metadata = assert_refusal(&refused, Code::Unavailable, "QUARANTINED", &[]);
+    assert_eq!(metadata.get("disposition"), None);
     let end = end_offset_of(cluster, 1).await;
     each_event(cluster, 3, 1, 0..end, drop)
         .await
@@ -122,10 +80,7 @@ async fn an_entry_that_cannot_be_read_stops_only_its_partition() {
             .pop()
             .filter(|_| status.partitions[0].ready)
     };
-    let stopped = cluster
-        .wait_for("a quarantine", stopped)
-        .await
-        .expect("it serves");
+    let stopped = until(&cluster, "a quarantine", stopped).await;
     assert!(
         stopped.partition == 1 && stopped.reason.contains("cannot be read"),
         "{stopped:?}"

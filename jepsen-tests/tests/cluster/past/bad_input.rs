@@ -3,7 +3,8 @@
 use huntlog_client::proto::{self, moment::Moment};
 use huntlog_client::{CallError, Client, event};
 
-use super::{Played, append, definition};
+use super::{Played, definition};
+use crate::support::{append, assert_contains, run};
 
 async fn scoreboard_at(
     client: &Client,
@@ -69,20 +70,21 @@ async fn a_moment_outside_the_hunt_is_refused_with_the_nearest_one() {
         scoreboard_at(&played.client, "none", Moment::Offset(5), None).await,
         "NOT_FOUND",
     );
-    played.ask("hunt get other --at +1m").await.refused("start");
+    run(&played.cluster, "hunt get other --at +1m")
+        .await
+        .refused("start");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_is_refused_with_all_its_faults() {
     let played = Played::start(1, "").await;
-    let unknown = played
-        .ask("hunt amend h --accept x=1 --points y=2 --yes")
-        .await
-        .refused("INVALID");
-    assert!(
-        unknown.contains("`x`") && unknown.contains("`y`"),
-        "{unknown}"
-    );
+    let unknown = run(
+        &played.cluster,
+        "hunt amend h --accept x=1 --points y=2 --yes",
+    )
+    .await
+    .refused("INVALID");
+    assert_contains!(unknown, "`x`", "`y`");
 
     let mut faulty = definition();
     faulty.clues[0].requires.push("nowhere".to_owned());
@@ -114,14 +116,15 @@ async fn after_retention_the_past_begins_at_a_snapshot() {
     };
     assert_eq!(refused.metadata["why"], "not_kept");
     assert!(refused.number("earliest") > Some(8), "{refused:?}");
-    played
-        .ask("hunt whatif h --accept a=aye")
+    run(&played.cluster, "hunt whatif h --accept a=aye")
         .await
         .refused("since the hunt's creation");
 
     let solves = ["a", "b"].map(|clue| event::clue_attempted("h", "ann", clue, "yes"));
     append(client, solves.into()).await;
-    let between = played.ask("hunt scoreboard h --at rev:9").await.done();
+    let between = run(&played.cluster, "hunt scoreboard h --at rev:9")
+        .await
+        .done();
     assert_eq!(super::rows_of(&between), "bob=2 ann=1");
     assert_eq!(between["as_of"]["fold"]["origin"], "snapshot");
 }

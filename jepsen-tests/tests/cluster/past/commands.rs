@@ -8,39 +8,41 @@ use huntlog_client::{AppendError, event};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use super::{Played, append, definition, rows_of};
-use crate::support::{huntctl, succeed};
+use super::{Played, definition, rows_of};
+use crate::support::{append, assert_contains, huntctl_on, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_form_of_a_moment_names_the_same_past() {
     let played = Played::start(1, "").await;
-    let then = played.ask("hunt scoreboard h --at offset:8").await.done();
+    let then = run(&played.cluster, "hunt scoreboard h --at offset:8")
+        .await
+        .done();
     assert_eq!(rows_of(&then), "bob=1 ann=0");
     assert_eq!(then["as_of"]["revision"], 7);
     assert_eq!(then["as_of"]["fold"]["origin"], "creation");
     assert_eq!(played.scoreboard("--at rev:7").await, "bob=1 ann=0");
     assert_eq!(played.scoreboard("--at rev:3").await, "ann=0");
     let time = then["rows"][0]["last_solve_at"].as_str().expect("a time");
-    let by_time = played
-        .ask(&format!("hunt scoreboard h --at {time}"))
+    let by_time = run(&played.cluster, &format!("hunt scoreboard h --at {time}"))
         .await
         .done();
     assert_eq!(by_time["rows"][0]["player"], "bob");
     assert!(by_time["as_of"]["offset"].as_u64() >= Some(8), "{by_time}");
-    let at_start = played.ask("hunt get h --at +0s").await.done();
+    let at_start = run(&played.cluster, "hunt get h --at +0s").await.done();
     assert!(
         at_start["as_of"]["offset"].as_u64() >= Some(6),
         "{at_start}"
     );
 
     assert_eq!(
-        played.ask("hunt get h --at rev:2").await.done()["state"],
+        run(&played.cluster, "hunt get h --at rev:2").await.done()["state"],
         "open"
     );
-    let bob = played.ask("player get h bob --at rev:7").await.done();
+    let bob = run(&played.cluster, "player get h bob --at rev:7")
+        .await
+        .done();
     assert_eq!(bob["points"], 1, "{bob}");
-    played
-        .ask("player get h bob --at rev:3")
+    run(&played.cluster, "player get h bob --at rev:3")
         .await
         .refused("NOT_FOUND");
 }
@@ -49,19 +51,10 @@ async fn every_form_of_a_moment_names_the_same_past() {
 async fn each_frame_of_a_history_is_the_scoreboard_of_its_moment() {
     let played = Played::start(1, "").await;
     for (spacing, count) in [("--frames=5", 5), ("--changes", 3), ("--every=1h", 2)] {
-        let mut history = huntctl(&played.cluster.endpoints());
-        history.args([
-            "-o",
-            "json",
-            "hunt",
-            "history",
-            "h",
-            "--from=offset:6",
-            spacing,
-        ]);
-        let output = succeed(history).await.stdout;
-        let frames = serde_json::Deserializer::from_slice(&output).into_iter::<Value>();
-        let frames = Vec::from_iter(frames.map(|frame| frame.expect("JSON")));
+        let line = format!("hunt history h --from=offset:6 {spacing}");
+        let history = run(&played.cluster, &line).await;
+        let frames = history.documents();
+        history.done();
         assert_eq!(frames.len(), count, "{frames:#?}");
         for frame in &frames {
             let at = format!("--at offset:{}", frame["as_of"]["offset"]);
@@ -74,20 +67,20 @@ async fn each_frame_of_a_history_is_the_scoreboard_of_its_moment() {
         assert_eq!(Vec::from_iter(marks.map(|mark| &mark["clue"])), ["a", "b"]);
     }
 
-    let plot = played.cluster.dir().join("ranks.svg");
-    played
-        .ask(&format!("hunt history h --plot {}", plot.display()))
+    run(&played.cluster, "hunt history h --plot ranks.svg")
         .await
         .done();
-    let plot = std::fs::read_to_string(plot).expect("written");
+    let plot = std::fs::read_to_string(played.cluster.dir().join("ranks.svg")).expect("written");
     assert!(plot.starts_with("<svg") && plot.contains("ann") && plot.contains("bob"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_that_should_have_counted_is_amended_after_the_end() {
     let played = Played::start(3, "").await;
-    played.ask("hunt finish h").await.done();
-    let what_if = played.ask("hunt whatif h --accept a=aye").await.done();
+    run(&played.cluster, "hunt finish h").await.done();
+    let what_if = run(&played.cluster, "hunt whatif h --accept a=aye")
+        .await
+        .done();
     let cell = |before, after, count| json!({"type": "clue_attempted", "before": before, "after": after, "count": count});
     let matrix = what_if["matrix"].as_array().expect("cells");
     for cell in [
@@ -104,10 +97,10 @@ async fn an_answer_that_should_have_counted_is_amended_after_the_end() {
     );
 
     let amend = "hunt amend h --accept a=aye --reason typo --yes";
-    assert_eq!(played.ask(amend).await.done()["appended"], 4);
+    assert_eq!(run(&played.cluster, amend).await.done()["appended"], 4);
     assert_eq!(played.scoreboard("").await, "ann=2 bob=2", "ann was first");
     assert_eq!(played.scoreboard("--at offset:10").await, "bob=2 ann=0");
-    assert_eq!(played.ask(amend).await.done()["appended"], 0);
+    assert_eq!(run(&played.cluster, amend).await.done()["appended"], 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -167,7 +160,7 @@ async fn each_correction_has_a_command() {
         ("hunt freeze h", "bob=1 ann=1"),
         ("hunt thaw h", "bob=1 ann=1"),
     ] {
-        played.ask(command).await.done();
+        run(&played.cluster, command).await.done();
         assert_eq!(played.scoreboard("").await, scoreboard, "after {command}");
     }
 }
@@ -233,7 +226,7 @@ async fn a_what_if_takes_treasures_and_times_and_lists_its_outcomes_in_parts() {
     append(&played.client, events).await;
 
     let words = "hunt whatif rich --treasure-limit gold=2 --treasure-points gold=7";
-    let what_if = played.ask(words).await.done();
+    let what_if = run(&played.cluster, words).await.done();
     assert_eq!(what_if["outcomes"][0]["before"], "treasure_exhausted");
     assert_eq!(
         what_if["ranks"][1]["after"],
@@ -241,9 +234,8 @@ async fn a_what_if_takes_treasures_and_times_and_lists_its_outcomes_in_parts() {
     );
 
     let ended = "hunt whatif h --ends-at 2001-01-01T00:00Z";
-    let all = played.ask(ended).await.done();
-    let part = played
-        .ask(&format!("{ended} --skip 2 --outcomes 1"))
+    let all = run(&played.cluster, ended).await.done();
+    let part = run(&played.cluster, &format!("{ended} --skip 2 --outcomes 1"))
         .await
         .done();
     assert_eq!(all["ranks"][0]["after"]["points"], 0, "{all}");
@@ -274,8 +266,8 @@ async fn an_amendment_is_computed_again_after_a_conflict_and_for_each_batch() {
         append(&played.client, events.to_vec()).await;
     }
 
-    let mut amend = huntctl(&played.cluster.endpoints());
-    amend.args("-o json hunt amend big --accept a=aye --yes".split(' '));
+    let line = "-o json hunt amend big --accept a=aye --yes";
+    let mut amend = huntctl_on(&played.cluster, line);
     let amend = amend.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut amend = amend.expect("huntctl starts");
     let mut said = BufReader::new(amend.stderr.take().expect("piped")).lines();
@@ -292,7 +284,7 @@ async fn an_amendment_is_computed_again_after_a_conflict_and_for_each_batch() {
         line = said.next_line() => line.expect("text").unwrap_or_default(),
         never = guess => never,
     };
-    assert!(line.contains("computing the amendment again"), "{line}");
+    assert_contains!(line, "computing the amendment again");
     let told = amend
         .wait_with_output()
         .await
@@ -303,5 +295,8 @@ async fn an_amendment_is_computed_again_after_a_conflict_and_for_each_batch() {
         4_202,
         "4,200 credits, the attempts of p0, and the answer"
     );
-    assert_eq!(played.ask("player get big p999").await.done()["points"], 1);
+    assert_eq!(
+        run(&played.cluster, "player get big p999").await.done()["points"],
+        1
+    );
 }

@@ -5,13 +5,12 @@ mod commands;
 mod moments;
 mod scores;
 
-use huntlog_client::proto::{self, Event};
-use huntlog_client::{Client, ClientOptions, event};
+use huntlog_client::proto;
+use huntlog_client::{Client, event};
 use huntlog_jepsen::Cluster;
 use serde_json::Value;
 
-use crate::members::{Answer, ask};
-use crate::monitoring::CALM;
+use crate::support::{CALM, append, client_of, clue, hunt_of, run, start_cluster};
 
 pub(crate) use bad_input::ask_about_too_large_a_hunt;
 
@@ -28,37 +27,16 @@ struct Played {
     client: Client,
 }
 
-pub(crate) fn definition() -> proto::HuntDefinition {
-    let clue = |id: &str, requires: &[&str]| proto::Clue {
-        id: id.to_owned(),
-        answers: vec!["yes".to_owned()],
-        points: 1,
-        requires: requires.iter().map(|it| (*it).to_owned()).collect(),
-        ..Default::default()
-    };
-    proto::HuntDefinition {
-        clues: vec![clue("a", &[]), clue("b", &["a"])],
-        ..Default::default()
-    }
-}
-
-async fn append(client: &Client, events: Vec<Event>) {
-    let producer = client.session("game").await.expect("opened");
-    producer
-        .append_batch(events)
-        .await
-        .expect("room")
-        .await
-        .expect("appended");
+fn definition() -> proto::HuntDefinition {
+    let mut second = clue("b", "yes", 1);
+    second.requires.push("a".to_owned());
+    hunt_of([clue("a", "yes", 1), second])
 }
 
 impl Played {
     async fn start(nodes: u64, config: &str) -> Self {
-        let mut cluster = Cluster::prepare(nodes, &format!("{CALM}{config}")).expect("files");
-        cluster.start_all().expect("started");
-        cluster.wait_ready().await.expect("ready");
-        let client =
-            Client::connect(cluster.endpoints(), ClientOptions::default()).expect("addresses");
+        let cluster = start_cluster(nodes, &format!("{CALM}{config}")).await;
+        let client = client_of(&cluster);
         let opening = vec![
             event::hunt_created("other", definition()),
             event::hunt_created("h", definition()),
@@ -84,22 +62,10 @@ impl Played {
         Self { cluster, client }
     }
 
-    async fn ask(&self, words: &str) -> Answer {
-        ask(
-            &self.cluster.endpoints(),
-            &Vec::from_iter(words.split_whitespace()),
-        )
-        .await
-    }
-
     /// Returns the scoreboard of `h` as `player=points`, best first.
     async fn scoreboard(&self, options: &str) -> String {
-        rows_of(
-            &self
-                .ask(&format!("hunt scoreboard h {options}"))
-                .await
-                .done(),
-        )
+        let line = format!("hunt scoreboard h {options}");
+        rows_of(&run(&self.cluster, &line).await.done())
     }
 }
 

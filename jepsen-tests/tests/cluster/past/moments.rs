@@ -6,17 +6,12 @@ use huntlog_jepsen::Cluster;
 use huntlog_jepsen::past::{Checked, Round};
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::members::ask;
 use crate::python_client::interpreter;
-use crate::support::{recorded_hunt, succeed};
+use crate::support::{ask, bring_up, direct_client, huntctl_on, recorded_hunt, succeed};
 
 /// Returns a dozen scoreboards of `hunt`, as one node folds it without its cache.
 async fn scoreboards(endpoint: &str, hunt: &str, revision: u64) -> Vec<Vec<proto::ScoreboardRow>> {
-    let options = ClientOptions {
-        follow_leader: false,
-        ..ClientOptions::default()
-    };
-    let client = Client::connect([endpoint], options).expect("an address");
+    let client = direct_client(endpoint);
     let mut scoreboards = Vec::new();
     for revision in (1..=12).map(|part| (revision * part).div_ceil(12)) {
         let request = proto::GetScoreboardRequest {
@@ -49,8 +44,7 @@ async fn moments_and_amendments_are_right_through_the_deaths_of_leaders() {
         let (played, killed) = tokio::join!(round.run(&mut checked), cluster.node(leader).kill());
         played.expect("every answer is right");
         killed.expect("killed");
-        cluster.node(leader).start().expect("started again");
-        cluster.wait_ready().await.expect("ready");
+        bring_up(&mut cluster, leader).await;
     }
     assert!(
         checked.moments > 50 && checked.amendments == 6,
@@ -58,7 +52,8 @@ async fn moments_and_amendments_are_right_through_the_deaths_of_leaders() {
     );
 
     for hunt in &hunts {
-        let revision = ask(&endpoints, &["hunt", "get", hunt]).await.done()["revision"].as_u64();
+        let revision =
+            ask(&endpoints, &format!("hunt get {hunt}")).await.done()["revision"].as_u64();
         let revision = revision.expect("a revision");
         let first = scoreboards(&endpoints[0], hunt, revision).await;
         for endpoint in &endpoints[1..] {
@@ -80,27 +75,10 @@ async fn a_thousand_moments_of_the_real_hunt_equal_a_fold_in_python() {
     };
     let cluster = Cluster::start(1).await.expect("a cluster");
     let endpoints = cluster.endpoints();
-    let recording = recording.to_str().expect("text");
-    ask(
-        &endpoints,
-        &[
-            "replay",
-            recording,
-            "--hunt",
-            "real",
-            "--sessions",
-            "3",
-            "--batch",
-            "32",
-        ],
-    )
-    .await
-    .done();
-
-    let mut read = crate::support::huntctl(&endpoints);
-    read.args([
-        "-o", "json", "event", "read", "--hunt", "real", "--limit", "0",
-    ]);
+    let mut replay = huntctl_on(&cluster, "replay --hunt real --sessions 3 --batch 32");
+    replay.arg(recording);
+    succeed(replay).await;
+    let read = huntctl_on(&cluster, "-o json event read --hunt real --limit 0");
     let events = cluster.dir().join("events.json");
     std::fs::write(&events, succeed(read).await.stdout).expect("written");
     let mut fold = tokio::process::Command::new(python);

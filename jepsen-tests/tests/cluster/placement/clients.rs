@@ -14,8 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 
 use super::{start_placed, start_unplaced};
-use crate::members::Answer;
-use crate::support::{huntctl, no_node_panicked, patient_client, succeed};
+use crate::support::{created, no_node_panicked, patient_client, run, run_text, succeed};
 
 async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_mins(2), future)
@@ -24,16 +23,7 @@ async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
 }
 
 async fn create_hunt(producer: &Producer, hunt: &str) -> u32 {
-    let clue = proto::Clue {
-        id: "a".to_owned(),
-        answers: vec!["seven".to_owned()],
-        ..Default::default()
-    };
-    let definition = proto::HuntDefinition {
-        clues: vec![clue],
-        ..Default::default()
-    };
-    let ticket = producer.append(event::hunt_created(hunt, definition)).await;
+    let ticket = producer.append(created(hunt)).await;
     let created = ticket.expect("valid").await.expect("appended");
     assert!(created.offset().is_some(), "{created:?}");
     created.partition
@@ -200,13 +190,9 @@ async fn a_track_keeps_each_player_s_order_and_can_be_measured() {
     );
 
     for load in ["--pool gps", "--pool gps --shards 2"] {
-        let mut bench = huntctl(&cluster.endpoints());
-        bench.args(
-            "bench append --verify --warm-up 0s --duration 300ms --assert errors=0,rejected=0"
-                .split(' '),
-        );
-        bench.args(load.split(' '));
-        succeed(bench).await;
+        let bench =
+            "bench append --verify --warm-up 0s --duration 300ms --assert errors=0,rejected=0";
+        run_text(&cluster, &format!("{bench} {load}")).await;
     }
 }
 
@@ -218,16 +204,13 @@ async fn a_played_hunt_is_verified_on_its_replicas() {
         .add_pool("next", 2, false)
         .await
         .expect("added");
-    let run = async |words: &str| {
-        let mut command = huntctl(&cluster.endpoints());
-        command
-            .args(words.split(' '))
-            .args(["-o", "json"])
-            .current_dir(cluster.dir());
-        Answer::from(command.output().await.expect("it starts")).done()
-    };
-    run("play --hunt @next/pier --events 500 --ledger ledger").await;
-    let report = run("verify --ledger ledger").await;
+    run(
+        &cluster,
+        "play --hunt @next/pier --events 500 --ledger ledger",
+    )
+    .await
+    .done();
+    let report = run(&cluster, "verify --ledger ledger").await.done();
     assert_eq!(
         report["nodes"].as_array().map(Vec::len),
         Some(3),

@@ -4,59 +4,58 @@ use std::time::Duration;
 
 use huntlog_client::{CallError, Start, event, proto};
 use huntlog_jepsen::Cluster;
-use huntlog_proto::v1::event_service_client::EventServiceClient;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use super::{ZONE, run, settled, settled_so, start_unplaced};
-use crate::members::{start_waiting_with, with_node};
-use crate::monitoring::CALM;
+use super::{ZONE, settled, settled_so, start_unplaced};
 use crate::security::callers::{Callers, PATIENCE, running_hunt};
-use crate::support::huntctl;
+use crate::support::{
+    CALM, ask, assert_contains, events_at, from_end, hunt_request, huntctl, run,
+    scoreboard_request, start_waiting_with, transcript, until, with_node,
+};
 
 /// Creates a hunt, which is one event.
 async fn create_hunt(endpoints: &[String], hunt: &str) {
     let clues = json!([{"id": "c", "answers": ["a"]}]);
     let created = json!({"hunt": hunt, "hunt_created": {"definition": {"clues": clues}}});
-    run(endpoints, &format!("event append {created}"))
+    ask(endpoints, &format!("event append {created}"))
         .await
         .done();
 }
 
 /// Runs a command that prints events, and returns their hunts.
 async fn hunts_printed(endpoints: &[String], words: &str) -> Vec<String> {
-    let mut command = huntctl(endpoints);
-    command.args(["-o", "json"]).args(words.split(' '));
-    let output = tokio::time::timeout(PATIENCE, command.output()).await;
-    let output = output.expect("in time").expect("huntctl starts");
-    assert!(output.status.success(), "{output:?}");
-    let events = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
-    let hunts = events.map(|it| Some(it.ok()?["event"]["hunt"].as_str()?.to_owned()));
-    hunts.collect::<Option<_>>().expect("events")
+    let answer = tokio::time::timeout(PATIENCE, ask(endpoints, words)).await;
+    let answer = answer.expect("in time");
+    let events = answer.documents();
+    answer.done();
+    let hunt = |it: &Value| Some(it["event"]["hunt"].as_str()?.to_owned());
+    events
+        .iter()
+        .map(hunt)
+        .collect::<Option<_>>()
+        .expect("events")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_input_is_refused_with_its_reason() {
     let mut cluster = start_unplaced(3, 1, &[&[(ZONE, "a")], &[(ZONE, "a")], &[(ZONE, "b")]]).await;
     let all = cluster.endpoints();
-    run(&all, "placement set").await.failed(2, "--replicas");
-    run(&all, "placement set --replicas 2")
-        .await
-        .refused("INVALID");
-    run(&all, "placement set --replicas 3 --heal-after 1s")
-        .await
-        .refused("INVALID");
-    run(&all, "placement set --replicas 5")
-        .await
-        .refused("TOO_FEW_NODES");
-    let set = run(&all, "placement set --replicas 3 --heal-after off").await;
+    let steps = "
+        placement set => 2 --replicas
+        placement set --replicas 2 => 3 INVALID
+        placement set --replicas 3 --heal-after 1s => 3 INVALID
+        placement set --replicas 5 => 3 TOO_FEW_NODES
+    ";
+    transcript(&cluster, steps).await;
+    let set = run(&cluster, "placement set --replicas 3 --heal-after off").await;
     assert_eq!(set.done_saying("zone")["heal_after_seconds"], 0);
-    run(&all, "member remove 3 --force")
+    run(&cluster, "member remove 3 --force")
         .await
         .refused("TOO_FEW_NODES");
 
     create_hunt(&all, "@taken/pier").await;
-    run(&all, "pool add taken --partitions 1")
+    run(&cluster, "pool add taken --partitions 1")
         .await
         .refused("POOL_EXISTS");
     for words in [
@@ -64,53 +63,43 @@ async fn bad_input_is_refused_with_its_reason() {
         "GPS --partitions 1",
         "gps --partitions 64",
     ] {
-        run(&all, &format!("pool add {words}"))
+        run(&cluster, &format!("pool add {words}"))
             .await
             .refused("INVALID");
     }
-    run(&all, "track create gps @taken/pier --shards 2")
+    run(&cluster, "track create gps @taken/pier --shards 2")
         .await
         .refused("NOT_FOUND");
 
     // Generated stubs do not announce that they know pools.
     let leader = cluster.leader().await.expect("a leader");
-    let channel = cluster
-        .channel(&all[usize::try_from(leader).expect("small") - 1])
-        .await;
-    let request = proto::SubscribeRequest {
-        start: Some(proto::subscribe_request::Start::FromEnd(())),
-        ..Default::default()
-    };
-    let mut events = EventServiceClient::new(channel.expect("it listens"));
-    let _old = events.subscribe(request).await.expect("subscribed");
-    run(&all, "pool add gps --partitions 2")
-        .await
-        .refused("OLD_CONSUMERS");
-    run(&all, "pool add gps --partitions 2 --force")
-        .await
-        .done();
-    run(&all, "pool add gps --partitions 3 --force")
-        .await
-        .refused("POOL_EXISTS");
+    let mut events = events_at(&cluster, leader).await;
+    let _old = events.subscribe(from_end()).await.expect("subscribed");
+    let steps = "
+        pool add gps --partitions 2 => 3 OLD_CONSUMERS
+        pool add gps --partitions 2 --force
+        pool add gps --partitions 3 --force => 3 POOL_EXISTS
+    ";
+    transcript(&cluster, steps).await;
     let pools = json!([{"name": "gps", "first_partition": 1, "partition_count": 2}]);
-    assert_eq!(run(&all, "pool list").await.done(), pools);
+    assert_eq!(run(&cluster, "pool list").await.done(), pools);
 
     for id in [2, 3] {
         cluster.node(id).kill().await.expect("killed");
     }
     let warned = async || {
-        let shown = run(&all[..1], "placement show").await.done();
+        let shown = ask(&all[..1], "placement show").await.done();
         shown["warnings"]
             .to_string()
             .contains("quorum")
             .then_some(())
     };
-    cluster.wait_for("a warning", warned).await.expect("shown");
+    until(&cluster, "a warning", warned).await;
     for words in [
         "pool add late --partitions 1",
         "placement set --heal-after 1m",
     ] {
-        run(&all, &format!("{words} --timeout 500ms"))
+        run(&cluster, &format!("{words} --timeout 500ms"))
             .await
             .unavailable("");
     }
@@ -133,7 +122,7 @@ async fn a_tail_and_an_old_cursor_cover_a_pool_that_is_added_later() {
         line.expect("in time").expect("text").expect("an event")
     };
     assert!(next_line().await.contains("pier"));
-    run(&all, "pool add gps --partitions 1").await.done();
+    ask(&all, "pool add gps --partitions 1").await.done();
     create_hunt(&all, "@gps/cove").await;
     assert!(next_line().await.trim_start().starts_with("1:0 "));
     assert_eq!(
@@ -145,7 +134,7 @@ async fn a_tail_and_an_old_cursor_cover_a_pool_that_is_added_later() {
         ["pier", "@gps/cove"]
     );
     assert_eq!(
-        run(&all, "hunt locate @gps/cove").await.done()["pool"],
+        ask(&all, "hunt locate @gps/cove").await.done()["pool"],
         "gps"
     );
 }
@@ -155,33 +144,33 @@ async fn a_tail_and_an_old_cursor_cover_a_pool_that_is_added_later() {
 async fn every_command_covers_all_partitions_from_a_node_that_has_only_some() {
     let mut cluster = super::start_placed(4, 2, &[]).await;
     let all = cluster.endpoints();
-    run(&all, "group create badges --beginning").await.done();
-    run(&all, "pool add gps --partitions 2").await.done();
+    ask(&all, "group create badges --beginning").await.done();
+    ask(&all, "pool add gps --partitions 2").await.done();
     create_hunt(&all, "pier").await;
-    let track = run(&all, "track create gps pier --shards 2").await.done();
-    assert_eq!(run(&all, "track show gps pier").await.done(), track);
+    let track = ask(&all, "track create gps pier --shards 2").await.done();
+    assert_eq!(ask(&all, "track show gps pier").await.done(), track);
     let placement = settled_so(&cluster, |it| it.partitions.len() == 4).await;
     let id = (1..=4).find(|id| !placement.partitions[3].voter_ids.contains(id));
     let id = id.expect("three of four");
     let one = &all[usize::try_from(id).expect("small") - 1..][..1];
 
-    run(one, "cluster health").await.done();
-    run(one, "cluster upgrade-check").await.done();
-    let rows = run(one, "cluster partitions").await.done();
+    ask(one, "cluster health").await.done();
+    ask(one, "cluster upgrade-check").await.done();
+    let rows = ask(one, "cluster partitions").await.done();
     assert_eq!(
         (&rows[3]["pool"], &rows[3]["faults"]),
         (&json!("gps"), &json!([]))
     );
     assert_eq!(
-        run(one, "hunt list").await.done().as_array().map(Vec::len),
+        ask(one, "hunt list").await.done().as_array().map(Vec::len),
         Some(3)
     );
     assert_eq!(
-        run(one, "group get badges").await.done()["partitions"][3]["partition"],
+        ask(one, "group get badges").await.done()["partitions"][3]["partition"],
         3
     );
     assert!(
-        run(one, "session list")
+        ask(one, "session list")
             .await
             .done()
             .to_string()
@@ -192,40 +181,34 @@ async fn every_command_covers_all_partitions_from_a_node_that_has_only_some() {
         read.contains(&"pier".into()) && read.contains(&"@gps/pier#1".into()),
         "{read:?}"
     );
-    run(one, "snapshot").await.done_saying("skipped");
-    run(one, "snapshot --partition 3")
+    ask(one, "snapshot").await.done_saying("skipped");
+    ask(one, "snapshot --partition 3")
         .await
         .refused("no replica");
     let ignored = "unsafe_file_system,sync_slow,leader_changes,leaders_uneven,dormant_replicas";
-    run(one, &format!("doctor --fast --ignore {ignored}"))
+    ask(one, &format!("doctor --fast --ignore {ignored}"))
         .await
         .done();
     let cluster_page = crate::console::page(one, "/").await;
-    assert!(
-        cluster_page.contains("On nodes") && cluster_page.contains("gps"),
-        "{cluster_page}"
-    );
+    assert_contains!(cluster_page, "On nodes", "gps");
     let events_page = crate::console::page(one, "/events").await;
-    assert!(
-        events_page.contains("2:0") && events_page.contains("3:0"),
-        "{events_page}"
-    );
-    run(one, &format!("leader transfer --to {id}"))
+    assert_contains!(events_page, "2:0", "3:0");
+    ask(one, &format!("leader transfer --to {id}"))
         .await
         .done_saying("skipped");
 
     let new = start_waiting_with(&mut cluster, 5, CALM).await;
-    let replaced = with_node(&all, &["member", "replace", "2"], &new).await;
+    let replaced = with_node(&all, "member replace 2", &new).await;
     assert_eq!(
         replaced.done_saying("does not stop the removal")["already_done"],
         false
     );
     cluster.remove(2).await.expect("ended");
-    let shown = run(&all, "placement show --wait").await.done();
+    let shown = ask(&all, "placement show --wait").await.done();
     assert_eq!(shown["nodes"][3]["node_id"], 5);
     assert_eq!(settled(&cluster).await.nodes.len(), 4);
     assert_eq!(
-        run(&all, "member remove 2").await.done()["already_done"],
+        ask(&all, "member remove 2").await.done()["already_done"],
         true
     );
 }
@@ -266,14 +249,8 @@ async fn sight(callers: &Callers, node: u64, name: &str, hunt: &str) -> Vec<Stri
         Ok(events)
     };
     let subscribed = tokio::time::timeout(PATIENCE, subscribed).await;
-    let get = proto::GetHuntRequest {
-        hunt: hunt.clone(),
-        ..Default::default()
-    };
-    let board = proto::GetScoreboardRequest {
-        hunt: hunt.clone(),
-        ..Default::default()
-    };
+    let get = hunt_request(&hunt);
+    let board = scoreboard_request(&hunt);
     let group = proto::GetGroupRequest {
         group: hunt.replace("@p/", ""),
         ..Default::default()

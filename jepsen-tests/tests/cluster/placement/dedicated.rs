@@ -7,9 +7,8 @@ use huntlog_jepsen::Cluster;
 use serde_json::json;
 
 use super::observe::{decided_since, decisions, direct_moves, share, shown_so, voters};
-use super::{HEAL_AFTER, POOLS, Settings, ZONE, place, run, settled_so, start_placed};
-use crate::failover::open_hunts;
-use crate::support::{each_event, no_node_panicked, patient_client};
+use super::{HEAL_AFTER, POOLS, Settings, ZONE, place, settled_so, start_placed};
+use crate::support::{ask, each_event, no_node_panicked, open_hunts, patient_client};
 
 const GENERAL: [u64; 3] = [1, 2, 3];
 const DEDICATED: [u64; 3] = [4, 5, 6];
@@ -64,20 +63,20 @@ async fn start_with_dedicated_zone() -> Cluster {
 async fn a_pool_in_one_zone_is_warned_of_and_takes_appends_without_partition_0() {
     let mut cluster = start_with_dedicated_zone().await;
     let all = cluster.endpoints();
-    let shown = run(&all, "placement show").await.done();
+    let shown = ask(&all, "placement show").await.done();
     assert!(!shown["warnings"].to_string().contains("zone"), "{shown:#}");
-    run(&all, "pool add pos --partitions 1")
+    ask(&all, "pool add pos --partitions 1")
         .await
         .done_saying("zone");
     settled_so(&cluster, |it| voters(it) == [GENERAL, DEDICATED]).await;
     for words in ["placement show", "placement set --heal-after 30m"] {
-        run(&all, words).await.done_saying("zone");
+        ask(&all, words).await.done_saying("zone");
     }
 
     open_hunts(&patient_client(&cluster), &["@pos/a".to_owned()]).await;
     kill(&mut cluster, &[1, 2]).await;
     let fix = json!({"hunt": "@pos/a", "custom": {"type": "fix", "text": "x"}});
-    run(&all, &format!("event append {fix}")).await.done();
+    ask(&all, &format!("event append {fix}")).await.done();
     let client = patient_client(&cluster);
     let appended = async {
         let producer = client.session("game").await.expect("a session");
@@ -102,7 +101,7 @@ async fn a_partition_without_a_leader_shows_its_copies_and_serves_stale_reads() 
     each_event(&cluster, 4, 1, 0..2, drop)
         .await
         .expect("applied");
-    run(&all[3..4], "snapshot --partition 1").await.done();
+    ask(&all[3..4], "snapshot --partition 1").await.done();
 
     // After the restart, no node has a leader's report of the pool's partition.
     kill(&mut cluster, &[GENERAL, DEDICATED].concat()).await;

@@ -1,11 +1,11 @@
 //! Replicas that have left a node.
 
-use super::observe::{gauge, voters};
+use super::observe::voters;
 use super::{
-    SETTLES_WITHIN, check_load, forget_removed, place, run, settled, settled_so, start_removal,
+    SETTLES_WITHIN, check_load, forget_removed, place, settled, settled_so, start_removal,
     start_unplaced,
 };
-use crate::failover::Load;
+use crate::support::{Load, metric_of, run, until, until_within};
 
 const UNLOADED: &str = "a dormant replica is unloaded";
 const LOADED: &str = "a replica is loaded again";
@@ -26,8 +26,7 @@ async fn a_dormant_replica_stays_unloaded_until_it_moves_back() {
         let log = std::fs::read_to_string(spec.log_file()).ok()?;
         log.contains(UNLOADED).then_some(())
     };
-    let unloaded = cluster.wait_within(SETTLES_WITHIN, UNLOADED, unloaded);
-    unloaded.await.expect("in time");
+    until_within(&cluster, SETTLES_WITHIN, UNLOADED, unloaded).await;
 
     // Neither a restart, nor further appends, nor the doctor's questions load it.
     cluster.node(former).stop().await.expect("stopped");
@@ -35,15 +34,14 @@ async fn a_dormant_replica_stays_unloaded_until_it_moves_back() {
     settled(&cluster).await;
     load.progress(&cluster, 20).await;
     let reported = async || {
-        let answer = run(&cluster.endpoints(), "doctor --fast").await;
+        let answer = run(&cluster, "doctor --fast").await;
         let mut findings = answer.json()["findings"].as_array()?.iter();
         findings
             .any(|it| it["id"] == "dormant_replicas")
             .then_some(())
     };
-    let reported = cluster.wait_for("dormant_replicas", reported).await;
-    reported.expect("reported");
-    assert!(gauge(&spec, "huntlog_dormant_bytes").await > 0.0);
+    until(&cluster, "dormant_replicas", reported).await;
+    assert!(metric_of(&spec, "huntlog_dormant_bytes").await > 0.0);
     assert!(!cluster.node(former).log().contains(LOADED));
 
     start_removal(&cluster, hosts[0]).await.expect("removed");

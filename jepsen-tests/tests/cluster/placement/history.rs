@@ -5,11 +5,11 @@ use huntlog_client::proto::{PlacementState, ReadRequest};
 use super::observe::{blocked_by, decided_since, decisions, shown_so, silence, voters};
 use super::{
     BALANCE_OFF, HEAL_AFTER, MAX_AGE, POOLS, RETENTION, SETTLES_WITHIN, Settings, add_node,
-    address_of, fill_hunts, persist, place, run, settled_so, start_node, start_placed,
-    start_remove_command,
+    fill_hunts, persist, place, settled_so, start_node, start_placed, start_remove_command,
 };
-use crate::failover::hunt_of_each;
-use crate::support::{no_node_panicked, patient_client};
+use crate::support::{
+    address_of, ask, hunt_of_each, no_node_panicked, patient_client, run, until_within,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
@@ -23,7 +23,7 @@ async fn a_node_with_a_shorter_retention_gets_no_replica_by_removal_or_healing()
     for partition in 0..2 {
         blocked_by(&cluster, partition, "dedicated").await;
     }
-    run(&all, wait).await.failed(3, "dedicated");
+    ask(&all, wait).await.failed(3, "dedicated");
     removal.abort();
     let cancelled = patient_client(&cluster).cancel_removal(3).await;
     assert!(!cancelled.expect("cancelled").already_done);
@@ -39,13 +39,13 @@ async fn a_node_with_a_shorter_retention_gets_no_replica_by_removal_or_healing()
     for partition in 0..2 {
         blocked_by(&cluster, partition, "history").await;
     }
-    run(&all, wait).await.failed(3, "history");
+    ask(&all, wait).await.failed(3, "history");
     let decided = decided_since(&cluster, &earlier);
     assert!(decided.is_empty(), "{decided:#?}");
 
     add_node(&mut cluster, 5, &[]).await;
     settled_so(&cluster, |it| voters(it) == [[1, 2, 5]; 2]).await;
-    run(&all, wait).await.done();
+    ask(&all, wait).await.done();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -54,15 +54,12 @@ async fn the_only_whole_history_survives_the_replacement_of_its_node() {
     let short = [RETENTION, &[BALANCE_OFF]].concat();
     let mut cluster = start_placed(3, 2, &[&[BALANCE_OFF], &short, &short]).await;
     let client = patient_client(&cluster);
-    run(&cluster.endpoints(), "leader transfer --to 2")
-        .await
-        .done();
+    run(&cluster, "leader transfer --to 2").await.done();
     fill_hunts(&cluster, &hunt_of_each(2), 72).await;
     for (id, partition) in [(2, 0), (2, 1), (3, 0), (3, 1)] {
         let deleted =
             async || (cluster.replica(id, partition).await?.first_log_index > 1).then_some(());
-        let deleted = cluster.wait_within(SETTLES_WITHIN, "retention", deleted);
-        deleted.await.expect("in time");
+        until_within(&cluster, SETTLES_WITHIN, "retention", deleted).await;
     }
 
     let new = address_of(&start_node(&mut cluster, 4, &[BALANCE_OFF]).await);

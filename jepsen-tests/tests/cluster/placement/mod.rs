@@ -23,10 +23,10 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::failover::{Load, open_hunts};
-use crate::members::{Answer, ask, ends_removed, waits};
-use crate::monitoring::{CALM, relay};
-use crate::support::{check_all_nodes, no_node_panicked, patient_client};
+use crate::support::{
+    Answer, CALM, Load, address_of, append_batch, ask, check_all_nodes, ends_removed,
+    no_node_logged_an_error, open_hunts, patient_client, prepare, relay, start_nodes, until, waits,
+};
 use observe::shown_so;
 pub(crate) use observe::{settled, settled_so};
 
@@ -60,15 +60,13 @@ pub(crate) async fn start_unplaced(
     partitions: u32,
     settings: &[Settings<'_>],
 ) -> Cluster {
-    let cluster = Cluster::prepare(nodes, CALM).and_then(|it| it.with_partitions(partitions));
-    let mut cluster = cluster.expect("files");
+    let mut cluster = prepare(nodes, partitions, CALM);
     for (node, settings) in cluster.nodes_mut().iter_mut().zip(settings) {
         for (variable, value) in *settings {
             node.set_env(variable, value);
         }
     }
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     cluster
 }
 
@@ -98,7 +96,7 @@ pub(crate) async fn place(cluster: &Cluster, heal_after: Option<Duration>) {
         let mut admin = AdminServiceClient::new(channel);
         admin.set_placement(request).await.ok()
     };
-    cluster.wait_for("placement", set).await.expect("set");
+    until(cluster, "placement", set).await;
 }
 
 /// Starts the new node `id`, which may have been prepared, and returns once it waits to be added.
@@ -112,14 +110,6 @@ async fn start_node(cluster: &mut Cluster, id: u64, settings: Settings<'_>) -> N
     cluster.node(id).start().expect("started");
     waits(cluster, id).await;
     cluster.node(id).spec().clone()
-}
-
-fn address_of(node: &NodeSpec) -> NodeAddress {
-    NodeAddress {
-        node_id: node.id,
-        peer_address: node.peer_address(),
-        client_address: node.client_address(),
-    }
 }
 
 /// Does the same as [`start_node`], and adds the node to the cluster. It does not wait for moves.
@@ -190,18 +180,13 @@ async fn forget_removed(cluster: &mut Cluster, id: u64) {
 /// Starts `huntctl member remove`, and returns its task once the node `id` is leaving.
 async fn start_remove_command(cluster: &Cluster, id: u64) -> JoinHandle<Answer> {
     let all = cluster.endpoints();
-    let command = tokio::spawn(async move { run(&all, &format!("member remove {id}")).await });
+    let command = tokio::spawn(async move { ask(&all, &format!("member remove {id}")).await });
     shown_so(cluster, id, "a removal", |placement| {
         let mut nodes = placement.nodes.iter();
         nodes.any(|it| it.node_id == id && it.leaving)
     })
     .await;
     command
-}
-
-/// Runs huntctl with the arguments `words`, which are separated by spaces.
-async fn run(endpoints: &[String], words: &str) -> Answer {
-    ask(endpoints, &Vec::from_iter(words.split(' '))).await
 }
 
 /// Opens `hunts`, and appends this many megabytes to them, one to each in turn.
@@ -211,17 +196,7 @@ async fn fill_hunts(cluster: &Cluster, hunts: &[String], megabytes: usize) {
     let producer = client.session("filler").await.expect("a session");
     for hunt in hunts.iter().cycle().take(megabytes) {
         let filler = event::custom(hunt, "", "filler", vec![0; 1_000_000]);
-        let ticket = producer.append(filler).await.expect("room");
-        ticket.await.expect("appended");
-    }
-}
-
-fn no_node_logged_an_error(cluster: &Cluster) {
-    no_node_panicked(cluster);
-    for node in cluster.nodes() {
-        let log = node.log();
-        let error = log.lines().find(|line| line.contains("\"ERROR\""));
-        assert_eq!(error, None, "node {}", node.spec().id);
+        append_batch(&producer, vec![filler]).await;
     }
 }
 

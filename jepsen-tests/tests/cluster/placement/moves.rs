@@ -19,15 +19,13 @@ use tokio::time::sleep;
 use super::observe::{decisions, share, shown_so, voters};
 use super::{
     HEAL_AFTER, RETENTION, SETTLES_WITHIN, ZONE, add_node, check_load, fill_hunts, forget_removed,
-    no_node_logged_an_error, place, settled, settled_so, start_placed, start_removal,
-    start_unplaced,
+    place, settled, settled_so, start_placed, start_removal, start_unplaced,
 };
-use crate::catch_up::fill;
-use crate::disk_faults::is_possible;
-use crate::failover::{HUNT, Load, hunt_of_each, open_hunts};
-use crate::members::{start_waiting_with, with_node};
-use crate::monitoring::CALM;
-use crate::support::{check_all_nodes_from_each, end_offset_of, patient_client};
+use crate::support::{
+    CALM, HUNT, Load, bring_up, channel_to, check_all_nodes_from_each, end_offset_of, fill,
+    hunt_of_each, is_possible, no_node_logged_an_error, open_hunts, patient_client,
+    start_waiting_with, until_within, with_node,
+};
 
 /// Waits until these are the members, and their shares differ by at most one.
 async fn even_among(cluster: &Cluster, ids: &[u64]) -> GetPlacementResponse {
@@ -55,8 +53,7 @@ async fn a_cluster_grows_and_shrinks_with_all_retained_history() {
     for id in 1..=3 {
         let deleted =
             async || (cluster.replica(id, filled).await?.first_log_index > 1).then_some(());
-        let deleted = cluster.wait_within(SETTLES_WITHIN, "retention", deleted);
-        deleted.await.expect("in time");
+        until_within(&cluster, SETTLES_WITHIN, "retention", deleted).await;
     }
     let mut starts = Vec::new();
     for partition in 0..4 {
@@ -248,8 +245,7 @@ async fn restarts_and_pauses_shorter_than_the_delay_move_nothing() {
     for id in 1..=4 {
         cluster.node(id).stop().await.expect("stopped");
         sleep(Duration::from_secs(3)).await;
-        cluster.node(id).start().expect("started again");
-        cluster.wait_ready().await.expect("ready");
+        bring_up(&mut cluster, id).await;
     }
     // This pause outlasts the time for which a move waits for its target.
     let planner = cluster.leader().await.expect("a leader");
@@ -281,10 +277,7 @@ async fn a_move_to_a_node_that_dies_is_given_up() {
             .any(|it| it.node_id == 4 && !it.voter)
             .then_some(())
     };
-    cluster
-        .wait_within(SETTLES_WITHIN, "a copy to node 4", copying)
-        .await
-        .expect("in time");
+    until_within(&cluster, SETTLES_WITHIN, "a copy to node 4", copying).await;
     cluster.node(4).kill().await.expect("killed");
 
     add_node(&mut cluster, 5, &[]).await;
@@ -342,7 +335,7 @@ async fn member_replace_rebuilds_a_dead_node_without_waiting_for_the_delay() {
 
     let endpoints = cluster.endpoints();
     let node = start_waiting_with(&mut cluster, 4, CALM).await;
-    let words = ["--timeout", "120s", "member", "replace", &dead.to_string()];
+    let words = format!("--timeout 120s member replace {dead}");
     with_node(&endpoints, &words, &node).await.done();
     even_among(&cluster, &Vec::from_iter((1..=4).filter(|id| *id != dead))).await;
 
@@ -353,16 +346,12 @@ async fn member_replace_rebuilds_a_dead_node_without_waiting_for_the_delay() {
 #[ignore = "scripts/test --all placement"]
 async fn a_generated_stub_works_through_a_node_without_the_replica() {
     const PARTITION: u32 = 1;
-    let mut cluster = start_placed(4, 2, &[]).await;
+    let cluster = start_placed(4, 2, &[]).await;
     let hunt = hunt_of_each(2).swap_remove(1);
     open_hunts(&patient_client(&cluster), std::slice::from_ref(&hunt)).await;
     let placement = settled(&cluster).await;
     let other = (1..=4).find(|id| !voters(&placement)[1].contains(id));
-    let address = cluster
-        .node(other.expect("a fourth node"))
-        .spec()
-        .client_address();
-    let channel = cluster.channel(&address).await.expect("it listens");
+    let channel = channel_to(&cluster, other.expect("a fourth node")).await;
     let mut events = EventServiceClient::new(channel.clone());
 
     let subscribe = SubscribeRequest {

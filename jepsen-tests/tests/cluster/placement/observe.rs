@@ -8,11 +8,11 @@ use huntlog_client::proto::admin_service_client::AdminServiceClient;
 use huntlog_client::proto::{
     GetPlacementRequest, GetPlacementResponse, PartitionPlacement, PlacementState,
 };
-use huntlog_jepsen::{Cluster, NodeSpec};
+use huntlog_jepsen::Cluster;
 use serde_json::Value;
 
 use super::SETTLES_WITHIN;
-use crate::support::{get, patient_client};
+use crate::support::{get, patient_client, until};
 
 /// Returns the number of replicas on the node `id`.
 pub(super) fn share(placement: &GetPlacementResponse, id: u64) -> usize {
@@ -164,15 +164,6 @@ pub(super) fn direct_moves(
     moves.collect()
 }
 
-/// Returns the value of a node's gauge that has no labels.
-pub(super) async fn gauge(node: &NodeSpec, name: &str) -> f64 {
-    let metrics = get(&node.admin_address(), "/metrics").await;
-    let value = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.expect(name).parse().expect("a number")
-}
-
 /// Waits until a running node lists `under_replicated` among its warnings.
 pub(super) async fn reports_under_replication(cluster: &Cluster) {
     let warned = async || {
@@ -184,6 +175,5 @@ pub(super) async fn reports_under_replication(cluster: &Cluster) {
         }
         None
     };
-    let warned = cluster.wait_for("under_replicated", warned).await;
-    warned.expect("reported");
+    until(cluster, "under_replicated", warned).await;
 }

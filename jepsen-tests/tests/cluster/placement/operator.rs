@@ -10,13 +10,12 @@ use super::observe::{
 };
 use super::{
     HEAL_AFTER, SETTLES_WITHIN, SLOW_LINK, Settings, ZONE, add_node, add_node_behind_relay,
-    fill_hunts, place, run, settled, settled_so, start_node, start_placed, start_remove_command,
+    fill_hunts, place, settled, settled_so, start_node, start_placed, start_remove_command,
     start_unplaced,
 };
-use crate::failover::{Load, hunt_of_each};
-use crate::members::{ends_removed, with_node};
-use crate::monitoring::CALM;
-use crate::support::{check_all_nodes, no_node_panicked, patient_client};
+use crate::support::{
+    CALM, Load, ask, ends_removed, hunt_of_each, no_node_panicked, patient_client, until, with_node,
+};
 
 /// Replaces node 3 with node 6, and checks that each replica has moved once, and to that node.
 async fn replace_directly(cluster: &mut Cluster, settings: Settings<'_>) {
@@ -25,8 +24,9 @@ async fn replace_directly(cluster: &mut Cluster, settings: Settings<'_>) {
     let (before, earlier) = (settled(cluster).await, decisions(cluster));
     let all = cluster.endpoints();
     let new = start_node(cluster, 6, settings).await;
-    let words = ["--timeout", "120s", "member", "replace", "3"];
-    with_node(&all, &words, &new).await.done();
+    with_node(&all, "--timeout 120s member replace 3", &new)
+        .await
+        .done();
     ends_removed(cluster, 3).await;
 
     let after = settled(cluster).await;
@@ -54,8 +54,8 @@ async fn member_replace_moves_each_replica_once_and_keeps_the_zones_spread() {
 
     // No zone has a majority of five replicas that are spread as two, two and one.
     let all = cluster.endpoints();
-    run(&all, "placement set --replicas 5").await.done();
-    let shown = run(&all, "placement show --wait --timeout 2m").await.done();
+    ask(&all, "placement set --replicas 5").await.done();
+    let shown = ask(&all, "placement show --wait --timeout 2m").await.done();
     assert_eq!(shown["warnings"], json!([]));
 }
 
@@ -67,19 +67,19 @@ async fn a_removal_needs_responding_nodes_gives_way_to_healing_and_can_be_cancel
 
     // The healing delay is far from over.
     cluster.node(4).kill().await.expect("killed");
-    let shown = run(&all[..1], "placement show").await.done();
+    let shown = ask(&all[..1], "placement show").await.done();
     assert_ne!(shown["state"], "done", "before any hello has been missed");
     for id in 1..=3 {
         shown_so(&cluster, id, "a silent node", |it| silence(it, 4).is_some()).await;
     }
-    run(&all, "member remove 3 --timeout 30s")
+    ask(&all, "member remove 3 --timeout 30s")
         .await
         .refused("TOO_FEW_NODES");
     cluster.node(4).start().expect("started again");
     settled_so(&cluster, |it| silence(it, 4).is_none()).await;
 
     // A drained node takes no replica, so node 3 keeps the one that node 1 lacks.
-    run(&all, &format!("node drain --node {}", all[0]))
+    ask(&all, &format!("node drain --node {}", all[0]))
         .await
         .done();
     let drained = async || {
@@ -87,10 +87,7 @@ async fn a_removal_needs_responding_nodes_gives_way_to_healing_and_can_be_cancel
             .draining
             .then_some(())
     };
-    cluster
-        .wait_for("a drained node", drained)
-        .await
-        .expect("known");
+    until(&cluster, "a drained node", drained).await;
     let removal = start_remove_command(&cluster, 3).await;
     shown_so(&cluster, 2, "the other moves", |it| share(it, 3) == 1).await;
 
@@ -98,7 +95,7 @@ async fn a_removal_needs_responding_nodes_gives_way_to_healing_and_can_be_cancel
     cluster.node(4).kill().await.expect("killed");
     place(&cluster, Some(HEAL_AFTER)).await;
     shown_so(&cluster, 2, "healing onto node 3", |it| share(it, 3) == 4).await;
-    run(&all, &format!("node undrain --node {}", all[0]))
+    ask(&all, &format!("node undrain --node {}", all[0]))
         .await
         .done();
     shown_so(&cluster, 2, "the healing", |it| {
@@ -108,17 +105,17 @@ async fn a_removal_needs_responding_nodes_gives_way_to_healing_and_can_be_cancel
 
     assert!(!removal.is_finished());
     let cancel = "member remove 3 --cancel";
-    assert_eq!(run(&all, cancel).await.done()["already_done"], false);
+    assert_eq!(ask(&all, cancel).await.done()["already_done"], false);
     let ended = tokio::time::timeout(SETTLES_WITHIN, removal).await;
     ended
         .expect("in time")
         .expect("no panic")
         .failed(3, "cancel");
-    assert_eq!(run(&all, cancel).await.done()["already_done"], true);
+    assert_eq!(ask(&all, cancel).await.done()["already_done"], true);
     settled_so(&cluster, |it| it.nodes.iter().all(|node| !node.leaving)).await;
 
     // The dead member is no reason for `--force`.
-    run(&all, "pool add late --partitions 1 --timeout 1m")
+    ask(&all, "pool add late --partitions 1 --timeout 1m")
         .await
         .done_saying("node 4");
     settled_so(&cluster, |it| voters(it) == [[1, 2, 3]; 5]).await;
@@ -137,8 +134,13 @@ async fn replace_lost_disk(mut cluster: Cluster) {
     };
     cluster.prepare_spec(spec, CALM).expect("files");
     let new = start_node(&mut cluster, 4, &[]).await;
-    let words = ["--timeout", "120s", "member", "replace", "3"];
-    with_node(&cluster.endpoints(), &words, &new).await.done();
+    with_node(
+        &cluster.endpoints(),
+        "--timeout 120s member replace 3",
+        &new,
+    )
+    .await
+    .done();
     let members = patient_client(&cluster)
         .members()
         .await
@@ -152,8 +154,7 @@ async fn replace_lost_disk(mut cluster: Cluster) {
     // The new node has to vote in every partition for the load to go on.
     cluster.node(1).kill().await.expect("killed");
     load.progress(&cluster, 20).await;
-    check_all_nodes(&cluster, &load.finish().await).await;
-    no_node_panicked(&cluster);
+    load.check(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -173,9 +174,9 @@ async fn a_lost_disk_is_replaced_at_the_same_address_without_placement() {
 async fn a_cluster_that_grows_with_one_replica_warns_and_moves_nothing() {
     let mut cluster = start_unplaced(1, 3, &[]).await;
     let first = cluster.endpoints();
-    run(&first, "placement set --replicas 1").await.done();
+    ask(&first, "placement set --replicas 1").await.done();
     let new = start_node(&mut cluster, 2, &[]).await;
-    with_node(&first, &["member", "add"], &new)
+    with_node(&first, "member add", &new)
         .await
         .done_saying("replica");
     add_node(&mut cluster, 3, &[]).await;
@@ -194,6 +195,6 @@ async fn placement_show_waits_for_a_new_node_and_its_replicas() {
     // No move can begin during the five seconds that the new node needs for partition 0.
     fill_hunts(&cluster, &hunt_of_each(4)[..1], 16).await;
     add_node_behind_relay(&mut cluster, 4, &[], watch::channel(SLOW_LINK).1).await;
-    let shown = run(&old, "placement show --wait --timeout 2m").await.done();
+    let shown = ask(&old, "placement show --wait --timeout 2m").await.done();
     assert_eq!(shown["nodes"][3]["replicas"], 3, "{shown:#}");
 }

@@ -1,14 +1,13 @@
 //! Replicas that make no progress are healed, although their nodes respond.
 
-use huntlog_jepsen::{Cluster, LoopDisk};
+use huntlog_jepsen::LoopDisk;
 
 use super::observe::{blocked_by, reports_under_replication, share, shown_so, voters};
-use super::{BALANCE_OFF, HEAL_AFTER, add_node, place, run, settled, settled_so, start_placed};
-use crate::disk_faults::is_possible;
-use crate::failover::{Acknowledged, hunt_of_each, open_hunts};
-use crate::monitoring::CALM;
-use crate::partitions::quarantine::make_node_3_differ;
-use crate::support::{check_all_nodes, each_event, no_node_panicked, patient_client};
+use super::{BALANCE_OFF, HEAL_AFTER, add_node, place, settled, settled_so, start_placed};
+use crate::support::{
+    Acknowledged, CALM, ask, check_all_nodes, each_event, hunt_of_each, is_possible,
+    make_node_3_differ, no_node_panicked, open_hunts, patient_client, prepare, start_nodes,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
@@ -16,11 +15,9 @@ async fn a_node_whose_disk_hangs_is_reported_and_healed_once_there_is_a_spare() 
     if !is_possible(LoopDisk::unavailable()) {
         return;
     }
-    let cluster = Cluster::prepare(3, CALM).and_then(|it| it.with_partitions(3));
-    let mut cluster = cluster.expect("files");
+    let mut cluster = prepare(3, 3, CALM);
     cluster.add_disk(3, 2 << 30).expect("a disk");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     place(&cluster, Some(HEAL_AFTER)).await;
     settled(&cluster).await;
     let working = &cluster.endpoints()[..2];
@@ -36,7 +33,7 @@ async fn a_node_whose_disk_hangs_is_reported_and_healed_once_there_is_a_spare() 
         );
     }
     reports_under_replication(&cluster).await;
-    run(working, "placement show --wait --timeout 1m")
+    ask(working, "placement show --wait --timeout 1m")
         .await
         .failed(3, "node 3");
 

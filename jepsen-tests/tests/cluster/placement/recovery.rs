@@ -10,12 +10,14 @@ use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use serde_json::{Value, json};
 
 use super::{BALANCE_OFF, place, settled, start_unplaced};
-use crate::members::ask;
 use crate::recovery::{
     add_pool, back_up, dry_run, ends_of, events, lost, play, play_in_each, replicated, restore,
-    start, verify,
+    verify,
 };
-use crate::support::{copy_dir, ended, no_node_panicked, patient_client};
+use crate::support::{
+    ask, bring_up, copy_dir, ends_saying, no_node_panicked, patient_client, read_json, start_nodes,
+    until,
+};
 
 /// Plays a hunt in each partition of the pool.
 async fn play_in_pool(cluster: &Cluster, name: &str) {
@@ -25,7 +27,7 @@ async fn play_in_pool(cluster: &Cluster, name: &str) {
 }
 
 fn manifest(backup: &Path) -> Value {
-    serde_json::from_slice(&fs::read(backup.join("backup.json")).expect("there")).expect("JSON")
+    read_json(&backup.join("backup.json"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,7 +37,7 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
     let endpoints = cluster.endpoints();
     let (backup, partial) = (cluster.dir().join("backup"), cluster.dir().join("partial"));
     let client = patient_client(&cluster);
-    ask(&endpoints, &["group", "create", "mailer"]).await.done();
+    ask(&endpoints, "group create mailer").await.done();
     play_in_each(&cluster, "early").await;
 
     // Replicas leave nodes while a slow backup runs.
@@ -121,7 +123,7 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
             fs::remove_dir_all(cluster.node(id).spec().data_dir()).expect("removed");
         }
         let plan = restore(&mut cluster, 1, source, flags).await.done();
-        start(&mut cluster).await;
+        start_nodes(&mut cluster).await;
         let client = patient_client(&cluster);
         for (partition, after) in events(&cluster).await.iter().enumerate() {
             let is_lost = *source == partial && is_lost(partition);
@@ -131,8 +133,8 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
         }
         assert_eq!(client.placement().await.expect("known").replicas, 0);
         play_in_pool(&cluster, "third").await;
-        ask(&endpoints, &["group", "create", "mailer"]).await.done();
-        ask(&endpoints, &["group", "resume", "mailer"]).await.done();
+        ask(&endpoints, "group create mailer").await.done();
+        ask(&endpoints, "group resume mailer").await.done();
 
         // The cuts are known also when no node has all partitions any more.
         place(&cluster, None).await;
@@ -162,8 +164,7 @@ async fn remembers(cluster: &mut Cluster, leader: u64, follower: u64, partition:
         let mut all = hello.remembered.into_iter();
         all.find(|it| it.partition == partition)?.log_id
     };
-    let noted = cluster.wait_for("the follower's progress", noted).await;
-    noted.expect("remembered");
+    until(cluster, "the follower's progress", noted).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -175,14 +176,13 @@ async fn a_copy_from_before_a_pool_is_refused_where_a_peer_remembers_the_pool() 
     let copy = cluster.dir().join("copy");
     cluster.node(victim).stop().await.expect("stopped");
     copy_dir(&data_dir, &copy);
-    cluster.node(victim).start().expect("started");
-    cluster.wait_ready().await.expect("it is back");
+    bring_up(&mut cluster, victim).await;
 
     let all = cluster.endpoints();
-    let add = ["pool", "add", "late", "--partitions=1", "--force"];
-    ask(&all, &add).await.done();
-    let to = format!("--to={witness}");
-    let transfer = ["leader", "transfer", "--partition=1", &to];
+    ask(&all, "pool add late --partitions=1 --force")
+        .await
+        .done();
+    let transfer = format!("leader transfer --partition=1 --to={witness}");
     ask(&all, &transfer).await.done();
     remembers(&mut cluster, witness, victim, 1).await;
 
@@ -193,10 +193,5 @@ async fn a_copy_from_before_a_pool_is_refused_where_a_peer_remembers_the_pool() 
     fs::remove_dir_all(&data_dir).expect("removed");
     copy_dir(&copy, &data_dir);
     cluster.node(victim).start().expect("started");
-    assert_eq!(ended(cluster.node(victim)).await, 4);
-    let log = cluster.node(victim).log();
-    assert!(
-        log.contains("older copy") && log.contains("of partition 1"),
-        "{log}"
-    );
+    ends_saying(cluster.node(victim), 4, &["older copy", "of partition 1"]).await;
 }

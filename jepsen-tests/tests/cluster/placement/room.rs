@@ -6,15 +6,15 @@ use std::time::Duration;
 use huntlog_jepsen::LoopDisk;
 use tokio::sync::watch;
 
-use super::observe::{blocked_by, decided_since, decisions, gauge, shown_so, voters};
+use super::observe::{blocked_by, decided_since, decisions, shown_so, voters};
 use super::{
-    HEAL_AFTER, POOLS, SETTLES_WITHIN, SLOW_LINK, add_node_behind_relay, fill_hunts, place, run,
+    HEAL_AFTER, POOLS, SETTLES_WITHIN, SLOW_LINK, add_node_behind_relay, fill_hunts, place,
     settled, settled_so, start_placed,
 };
-use crate::disk_faults::is_possible;
-use crate::failover::{Acknowledged, hunt_of_each};
-use crate::monitoring::CALM;
-use crate::support::{check_all_nodes, no_node_panicked};
+use crate::support::{
+    Acknowledged, CALM, ask, check_all_nodes, hunt_of_each, is_possible, metric_of,
+    no_node_panicked, until, until_within,
+};
 
 /// The free space that a copy has to leave.
 const RESERVE_BYTES: u64 = 1 << 30;
@@ -36,7 +36,7 @@ async fn a_copy_starts_only_where_it_fits_and_stops_when_the_room_is_gone() {
     add_node_behind_relay(&mut cluster, 4, &[(POOLS, "pos")], delayed).await;
     place(&cluster, Some(HEAL_AFTER)).await;
     settled(&cluster).await;
-    let stored_megabytes = async || gauge(&spare, "huntlog_storage_segments_bytes").await / 1e6;
+    let stored_megabytes = async || metric_of(&spare, "huntlog_storage_segments_bytes").await / 1e6;
 
     // Partition 0 fits, and partition 1 does not.
     let earlier = decisions(&cluster);
@@ -50,7 +50,7 @@ async fn a_copy_starts_only_where_it_fits_and_stops_when_the_room_is_gone() {
     })
     .await;
     blocked_by(&cluster, 1, "disk").await;
-    run(&all, "placement show --wait --timeout 1m")
+    ask(&all, "placement show --wait --timeout 1m")
         .await
         .failed(3, "disk");
     assert_eq!(
@@ -63,8 +63,7 @@ async fn a_copy_starts_only_where_it_fits_and_stops_when_the_room_is_gone() {
     delay.send_replace(SLOW_LINK);
     fs::remove_file(&ballast).expect("removed");
     let copying = async || (stored_megabytes().await > 2.0).then_some(());
-    let copying = cluster.wait_within(SETTLES_WITHIN, "a copy", copying);
-    copying.await.expect("there is room");
+    until_within(&cluster, SETTLES_WITHIN, "a copy", copying).await;
     cluster.disk(4).fill(RESERVE_BYTES / 2).expect("filled");
     blocked_by(&cluster, 1, "disk").await;
     let given_up = async || {
@@ -72,8 +71,7 @@ async fn a_copy_starts_only_where_it_fits_and_stops_when_the_room_is_gone() {
         let members = cluster.replica(leader, 1).await?.members;
         members.iter().all(|it| it.node_id != 4).then_some(())
     };
-    let given_up = cluster.wait_for("the end of the copy", given_up).await;
-    given_up.expect("the learner is dropped");
+    until(&cluster, "the end of the copy", given_up).await;
     assert!(stored_megabytes().await < 30.0);
 
     delay.send_replace(Duration::ZERO);

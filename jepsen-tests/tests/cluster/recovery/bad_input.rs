@@ -7,9 +7,8 @@ use huntlog_jepsen::{Cluster, binary};
 use tokio::process::Command;
 
 use super::stored::{RETENTION, delete_history, files, with_fixture};
-use super::{back_up, cut_offset, node_command, play, restore, start, text, verify};
-use crate::members::Answer;
-use crate::support::{end_offset, ended};
+use super::{back_up, cut_offset, node_command, play, restore, text, verify};
+use crate::support::{Answer, end_offset, ended, start_cluster, start_nodes};
 
 /// Runs a program that is killed once it writes a large file. If `before` ignores that signal, the
 /// write fails instead, as on a full disk.
@@ -68,7 +67,7 @@ async fn a_restore_refuses_what_does_not_fit_and_writes_nothing() {
         .failed(2, "set it to 2");
     assert!(!target.exists() && !three.node(1).spec().data_dir().exists());
 
-    start(&mut cluster).await;
+    start_nodes(&mut cluster).await;
     verify(&target).await.failed(3, "in use");
     cluster.node(1).stop().await.expect("stopped");
     let before = files(&target);
@@ -101,13 +100,12 @@ async fn a_node_refuses_the_directory_of_an_interrupted_restore() {
     assert!(cluster.node(1).log().contains("did not finish"));
     fs::remove_dir_all(spec.data_dir()).expect("removed");
     restore(&mut cluster, 1, &backup, &[]).await.done();
-    start(&mut cluster).await;
+    start_nodes(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_that_cannot_go_on_stays_usable() {
-    let mut cluster = Cluster::prepare(1, RETENTION).expect("files");
-    start(&mut cluster).await;
+    let cluster = start_cluster(1, RETENTION).await;
     let dir = cluster.dir().join("backup");
     back_up(&cluster, &dir, &[]).await.done();
     play(&cluster, "first").await;

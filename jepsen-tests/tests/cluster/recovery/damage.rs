@@ -8,9 +8,9 @@ use huntlog_jepsen::Cluster;
 use super::stored::files;
 use super::{
     add_pool, back_up, cut_offsets, dry_run, ends_of, events, flip, lost, now, play, play_in_each,
-    restored, source_of, start, verify,
+    restored, source_of, verify,
 };
-use crate::support::copy_dir;
+use crate::support::{copy_dir, patient_client, start_nodes};
 
 /// Starts a node with two partitions and a pool of one, and returns a path for its backup.
 async fn start_with_pool() -> (Cluster, PathBuf) {
@@ -114,13 +114,11 @@ async fn a_directory_with_a_damaged_segment_is_kept_up_to_the_damage() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
     let mut logs = Vec::new();
     for hunt in ["first", "second"] {
-        start(&mut cluster).await;
+        start_nodes(&mut cluster).await;
         play(&cluster, hunt).await;
         logs.push(events(&cluster).await.remove(0));
         // The second snapshot is from after the damage, and must not take the events' place.
-        let taken = crate::support::patient_client(&cluster)
-            .take_snapshot()
-            .await;
+        let taken = patient_client(&cluster).take_snapshot().await;
         taken.expect("a snapshot");
         cluster.node(1).stop().await.expect("stopped");
     }

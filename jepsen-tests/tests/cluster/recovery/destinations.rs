@@ -8,8 +8,7 @@ use tokio::process::Command;
 
 use super::stored::{files, with_fixture};
 use super::{back_up, dry_run, play, restore, text};
-use crate::members::Answer;
-use crate::support::{huntctl, succeed};
+use crate::support::{Answer, huntctl_on, succeed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_destination_that_looks_remote_is_refused() {
@@ -17,10 +16,8 @@ async fn a_destination_that_looks_remote_is_refused() {
     let working = cluster.dir().join("working");
     fs::create_dir(&working).expect("made");
     let run = async |destination: &str| {
-        let mut command = huntctl(&cluster.endpoints());
-        command.current_dir(&working);
-        command.args(["-o", "json", "backup", destination]);
-        Answer::from(command.output().await.expect("it starts"))
+        let mut command = huntctl_on(&cluster, "-o json backup");
+        Answer::of(command.arg(destination).current_dir(&working)).await
     };
     let ip = &cluster.nodes()[0].spec().ip;
     let (url, login) = (format!("s3://{ip}/path"), format!("ops@{ip}:backups"));

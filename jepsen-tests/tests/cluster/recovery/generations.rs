@@ -8,10 +8,9 @@ use huntlog_jepsen::Cluster;
 
 use super::stored::{RETENTION, delete_history, files};
 use super::{
-    back_up, backup_time, cut_offset, dry_run, flip, now, play, restored, source_of, start, text,
-    verify,
+    back_up, backup_time, cut_offset, dry_run, flip, now, play, restored, source_of, text, verify,
 };
-use crate::support::end_offset;
+use crate::support::{end_offset, start_cluster, until};
 
 const KEEP: &[&str] = &["--keep", "2"];
 const ROTATE: &[&str] = &["--keep", "2", "--generation-age", "0s"];
@@ -121,7 +120,7 @@ async fn a_restored_cluster_starts_a_generation_and_an_unrelated_one_is_refused(
     // The log in a cluster's first backup has no backup time yet.
     let (new, _) = restored(1, &[&dir], &[]).await;
     let is_set = async || (backup_time(&new).await > 1e9).then_some(());
-    new.wait_for("the backup time", is_set).await.expect("set");
+    until(&new, "the backup time", is_set).await;
     let (second, deleted) = run(&new, &dir, KEEP).await;
     assert!(second > first && deleted.is_empty());
     assert_eq!(source_of(&verify(&dir).await.done(), 0), second);
@@ -130,8 +129,7 @@ async fn a_restored_cluster_starts_a_generation_and_an_unrelated_one_is_refused(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all recovery"]
 async fn an_overtaken_generation_is_followed_by_a_new_one_and_still_serves_its_times() {
-    let mut cluster = Cluster::prepare(1, RETENTION).expect("files");
-    start(&mut cluster).await;
+    let cluster = start_cluster(1, RETENTION).await;
     let dir = cluster.dir().join("backups");
     play(&cluster, "first").await;
     let (end, time) = (end_offset(&cluster).await, now());

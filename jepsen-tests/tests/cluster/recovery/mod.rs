@@ -19,32 +19,30 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
 use huntlog_client::proto::CommittedEvent;
-use huntlog_client::{Client, ClientOptions, partition_of};
+use huntlog_client::{Client, ClientOptions};
 use huntlog_jepsen::recovery::{Recovery, RestoredPartition};
 use huntlog_jepsen::{Cluster, binary};
 use huntlog_machine::Limits;
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::members::{Answer, ask};
-use crate::support::{ended, get, no_node_panicked, patient_client};
+use crate::support::{
+    Answer, ask, end_offset, ended, hunt_in, huntctl_on, metric_of, no_node_panicked,
+    patient_client, prepare, run, spec_of, start_nodes, until,
+};
 
 pub(crate) fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
 pub(crate) async fn back_up(cluster: &Cluster, dir: &Path, flags: &[&str]) -> Answer {
-    ask(
-        &cluster.endpoints(),
-        &[&["backup", text(dir)], flags].concat(),
-    )
-    .await
+    let mut backup = huntctl_on(cluster, "-o json backup");
+    Answer::of(backup.arg(dir).args(flags)).await
 }
 
 async fn node_command(arguments: &[&str]) -> Answer {
     let mut command = Command::new(binary("huntlog-node").expect("built"));
-    let output = command.args(arguments).stdin(Stdio::null()).output();
-    output.await.expect("it starts").into()
+    Answer::of(command.args(arguments).stdin(Stdio::null())).await
 }
 
 async fn restore_from(sources: &[impl AsRef<Path>], flags: &[&str]) -> Answer {
@@ -80,18 +78,12 @@ async fn restored(
     sources: &[impl AsRef<Path>],
     flags: &[&str],
 ) -> (Cluster, Value) {
-    let cluster = Cluster::prepare(1, "").and_then(|it| it.with_partitions(partitions));
-    let mut cluster = cluster.expect("files");
+    let mut cluster = prepare(1, partitions, "");
     let config = cluster.node(1).spec().config_file();
     let flags = [&["--config", text(&config)], flags].concat();
     let plan = restore_from(sources, &flags).await.done();
-    start(&mut cluster).await;
+    start_nodes(&mut cluster).await;
     (cluster, plan)
-}
-
-pub(crate) async fn start(cluster: &mut Cluster) {
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
 }
 
 async fn destroy(cluster: &mut Cluster, id: u64) {
@@ -103,10 +95,7 @@ async fn destroy(cluster: &mut Cluster, id: u64) {
 async fn more_batches(cluster: &Cluster, recovery: &Recovery) {
     let enough = recovery.counts().0 + 60;
     let reached = async || (recovery.counts().0 >= enough).then_some(());
-    cluster
-        .wait_for("more batches", reached)
-        .await
-        .expect("load");
+    until(cluster, "more batches", reached).await;
 }
 
 /// `scripts/test --all bugs` also runs this with planted bugs, and expects their invariants' names.
@@ -232,30 +221,28 @@ async fn two_of_three_disks_are_destroyed_under_load() {
     cluster.node(3).start().expect("started");
     assert_eq!(ended(cluster.node(3)).await, 4);
     assert!(cluster.node(3).log().contains("other side of a restore"));
-    ask(&cluster.endpoints()[..2], &["group", "pause", "recovery"])
+    ask(&cluster.endpoints()[..2], "group pause recovery")
         .await
         .done();
     no_node_panicked(&cluster);
 }
 
 pub(crate) async fn play(cluster: &Cluster, hunt: &str) {
-    let arguments = ["play", "--hunt", hunt, "--seed", "1", "--events", "200"];
-    ask(&cluster.endpoints(), &arguments).await.done();
+    let line = format!("play --hunt {hunt} --seed 1 --events 200");
+    run(cluster, &line).await.done();
 }
 
 /// Plays a hunt in each partition outside pools.
 pub(crate) async fn play_in_each(cluster: &Cluster, name: &str) {
     for partition in 0..cluster.partitions() {
-        let mut hunts = (0..).map(|n| format!("{name}-{n}"));
-        let hunt = hunts.find(|it| partition_of(it, cluster.partitions()) == partition);
-        play(cluster, &hunt.expect("a name")).await;
+        play(cluster, &hunt_in(name, partition, cluster.partitions())).await;
     }
 }
 
 /// Adds the pool `late`.
 pub(crate) async fn add_pool(cluster: &Cluster, partitions: &str) {
-    let arguments = ["pool", "add", "late", "--partitions", partitions];
-    ask(&cluster.endpoints(), &arguments).await.done();
+    let line = format!("pool add late --partitions {partitions}");
+    run(cluster, &line).await.done();
 }
 
 /// Reads the events of all partitions, those of pools included.
@@ -280,8 +267,7 @@ pub(crate) async fn replicated(cluster: &Cluster, ends: &[u64]) {
         }
         Some(())
     };
-    let applied = cluster.wait_for("all replicas", has_all).await;
-    applied.expect("applied");
+    until(cluster, "all replicas", has_all).await;
 }
 
 /// Returns the present time, as `--to-time` takes it.
@@ -298,12 +284,7 @@ fn flip(path: &Path, position: u64) {
 }
 
 async fn backup_time(cluster: &Cluster) -> f64 {
-    let metrics = get(&cluster.nodes()[0].spec().admin_address(), "/metrics").await;
-    let line = metrics
-        .lines()
-        .find(|it| it.starts_with("huntlog_backup_timestamp_seconds"));
-    let value = line.and_then(|it| it.rsplit(' ').next()).expect("exported");
-    value.parse().expect("a number")
+    metric_of(spec_of(cluster, 1), "huntlog_backup_timestamp_seconds").await
 }
 
 fn cut_offsets(plan: &Value) -> Vec<u64> {
@@ -345,10 +326,7 @@ async fn a_backup_is_incremental_and_its_time_is_a_metric() {
     let first = back_up(&cluster, &dir, &[]).await.done_quietly();
     let segment = fs::read(dir.join("p0-000001.segment")).expect("there");
     let is_recorded = async || (backup_time(&cluster).await > 1e9).then_some(());
-    cluster
-        .wait_for("the metric", is_recorded)
-        .await
-        .expect("set");
+    until(&cluster, "the metric", is_recorded).await;
 
     play(&cluster, "second").await;
     let second = back_up(&cluster, &dir, &["--rate", "1MB/s"])
@@ -364,21 +342,13 @@ async fn a_backup_is_incremental_and_its_time_is_a_metric() {
         segment
     );
     let plan = verify(&dir).await.done();
-    assert_eq!(
-        cut_offset(&plan),
-        crate::support::end_offset(&cluster).await
-    );
+    assert_eq!(cut_offset(&plan), end_offset(&cluster).await);
     assert_eq!(
         plan["partitions"][0]["digest"],
         second["partitions"][0]["digest"]
     );
 
-    ask(&cluster.endpoints(), &["backup", "--forget"])
-        .await
-        .done();
+    run(&cluster, "backup --forget").await.done();
     let is_forgotten = async || (backup_time(&cluster).await < 1.0).then_some(());
-    cluster
-        .wait_for("the metric", is_forgotten)
-        .await
-        .expect("cleared");
+    until(&cluster, "the metric", is_forgotten).await;
 }

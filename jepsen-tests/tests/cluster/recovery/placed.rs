@@ -8,13 +8,11 @@ use huntlog_client::CallError;
 use huntlog_client::proto::{ErrorReason, ReadRequest};
 use huntlog_jepsen::Cluster;
 
-use super::{
-    add_pool, back_up, destroy, events, play, play_in_each, restore, restore_from, start, text,
-};
-use crate::members::ends_removed;
-use crate::monitoring::CALM;
+use super::{add_pool, back_up, destroy, events, play, play_in_each, restore, restore_from, text};
 use crate::placement::{persist, place, settled};
-use crate::support::{copy_dir, no_node_panicked, patient_client};
+use crate::support::{
+    CALM, copy_dir, edit_file, ends_removed, no_node_panicked, patient_client, prepare, start_nodes,
+};
 
 const ZONES: [&str; 5] = ["a", "a", "b", "b", "c"];
 /// Three original partitions, and two of a pool.
@@ -22,13 +20,12 @@ const PARTITIONS: u32 = 5;
 
 /// Prepares five nodes. Their zones are in their files, which is where a plan reads them.
 fn prepare_in_zones() -> Cluster {
-    let cluster = Cluster::prepare(5, CALM).and_then(|it| it.with_partitions(3));
-    let cluster = cluster.expect("files");
+    let cluster = prepare(5, 3, CALM);
     for (node, zone) in cluster.nodes().iter().zip(ZONES) {
-        let file = node.spec().config_file();
-        let config = fs::read_to_string(&file).expect("there");
         let section = format!("[node]\nzone = \"{zone}\"\n");
-        fs::write(file, config.replace("[node]\n", &section)).expect("written");
+        edit_file(node.spec().config_file(), |config| {
+            config.replace("[node]\n", &section)
+        });
     }
     cluster
 }
@@ -61,7 +58,7 @@ async fn write_plan(cluster: &Cluster, source: &Path) -> (PathBuf, BTreeMap<u64,
 #[ignore = "scripts/test --all recovery"]
 async fn nodes_that_restore_their_shares_form_a_placed_cluster() {
     let mut cluster = prepare_in_zones();
-    start(&mut cluster).await;
+    start_nodes(&mut cluster).await;
     place(&cluster, None).await;
     settled(&cluster).await;
     add_pool(&cluster, "2").await;

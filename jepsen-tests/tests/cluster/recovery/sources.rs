@@ -7,8 +7,8 @@ use huntlog_jepsen::Cluster;
 
 use super::stored::{RETENTION, delete_history_with, files, with_fixture_of};
 use super::writers::Writers;
-use super::{add_pool, assert_reaches, back_up, dry_run, play, source_of, start, verify};
-use crate::support::{copy_dir, end_offset_of};
+use super::{add_pool, assert_reaches, back_up, dry_run, play, source_of, verify};
+use crate::support::{copy_dir, end_offset_of, hunt_in, start_cluster, start_nodes};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_killed_under_load_loses_nothing() {
@@ -42,7 +42,7 @@ async fn histories_around_a_reverted_directory_are_never_joined() {
         ["backup", "copy", "discarded"].map(|it| cluster.dir().join(it));
     cluster.node(1).stop().await.expect("stopped");
     copy_dir(&data_dir, &copy);
-    start(&mut cluster).await;
+    start_nodes(&mut cluster).await;
     play(&cluster, "first").await;
     back_up(&cluster, &backup, &[]).await.done();
     let before = files(&backup);
@@ -50,7 +50,7 @@ async fn histories_around_a_reverted_directory_are_never_joined() {
     cluster.node(1).stop().await.expect("stopped");
     fs::rename(&data_dir, &discarded).expect("moved");
     fs::rename(&copy, &data_dir).expect("moved");
-    start(&mut cluster).await;
+    start_nodes(&mut cluster).await;
     // The log is first shorter than the backup, and then repeats its terms and indexes.
     for hunts in [&[][..], &["second", "third"]] {
         for hunt in hunts {
@@ -74,17 +74,11 @@ async fn a_revert_in_one_partition_changes_no_generation_also_when_one_is_due() 
     let mut cluster = Cluster::start_partitioned(1, 2).await.expect("a cluster");
     let data_dir = cluster.node(1).spec().data_dir();
     let [dir, copy] = ["backups", "copy"].map(|it| cluster.dir().join(it));
-    let hunt_in = |partition| {
-        let mut names = (0..).map(|n| format!("hunt-{n}"));
-        names
-            .find(|it| huntlog_client::partition_of(it, 2) == partition)
-            .expect("a name")
-    };
     // Partition 0 is idle, so its log is the same in both histories.
     cluster.node(1).stop().await.expect("stopped");
     copy_dir(&data_dir, &copy);
-    start(&mut cluster).await;
-    play(&cluster, &hunt_in(1)).await;
+    start_nodes(&mut cluster).await;
+    play(&cluster, &hunt_in("hunt", 1, 2)).await;
     let first = back_up(&cluster, &dir, &["--keep=1"]).await.done();
     let generation = Path::new(first["directory"].as_str().expect("a path"));
     let contents = || {
@@ -99,8 +93,8 @@ async fn a_revert_in_one_partition_changes_no_generation_also_when_one_is_due() 
     cluster.node(1).stop().await.expect("stopped");
     fs::remove_dir_all(&data_dir).expect("removed");
     fs::rename(&copy, &data_dir).expect("moved");
-    start(&mut cluster).await;
-    play(&cluster, &hunt_in(0)).await;
+    start_nodes(&mut cluster).await;
+    play(&cluster, &hunt_in("hunt", 0, 2)).await;
     let due = back_up(&cluster, &dir, &["--keep=1", "--generation-age=1ms"]).await;
     due.refused("of partition 1");
     assert!(contents() == before && generation.exists());
@@ -121,8 +115,7 @@ async fn an_older_source_does_not_narrow_the_times_of_a_newer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all recovery"]
 async fn the_longest_history_wins_among_equally_recent_sources() {
-    let mut cluster = Cluster::prepare(1, RETENTION).expect("files");
-    start(&mut cluster).await;
+    let cluster = start_cluster(1, RETENTION).await;
     let (long, short) = (cluster.dir().join("long"), cluster.dir().join("short"));
     play(&cluster, "first").await;
     // A stale run does not record its time, so it adds no entry.

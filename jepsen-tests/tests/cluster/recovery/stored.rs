@@ -7,16 +7,18 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use futures::{StreamExt as _, stream};
 use huntlog_client::event;
 use huntlog_client::proto::ReadRequest;
 use huntlog_jepsen::Cluster;
 use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL};
 use serde_json::{Value, json};
 
-use super::{back_up, cut_offset, play, restore, start, verify};
-use crate::members::{ask, waits};
-use crate::support::patient_client;
-use crate::upgrade::{content, fixture, on_fixture, tar};
+use super::{back_up, cut_offset, play, restore, verify};
+use crate::support::{
+    append_batch, ask, content, fixture, init_line, on_fixture, patient_client, prepare, read_json,
+    run, start_nodes, tar, waits,
+};
 
 pub(super) const RETENTION: &str = "[retention]\nmax_age_seconds = 1\n";
 
@@ -38,8 +40,7 @@ pub(super) fn with_fixture() -> (Cluster, PathBuf) {
 }
 
 pub(super) fn with_fixture_of(format: usize) -> (Cluster, PathBuf) {
-    let cluster = Cluster::prepare(1, "").and_then(|it| it.with_partitions(2));
-    let cluster = cluster.expect("files");
+    let cluster = prepare(1, 2, "");
     tar(
         &["-xf"],
         &backup_fixture(format, "data.tar.gz"),
@@ -84,12 +85,7 @@ pub(super) async fn delete_history_with(cluster: &Cluster, before_snapshot: impl
     for round in 0.. {
         let bytes = if round < 68 { 1_000_000 } else { 1 };
         let filler = event::custom("first", "", "filler", vec![0; bytes]);
-        producer
-            .append(filler)
-            .await
-            .expect("room")
-            .await
-            .expect("appended");
+        append_batch(&producer, vec![filler]).await;
         // Retention deletes up to a snapshot within the full segment.
         if round > 64 {
             before_snapshot().await;
@@ -108,9 +104,12 @@ pub(super) async fn delete_history_with(cluster: &Cluster, before_snapshot: impl
 /// Returns what users see of the hunts and the group.
 async fn seen(cluster: &Cluster, format: usize) -> Value {
     let endpoints = cluster.endpoints();
-    let mut seen = json!({ "groups": ask(&endpoints, &["group", "list"]).await.done().to_string().contains("mailer") });
+    let mut seen = json!({ "groups": ask(&endpoints, "group list").await.done().to_string().contains("mailer") });
     for &hunt in HUNTS[format - 1] {
-        seen[hunt] = ask(&endpoints, &["hunt", "scoreboard", hunt]).await.done()["rows"].take();
+        seen[hunt] = ask(&endpoints, &format!("hunt scoreboard {hunt}"))
+            .await
+            .done()["rows"]
+            .take();
         assert!(seen[hunt][0].is_object(), "{hunt}");
     }
     seen
@@ -120,21 +119,13 @@ async fn seen(cluster: &Cluster, format: usize) -> Value {
 #[ignore = "writes the fixture"]
 async fn write_the_backup_fixture() {
     let format = HUNTS.len();
-    let cluster = Cluster::prepare(1, RETENTION).and_then(|it| it.with_partitions(2));
-    let mut cluster = cluster.expect("files");
-    start(&mut cluster).await;
+    let mut cluster = prepare(1, 2, RETENTION);
+    start_nodes(&mut cluster).await;
     let dir = cluster.dir().join("data");
     play(&cluster, "first").await;
-    ask(&cluster.endpoints(), &["group", "create", "mailer"])
-        .await
-        .done();
+    run(&cluster, "group create mailer").await.done();
     delete_history(&cluster).await;
-    ask(
-        &cluster.endpoints(),
-        &["pool", "add", "extra", "--partitions", "2"],
-    )
-    .await
-    .done();
+    run(&cluster, "pool add extra --partitions 2").await.done();
     for hunt in &HUNTS[format - 1][1..] {
         play(&cluster, hunt).await;
         back_up(&cluster, &dir, &[]).await.done();
@@ -161,8 +152,7 @@ async fn a_backup_of_each_format_restores() {
 /// The restored node has no initial members here, so an operator forms the cluster.
 async fn restores(format: usize) {
     let (_files, backup) = with_fixture_of(format);
-    let expected = fs::read(backup_fixture(format, "content.json")).expect("there");
-    let expected: Value = serde_json::from_slice(&expected).expect("JSON");
+    let expected = read_json(&backup_fixture(format, "content.json"));
     let cluster = Cluster::prepare_waiting(2).and_then(|it| it.with_partitions(2));
     let mut cluster = cluster.expect("files");
     let plan = restore(&mut cluster, 1, &backup, &[]).await.done();
@@ -179,26 +169,22 @@ async fn restores(format: usize) {
     cluster.start_all().expect("started");
     waits(&cluster, 1).await;
     waits(&cluster, 2).await;
-    let members = cluster.nodes().iter().map(crate::members::as_member);
-    let members = Vec::from_iter(members);
-    let init = ["cluster", "init", &members[0], &members[1]];
-    ask(&cluster.endpoints(), &init).await.done();
+    run(&cluster, &init_line(&cluster)).await.done();
     cluster.wait_ready().await.expect("ready");
     assert_eq!(seen(&cluster, format).await, expected["seen"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_of_each_data_version_restores_and_stays_as_it_was() {
-    for version in FIRST_LEVEL..=LATEST_LEVEL {
+    let check = async |version: u32| {
         let old = on_fixture(version);
         let source = old.nodes()[0].spec().data_dir();
         let before = files(&source);
         let mut cluster = Cluster::prepare(1, "").expect("files");
         let plan = restore(&mut cluster, 1, &source, &[]).await.done();
         assert!(files(&source) == before, "version {version}");
-        start(&mut cluster).await;
-        let expected = fs::read(fixture(version, "content.json")).expect("there");
-        let expected: Value = serde_json::from_slice(&expected).expect("JSON");
+        start_nodes(&mut cluster).await;
+        let expected = read_json(&fixture(version, "content.json"));
         let found = content(&cluster).await;
         assert_eq!(cut_offset(&plan), expected["end_offset"]);
         for key in ["events", "events_sha256", "hunts", "sessions"] {
@@ -206,5 +192,7 @@ async fn a_directory_of_each_data_version_restores_and_stays_as_it_was() {
         }
         assert_eq!(plan["parent_cluster_id"], expected["cluster_id"]);
         assert_ne!(found["cluster_id"], expected["cluster_id"]);
-    }
+    };
+    let versions = stream::iter(FIRST_LEVEL..=LATEST_LEVEL);
+    versions.for_each_concurrent(3, check).await;
 }

@@ -11,6 +11,7 @@ use super::{
     restored, source_of, verify,
 };
 use crate::placement::{place, settled, start_placed, start_unplaced};
+use crate::support::until;
 
 const ALL: &[usize] = &[0, 1, 2, 3];
 /// The partitions that keep their quorum without nodes 4 and 5.
@@ -85,7 +86,7 @@ async fn an_unreadable_partition_does_not_keep_the_others_out_of_a_backup() {
     fs::remove_dir_all(data_dirs(&cluster)[0].join("index")).expect("removed");
     cluster.node(1).start().expect("started");
     let rejoined = async || cluster.replica(1, 0).await.filter(|it| it.ready);
-    cluster.wait_for("node 1", rejoined).await.expect("ready");
+    until(&cluster, "node 1", rejoined).await;
 
     let stale = cluster.dir().join("stale");
     let failed = back_up(&cluster, &stale, &["--stale", "--timeout", "5s"]).await;

@@ -7,8 +7,7 @@ use huntlog_jepsen::Cluster;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use crate::failover::{accepted_offset, hunt_of_each, open_hunts};
-use crate::support::patient_client;
+use crate::support::{hunt_of_each, offsets_of, open_hunts, patient_client, until};
 
 /// One producer for each partition. They end when this is dropped.
 pub(super) struct Writers {
@@ -31,8 +30,7 @@ impl Writers {
                 while let Ok(ticket) = producer.append_batch(batch.clone()).await
                     && let Ok(appended) = ticket.await
                 {
-                    let outcomes = appended.outcomes.expect("a fresh outcome is kept");
-                    ends.lock()[partition as usize] = accepted_offset(&outcomes[0]) + 1;
+                    ends.lock()[partition as usize] = offsets_of(&appended)[0] + 1;
                 }
             });
         }
@@ -52,7 +50,6 @@ impl Writers {
         let before = self.ends();
         let has_grown = |ends: &Vec<u64>| partitions.iter().all(|it| ends[*it] >= before[*it] + 20);
         let grown = async || Some(self.ends()).filter(has_grown);
-        let ends = cluster.wait_for("more events", grown).await;
-        ends.expect("appends go on")
+        until(cluster, "more events", grown).await
     }
 }

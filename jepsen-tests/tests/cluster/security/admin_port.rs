@@ -4,7 +4,7 @@
 use huntlog_client::proto::GetStatusRequest;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
 use huntlog_client::{Client, ClientOptions, ConfigError, Token};
-use huntlog_jepsen::{Cluster, Network, NodeSpec, channel};
+use huntlog_jepsen::{Cluster, Network, channel};
 use huntlog_tls::issue::valid_for;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -13,8 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::connections::{PATIENCE, any_port_config, cramped_node, reader_with_token, shake_hands};
-use crate::disk_faults::is_possible;
-use crate::support::get;
+use crate::support::{get, is_possible, prepare_on, start_cluster, start_nodes};
 
 /// Sends a request of this method and `target`, with these `headers`. Returns the whole answer.
 async fn exchange(
@@ -35,9 +34,7 @@ fn assert_answer(answer: &str, status: u16, words: &str) {
 
 #[tokio::test]
 async fn foreign_hosts_and_origins_are_refused() {
-    let mut cluster = Cluster::prepare(1, "[admin]\nhosts = ['node.example']\n").expect("prepared");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    let cluster = start_cluster(1, "[admin]\nhosts = ['node.example']\n").await;
     let address = cluster.nodes()[0].spec().admin_address();
     for (target, host, origin, status) in [
         ("GET /livez", "localhost:7652", None, 200),
@@ -118,13 +115,7 @@ fn distant_node() -> Option<(Network, TempDir, Cluster)> {
     let network = network.ok()?;
     network.enter().expect("entered");
     let dir = TempDir::with_prefix("huntlog-test-").expect("a directory");
-    let spec = NodeSpec {
-        id: 1,
-        ip: Network::address(1),
-        dir: dir.path().join("node1"),
-        namespace: Some(network.namespace(1)),
-    };
-    let cluster = Cluster::prepare_at(dir.path(), vec![spec], "").expect("prepared");
+    let cluster = prepare_on(&network, dir.path(), 1, "");
     Some((network, dir, cluster))
 }
 
@@ -142,8 +133,7 @@ async fn other_machines_need_tls_and_an_identity() {
         std::time::Duration::from_hours(24),
     );
     secrets.certify_node(cluster.nodes()[0].spec(), now - 89 * day..now + day);
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     let ask = async |path: &str, name: Option<&str>, token: Option<&str>| {
         let stream = shake_hands(&address, any_port_config(&secrets, name)).await;
         let token = token.map_or(String::new(), |it| {

@@ -8,7 +8,8 @@ use serde_json::Value;
 use tonic::Code;
 use tonic_types::StatusExt as _;
 
-use super::callers::{Callers, SOLUTION, assert_refusal, call_method, positions, running_hunt};
+use super::callers::{Callers, SOLUTION, call_method, positions, running_hunt};
+use crate::support::{NOT_APPLIED, append_batch, assert_contains, assert_refusal};
 
 /// The administrative methods that can change something, or copy the log.
 const CHANGING: [&str; 15] = [
@@ -154,7 +155,7 @@ async fn an_unwritable_log_stops_administration_and_nothing_else() {
         let status = call_method(&channel, &admin_method(method), &[], ())
             .await
             .expect_err(method);
-        let details = [("disposition", "NOT_APPLIED")];
+        let details = [NOT_APPLIED];
         assert_refusal(
             &status,
             Code::FailedPrecondition,
@@ -163,7 +164,7 @@ async fn an_unwritable_log_stops_administration_and_nothing_else() {
         );
     }
     let message = callers.await_condition(1, "audit_unavailable", true).await;
-    assert!(message.contains("audit.log"), "{message}");
+    assert_contains!(message, "audit.log");
     callers.append_events(running_hunt("h")).await;
     let partition = &root.status().await.expect("a status").partitions[0];
     assert_eq!((partition.ready, partition.snapshot_log_index), (true, 0));
@@ -191,12 +192,7 @@ async fn an_organisers_event_is_recorded_under_its_callers_name_without_any_answ
         positions("h", 1),
         vec![huntlog_client::event::of_kind("h", "ann", adjusted); 100],
     ] {
-        producer
-            .append_batch(events)
-            .await
-            .expect("room")
-            .await
-            .expect("appended");
+        append_batch(&producer, events).await;
     }
     for node in [callers.follower, callers.leader] {
         let mut lines = callers.audit_lines(node).await;

@@ -10,10 +10,11 @@ use huntlog_tls::issue::valid_for;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
-use tonic_types::StatusExt as _;
+use tonic::{Request, Status};
 
-use crate::failover::accepted_offset;
+use crate::support::{
+    append_batch, clue, hunt_of, offsets_of, prepare, spec_of, start_nodes, until,
+};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// The right answer to the clue `c` of every hunt.
@@ -50,8 +51,7 @@ impl Callers {
 
     /// Starts three nodes. `leader` and `follower` are those of partition 0, and stay so.
     pub(super) async fn start_partitioned(partitions: u32, identities: Identities<'_>) -> Self {
-        let cluster = Cluster::prepare(3, STEADY).and_then(|it| it.with_partitions(partitions));
-        let mut cluster = cluster.expect("prepared");
+        let mut cluster = prepare(3, partitions, STEADY);
         for node in cluster.nodes_mut() {
             node.set_env("HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS", "0");
         }
@@ -64,8 +64,7 @@ impl Callers {
         for (name, _) in identities {
             secrets.issue(name, &format!("client/{name}"), valid_for(90));
         }
-        cluster.start_all().expect("started");
-        cluster.wait_ready().await.expect("ready");
+        start_nodes(&mut cluster).await;
         let leader = cluster.leader().await.expect("a leader");
         Self {
             cluster,
@@ -76,8 +75,7 @@ impl Callers {
     }
 
     pub(super) fn spec(&self, node: u64) -> &NodeSpec {
-        let mut specs = self.cluster.nodes().iter().map(|it| it.spec());
-        specs.find(|spec| spec.id == node).expect("a member")
+        spec_of(&self.cluster, node)
     }
 
     /// Returns a patient client of `node` alone, with the certificate `name`.
@@ -121,11 +119,7 @@ impl Callers {
     pub(crate) async fn append_events(&self, events: Vec<v1::Event>) {
         let root = self.client(self.leader, "root");
         let producer = root.session("organiser").await.expect("opened");
-        let ticket = producer.append_batch(events).await.expect("room");
-        let outcomes = ticket.await.expect("appended").outcomes.expect("kept");
-        for outcome in &outcomes {
-            accepted_offset(outcome);
-        }
+        offsets_of(&append_batch(&producer, events).await);
     }
 
     pub(super) async fn audit_lines(&self, node: u64) -> Vec<serde_json::Value> {
@@ -135,12 +129,12 @@ impl Callers {
     /// Waits until `node` reports the condition `code`, or no longer does. Returns its message.
     pub(super) async fn await_condition(&self, node: u64, code: &str, reported: bool) -> String {
         let root = self.client(node, "root");
-        let awaited = self.cluster.wait_for(code, async || {
+        until(&self.cluster, code, async || {
             let conditions = root.diagnostics().await.ok()?.conditions;
             let found = conditions.into_iter().find(|it| it.code == code);
             (found.is_some() == reported).then(|| found.unwrap_or_default().message)
-        });
-        awaited.await.expect("in time")
+        })
+        .await
     }
 }
 
@@ -154,21 +148,13 @@ pub(super) fn access_tables(identities: Identities<'_>) -> String {
 
 /// Returns the four events that start `hunt` with the player `ann`.
 pub(crate) fn running_hunt(hunt: &str) -> Vec<v1::Event> {
-    let clue = v1::Clue {
-        id: "c".into(),
-        answers: vec![SOLUTION.into()],
-        hints: vec![v1::Hint {
-            id: "tip".into(),
-            cost: 0,
-        }],
-        ..Default::default()
-    };
-    let definition = v1::HuntDefinition {
-        clues: vec![clue],
-        ..Default::default()
-    };
+    let mut clue = clue("c", SOLUTION, 0);
+    clue.hints = vec![v1::Hint {
+        id: "tip".into(),
+        cost: 0,
+    }];
     vec![
-        event::hunt_created(hunt, definition),
+        event::hunt_created(hunt, hunt_of([clue])),
         event::hunt_opened(hunt),
         event::player_registered(hunt, "ann", "Ann"),
         event::hunt_started(hunt),
@@ -230,19 +216,4 @@ pub(super) async fn call_method(
     let path = format!("/{method}").parse().expect("a path");
     let answers = grpc.server_streaming(request, path, EventCodec::<_, ()>::default());
     answers.await?.into_inner().message().await.map(drop)
-}
-
-/// Checks a refusal's code, its reason, and those of its details that are listed.
-#[track_caller]
-pub(super) fn assert_refusal(status: &Status, code: Code, reason: &str, details: &[(&str, &str)]) {
-    assert_eq!(status.code(), code, "{status}");
-    let info = status.get_details_error_info().expect("details");
-    assert_eq!(info.reason, reason);
-    for (key, value) in details {
-        assert_eq!(
-            info.metadata.get(*key).map(String::as_str),
-            Some(*value),
-            "{key}: {status}"
-        );
-    }
 }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_client::proto::SubscribeResponse;
 use huntlog_client::proto::event_service_client::EventServiceClient;
-use huntlog_client::proto::{SubscribeRequest, SubscribeResponse, subscribe_request::Start};
 use huntlog_jepsen::{Cluster, NodeSpec, Secrets, tls_channel};
 use huntlog_node::limits::DESCRIPTORS_MIN;
 use huntlog_tls::rustls::ClientConfig;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tonic::{Request, Streaming};
 
 use super::client_at;
-use crate::surroundings::started_by;
+use crate::support::{from_end, limit_descriptors, start_nodes, until};
 
 /// The time limit for anything that a node does at once, or after a timeout of a few seconds.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
@@ -31,11 +31,8 @@ pub(super) fn reader_with_token(name: &str, token: &str) -> String {
 pub(super) async fn cramped_node() -> (Cluster, Secrets) {
     let mut cluster = Cluster::prepare(1, "").expect("prepared");
     let secrets = cluster.secure("");
-    let limited = format!("ulimit -n {DESCRIPTORS_MIN}\nexec \"$node\" \"$@\"");
-    let program = started_by(cluster.dir(), &limited);
-    cluster.node(1).set_program(&program);
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    limit_descriptors(&mut cluster, DESCRIPTORS_MIN as u64);
+    start_nodes(&mut cluster).await;
     (cluster, secrets)
 }
 
@@ -77,10 +74,7 @@ pub(super) async fn presented_chain(spec: &NodeSpec, secrets: &Secrets) -> Chain
 pub(super) async fn wait_for_renewal(cluster: &Cluster, spec: &NodeSpec, secrets: &Secrets) {
     let written = Chain::read(&spec.dir.join("node.pem")).expect("a certificate");
     let renewed = async || (presented_chain(spec, secrets).await == written).then_some(());
-    cluster
-        .wait_for("the new certificate", renewed)
-        .await
-        .expect("reloaded");
+    until(cluster, "the new certificate", renewed).await;
 }
 
 /// Subscribes to new events, on a connection of its own.
@@ -90,10 +84,7 @@ pub(super) async fn open_subscription(
     token: Option<&str>,
 ) -> Streaming<SubscribeResponse> {
     let channel = tls_channel(&spec.client_address(), connector).await;
-    let mut request = Request::new(SubscribeRequest {
-        start: Some(Start::FromEnd(())),
-        ..SubscribeRequest::default()
-    });
+    let mut request = Request::new(from_end());
     if let Some(token) = token {
         let value = format!("Bearer {token}").parse().expect("ASCII");
         request.metadata_mut().insert("authorization", value);

@@ -8,9 +8,8 @@ use huntlog_storage::{Identity, Options, Storage};
 use prost::Message as _;
 use tokio::net::TcpStream;
 
-use super::startup::{check_says, edit_file};
-use crate::support::{ended, get};
-use crate::upgrade::on_fixture;
+use super::startup::check_says;
+use crate::support::{assert_contains, edit_file, ended, get, on_fixture, start_nodes};
 
 /// Moves the peer port of node 1 beyond loopback. A single node never uses that port.
 fn expose(cluster: &mut Cluster) {
@@ -27,11 +26,6 @@ async fn assert_refused(cluster: &mut Cluster, case: &str) {
     assert_eq!(ended(cluster.node(1)).await, 2, "{case}");
 }
 
-async fn run_until_ready(cluster: &mut Cluster) {
-    cluster.node(1).start().expect("started");
-    cluster.wait_ready().await.expect("it runs");
-}
-
 async fn accepts_dns_name(cluster: &mut Cluster) -> bool {
     let stream = TcpStream::connect(cluster.node(1).spec().admin_address()).await;
     let request = "GET /metrics HTTP/1.0\r\nHost: node1.example.org:7652";
@@ -46,10 +40,10 @@ async fn a_founding_member_from_before_tls_runs_plain_until_its_first_start_with
         expose(&mut cluster);
         check_says(&cluster, 0, &["formed before release 0.3.0", "ok: node 1"]).await;
         for _ in 0..2 {
-            run_until_ready(&mut cluster).await;
+            start_nodes(&mut cluster).await;
             assert!(accepts_dns_name(&mut cluster).await);
             let ready = get(&cluster.node(1).spec().admin_address(), "/readyz").await;
-            assert!(ready.contains("insecure"), "{ready}");
+            assert_contains!(ready, "insecure");
             cluster.node(1).stop().await.expect("stopped");
         }
 
@@ -58,7 +52,7 @@ async fn a_founding_member_from_before_tls_runs_plain_until_its_first_start_with
         let secured = Cluster::prepare_at(cluster.dir(), vec![spec], "");
         let mut secured = secured.expect("files");
         secured.secure("");
-        run_until_ready(&mut secured).await;
+        start_nodes(&mut secured).await;
         secured.node(1).stop().await.expect("stopped");
         expose(&mut cluster);
         assert_refused(&mut cluster, "it has used TLS").await;

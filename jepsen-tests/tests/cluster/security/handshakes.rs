@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
 use huntlog_client::proto::{AddMemberRequest, NodeAddress};
 use huntlog_client::{Client, ClientOptions, Tls, Token};
-use huntlog_jepsen::{Cluster, NodeProcess, NodeSpec, Secrets};
+use huntlog_jepsen::{Cluster, NodeProcess, Secrets};
 use huntlog_tls::Chain;
 use huntlog_tls::issue::{Authority, valid_for};
 use huntlog_tls::rustls::version::{TLS12, TLS13};
@@ -16,9 +16,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::connections::{any_port_config, reader_with_token, shake_hands};
 use super::{client_at, secure_cluster};
-use crate::failover::open_hunt;
-use crate::members::start_waiting;
-use crate::support::{end_offset, huntctl, succeed};
+use crate::support::{
+    Answer, address_of, assert_contains, end_offset, huntctl, open_hunt, start_nodes,
+    start_waiting, succeed, until,
+};
 
 async fn library_says(cluster: &Cluster, tls: Option<Tls>, token: Option<&str>, words: &str) {
     let token = token.map(|token| Token::new(token).expect("a token"));
@@ -34,13 +35,9 @@ async fn library_says(cluster: &Cluster, tls: Option<Tls>, token: Option<&str>, 
 
 async fn huntctl_says(cluster: &Cluster, flags: &[String], words: &str) {
     let mut command = huntctl(&cluster.endpoints());
-    command.args(flags).args(["member", "list"]);
-    let output = command.output().await.expect("huntctl starts");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        !output.status.success() && said.contains(words),
-        "{output:?}"
-    );
+    let answer = Answer::of(command.args(flags).args(["member", "list"])).await;
+    assert_ne!(answer.status, 0);
+    assert_contains!(answer.error, words);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,8 +62,7 @@ async fn a_node_that_wants_certificates_takes_no_token() {
     let mut cluster =
         Cluster::prepare(1, "[security]\nclients = 'certificate'\n").expect("prepared");
     let secrets = cluster.secure(&reader_with_token("board", "hlt_a"));
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("a certificate is served");
+    start_nodes(&mut cluster).await;
     for (name, words) in [
         (None, "requires a certificate"),
         (Some("root"), "takes no tokens"),
@@ -136,8 +132,7 @@ async fn only_a_certificate_or_a_ca_that_is_in_use_and_near_its_end_is_warned_of
     own.write(&secrets.file(""), "other").expect("written");
     let bundle = ["ca.pem", "clients.pem"].map(|it| fs::read(secrets.file(it)).expect("read"));
     fs::write(spec.dir.join("ca.pem"), bundle.concat()).expect("written");
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
 
     let root = client_at(&spec.client_address(), &secrets, "root");
     let warning = async || {
@@ -153,10 +148,7 @@ async fn only_a_certificate_or_a_ca_that_is_in_use_and_near_its_end_is_warned_of
         .args(["member", "list"]);
     let said = succeed(command).await.stderr;
     assert!(String::from_utf8_lossy(&said).contains("other.pem is valid until"));
-    let warned = cluster
-        .wait_for("a warning", warning)
-        .await
-        .expect("warned");
+    let warned = until(&cluster, "a warning", warning).await;
     assert!(
         warned.code == "certificate_expires_soon"
             && warned.message.contains("ca.pem is valid until"),
@@ -164,27 +156,16 @@ async fn only_a_certificate_or_a_ca_that_is_in_use_and_near_its_end_is_warned_of
     );
 }
 
-fn as_member(node_id: u64, spec: &NodeSpec) -> NodeAddress {
-    NodeAddress {
-        node_id,
-        peer_address: spec.peer_address(),
-        client_address: spec.client_address(),
-    }
-}
-
 /// Adds node 2 to node 1, and waits until events reach it.
 async fn add_second_node(cluster: &Cluster, secrets: &Secrets) {
     let root = client_at(&cluster.endpoints()[0], secrets, "root");
-    let member = as_member(2, cluster.nodes()[1].spec());
+    let member = address_of(cluster.nodes()[1].spec());
     root.add_member(member, false).await.expect("added");
     open_hunt(&root).await;
     let end = end_offset(cluster).await;
     let caught_up =
         async || (cluster.status(2).await?.partitions.first()?.end_offset == end).then_some(());
-    cluster
-        .wait_for("events on the new member", caught_up)
-        .await
-        .expect("replicated");
+    until(cluster, "events on the new member", caught_up).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -195,7 +176,10 @@ async fn a_member_is_added_only_under_the_id_in_its_certificate() {
     let mut admin = AdminServiceClient::new(channel.expect("admitted"));
     let request = AddMemberRequest {
         partition: 0,
-        node: Some(as_member(3, &second)),
+        node: Some(NodeAddress {
+            node_id: 3,
+            ..address_of(&second)
+        }),
         force: true,
         ..Default::default()
     };
@@ -210,10 +194,7 @@ async fn a_member_is_added_only_under_the_id_in_its_certificate() {
             .contains("answers in the place of node 3")
             .then_some(())
     };
-    cluster
-        .wait_for("a refused handshake", refused)
-        .await
-        .expect("logged");
+    until(&cluster, "a refused handshake", refused).await;
     add_second_node(&cluster, &secrets).await;
 }
 
@@ -241,10 +222,7 @@ async fn peers_can_have_a_ca_of_their_own() {
     cluster.wait_ready().await.expect("ready");
     cluster.prepare_node(2, "").expect("prepared");
     start_with_peer_ca(cluster.node(2), &peers);
-    cluster
-        .wait_for("node 2", async || cluster.status(2).await)
-        .await
-        .expect("it listens");
+    until(&cluster, "node 2", async || cluster.status(2).await).await;
     add_second_node(&cluster, &secrets).await;
 
     // A node certificate from the clients' CA is refused, even if its holder trusts the peers' CA.

@@ -15,8 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::connections::{PATIENCE, any_port_config, cramped_node, shake_hands};
 use super::secure_cluster;
-use crate::hostile::create_hunt;
-use crate::support::{get, no_node_panicked};
+use crate::support::{create_hunt, get, metric, no_node_panicked, until};
 
 fn client_hello(secrets: &Secrets) -> Vec<u8> {
     let client = ClientConnection::new(any_port_config(secrets, None), Ipv4Addr::LOCALHOST.into());
@@ -63,10 +62,7 @@ async fn send_a_byte_a_second(address: String, hello: Vec<u8>) {
 /// Appends through a new connection, and closes it.
 async fn serve_bystander(cluster: &Cluster) {
     let connected = async || cluster.channel(&cluster.endpoints()[0]).await;
-    let channel = cluster
-        .wait_for("a slot", connected)
-        .await
-        .expect("admitted");
+    let channel = until(cluster, "a slot", connected).await;
     create_hunt(&mut EventServiceClient::new(channel)).await;
 }
 
@@ -83,10 +79,9 @@ async fn wait_for_free_slots(cluster: &Cluster) -> String {
     metrics.expect("the slots come back")
 }
 
-fn count_handshakes(metrics: &str, port: &str, result: &str) -> usize {
-    let name = format!("huntlog_tls_handshakes_total{{port=\"{port}\",result=\"{result}\"}} ");
-    let value = metrics.lines().find_map(|line| line.strip_prefix(&name));
-    value.expect("a series").parse().expect("a number")
+fn count_handshakes(metrics: &str, port: &str, result: &str) -> f64 {
+    let name = format!("huntlog_tls_handshakes_total{{port=\"{port}\",result=\"{result}\"}}");
+    metric(metrics, &name)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -114,7 +109,7 @@ async fn slow_silent_and_garbled_handshakes_are_given_up_on_every_port() {
     for port in ["client", "peer", "admin"] {
         for result in ["protocol", "ok", "timeout"] {
             assert!(
-                count_handshakes(&metrics, port, result) > 0,
+                count_handshakes(&metrics, port, result) > 0.0,
                 "{port}: {result}"
             );
         }
@@ -135,7 +130,10 @@ async fn flood_with_half_handshakes((cluster, secrets): (Cluster, Secrets), coun
     serve_bystander(&cluster).await;
     strangers.join_all().await;
     let metrics = wait_for_free_slots(&cluster).await;
-    assert_eq!(count_handshakes(&metrics, "client", "timeout"), count);
+    assert_eq!(
+        count_handshakes(&metrics, "client", "timeout"),
+        count as f64
+    );
     let grown_kib = node.peak_bytes().expect("it runs").saturating_sub(before) / 1024;
     assert!(grown_kib < 32 * 1024 + 64 * count as u64, "{grown_kib} KiB");
     let warnings = node.log().matches("did not finish in time").count();

@@ -9,7 +9,6 @@ use huntlog_jepsen::{Secrets, channel, tls_channel};
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use huntlog_proto::peer::{self, install_snapshot_request::Part};
 use huntlog_proto::v1::event_service_client::EventServiceClient;
-use huntlog_proto::v1::{SubscribeRequest, subscribe_request::Start};
 use huntlog_tls::Connector;
 use huntlog_tls::issue::valid_for;
 use prost::Message as _;
@@ -17,8 +16,9 @@ use prost_types::FileDescriptorSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use super::callers::{Callers, Headers, PATIENCE, assert_refusal, call_method};
+use super::callers::{Callers, Headers, PATIENCE, call_method};
 use super::connections::wait_for_end;
+use crate::support::{assert_refusal, from_end, until};
 use PeerPort::{Members, Nodes, Nothing};
 
 /// The callers to whom the peer port serves a method.
@@ -548,11 +548,7 @@ async fn a_node_without_a_leader_audits_the_non_member_that_it_follows() {
             .await
             .ok()
     };
-    callers
-        .cluster
-        .wait_for("the lost leader", is_taken)
-        .await
-        .expect("taken");
+    until(&callers.cluster, "the lost leader", is_taken).await;
     let hello = probe_method(&channel, "huntlog.peer.v1.PeerService/Hello", &[], 9, None);
     hello.await.expect("answered");
 
@@ -577,10 +573,7 @@ async fn the_streams_that_a_node_has_forwarded_end_with_its_removal() {
     let (leader, removed) = (callers.leader, callers.follower);
     let root = callers.client(leader, "root");
     let status = root.status().await.expect("a status");
-    let mut request = Request::new(SubscribeRequest {
-        start: Some(Start::FromEnd(())),
-        ..Default::default()
-    });
+    let mut request = Request::new(from_end());
     for (name, value) in [
         ("huntlog-forwarded-by", removed.to_string()),
         ("huntlog-cluster-id", status.cluster_id),

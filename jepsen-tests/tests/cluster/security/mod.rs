@@ -20,12 +20,13 @@ use huntlog_client::{Client, ClientOptions};
 use huntlog_jepsen::{Cluster, Secrets};
 use serde_json::Value;
 
+use crate::support::start_nodes;
+
 /// Starts `count` nodes that require TLS, and know `root` and these `identities`.
 async fn secure_cluster(count: u64, identities: &str) -> (Cluster, Secrets) {
     let mut cluster = Cluster::prepare(count, "").expect("prepared");
     let secrets = cluster.secure(identities);
-    cluster.start_all().expect("started");
-    cluster.wait_ready().await.expect("ready");
+    start_nodes(&mut cluster).await;
     (cluster, secrets)
 }
 

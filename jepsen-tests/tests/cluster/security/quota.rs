@@ -5,13 +5,11 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
 use huntlog_client::event;
-use huntlog_proto::v1::{self, subscribe_request::Start};
 use tonic::Code;
 use tonic_types::StatusExt as _;
 
-use super::callers::{
-    Callers, append_request, assert_refusal, call_method, positions, read_events, running_hunt,
-};
+use super::callers::{Callers, append_request, call_method, positions, read_events, running_hunt};
+use crate::support::{NOT_APPLIED, assert_refusal, from_offset, until};
 
 /// The time for which an idle identity can save up its quota.
 const BURST: Duration = Duration::from_secs(2);
@@ -154,7 +152,7 @@ async fn a_refusal_tells_when_there_is_room_and_no_header_evades_it() {
             ("identity", "game"),
             ("limit", "events_per_second"),
             ("events_per_second", "1"),
-            ("disposition", "NOT_APPLIED"),
+            NOT_APPLIED,
         ];
         assert_refusal(&status, Code::ResourceExhausted, "QUOTA", &details);
         let delay = status
@@ -177,13 +175,9 @@ async fn subscriptions_are_counted_across_connections_until_they_end() {
     let rights = "roles = ['public']\nquota.subscriptions = 2";
     let callers = Callers::start(1, &[("screen", rights), ("neighbour", rights)]).await;
     let subscribe = async |name| {
-        let request = v1::SubscribeRequest {
-            start: Some(Start::FromOffset(0)),
-            ..Default::default()
-        };
         let mut events = callers.events(1, name).await;
         events
-            .subscribe(request)
+            .subscribe(from_offset(0))
             .await
             .map(|stream| (stream, events))
     };
@@ -194,8 +188,8 @@ async fn subscriptions_are_counted_across_connections_until_they_end() {
     assert_refusal(&status, Code::ResourceExhausted, "QUOTA", &details);
     subscribe("neighbour").await.expect("its own quota");
     drop(first);
-    let freed = callers
-        .cluster
-        .wait_for("room", async || subscribe("screen").await.ok());
-    freed.await.expect("given back");
+    until(&callers.cluster, "room", async || {
+        subscribe("screen").await.ok()
+    })
+    .await;
 }

@@ -16,9 +16,7 @@ use super::connections::{
     wait_for_end, wait_for_renewal,
 };
 use super::{client_at, secure_cluster};
-use crate::failover::open_hunt;
-use crate::support::get;
-use crate::surroundings::signal;
+use crate::support::{get, open_hunt, send_signal};
 
 async fn wait_for_event(mut subscription: Streaming<SubscribeResponse>) {
     let arriving = async {
@@ -35,7 +33,7 @@ async fn sighup_reloads_the_files() {
     let twice = async {
         for _ in 0..2 {
             secrets.certify_node(node.spec(), valid_for(90));
-            signal(node, Signal::HUP);
+            send_signal(node.pid(), Signal::HUP);
             wait_for_renewal(&cluster, node.spec(), &secrets).await;
         }
     };

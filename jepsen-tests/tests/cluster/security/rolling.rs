@@ -12,8 +12,10 @@ use tokio::task::JoinSet;
 
 use super::connections::{open_subscription, reload_sound_files, wait_for_end, wait_for_renewal};
 use super::secure_cluster;
-use crate::failover::{Acknowledged, HUNT, accepted_offset, open_hunt};
-use crate::support::{check_all_nodes, end_offset, get, no_node_panicked};
+use crate::support::{
+    Acknowledged, HUNT, append_batch, check_all_nodes, end_offset, get, no_node_panicked,
+    offsets_of, open_hunt, until,
+};
 
 const SESSIONS: usize = 4;
 /// The rate of each session.
@@ -69,15 +71,11 @@ async fn append_paced(producer: Producer, pace: Pace, turn: u32, tally: watch::S
     while tally.borrow().turn == turn {
         ticks.tick().await;
         let sent = Instant::now();
-        let ticket = producer.append_batch(batch.clone()).await.expect("room");
-        let appended = ticket.await.expect("no append fails");
-        let outcomes = appended.outcomes.expect("a fresh outcome is kept");
+        let appended = append_batch(&producer, batch.clone()).await;
         let key = (producer.session().to_owned(), appended.sequence);
         tally.send_modify(|tally| {
             tally.longest_stall = tally.longest_stall.max(sent.elapsed());
-            tally
-                .acknowledged
-                .insert(key, outcomes.iter().map(accepted_offset).collect());
+            tally.acknowledged.insert(key, offsets_of(&appended));
         });
     }
 }
@@ -118,10 +116,7 @@ impl PacedLoad {
         let count = || self.tally.borrow().acknowledged.len();
         let wanted = count() + self.pace.batches_per_step;
         let reached = async || (count() >= wanted).then_some(());
-        cluster
-            .wait_for("further batches", reached)
-            .await
-            .expect("appends go on");
+        until(cluster, "further batches", reached).await;
     }
 
     /// Stops, and checks that every node has the acknowledged events and no others.

@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use super::callers::{Callers, call_method, positions, running_hunt};
 use super::matrix::{TABLE, probe_method};
-use crate::support::huntctl;
+use crate::support::{huntctl, until};
 
 const SCOPED: (&str, &str) = (
     "scoped",
@@ -232,7 +232,6 @@ async fn scopes_hold_in_every_rpc_as_access_check_says() {
         diagnostics.expect("answered").metrics.contains("foreign")
     };
     let is_exposed = async || names_group("root").await.then_some(());
-    let exposed = callers.cluster.wait_for("the group's metrics", is_exposed);
-    exposed.await.expect("they appear");
+    until(&callers.cluster, "the group's metrics", is_exposed).await;
     assert!(!names_group(SCOPED.0).await);
 }

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use huntlog_client::{
-    AppendError, CallError, Cause, Done, Start, StartAll, WorkerOptions, event, partition_of,
-};
+use huntlog_client::{AppendError, CallError, Cause, Done, Start, StartAll, WorkerOptions, event};
 use huntlog_jepsen::write_access;
 use huntlog_proto::v1::{self, ErrorReason, append_stream_response::Result as Answer};
 use tonic::Code;
 
 use super::callers::{
-    Callers, access_tables, append_request, assert_refusal, positions, read_events, running_hunt,
-    subscribed_events,
+    Callers, access_tables, append_request, positions, read_events, running_hunt, subscribed_events,
+};
+use crate::support::{
+    NOT_APPLIED, assert_contains, assert_refusal, hunt_in, hunt_request, player_request,
+    scoreboard_request,
 };
 
 const GAME: (&str, &str) = (
@@ -76,11 +77,7 @@ async fn one_foreign_part_refuses_the_whole_batch() {
         };
         for (batch, permission, field) in cases {
             let status = events.append(append_request(batch)).await.expect_err(field);
-            let details = [
-                ("permission", permission),
-                ("field", field),
-                ("disposition", "NOT_APPLIED"),
-            ];
+            let details = [("permission", permission), ("field", field), NOT_APPLIED];
             assert_refusal(&status, Code::PermissionDenied, "FORBIDDEN", &details);
             let Some(Answer::Failure(failure)) = stream_batch(batch).await else {
                 panic!("{field} passes in a stream");
@@ -158,26 +155,15 @@ async fn a_reader_sees_only_its_hunts() {
     assert_eq!(subscribed_events(&game, seen.len()).await, seen);
     let listed = game.hunts(Default::default()).await.expect("listed").hunts;
     assert_eq!(Vec::from_iter(listed.iter().map(|it| &it.id)), ["a-1"]);
-    let ann_in = |hunt: &str| v1::GetPlayerRequest {
-        hunt: hunt.into(),
-        player: "ann".into(),
-        ..Default::default()
-    };
-    game.player(ann_in("a-1")).await.expect("in scope");
+    game.player(player_request("a-1", "ann"))
+        .await
+        .expect("in scope");
 
     // A refused request for a specific hunt does not reveal whether that hunt exists.
     for hunt in ["b-1", "b-2"] {
-        assert_forbidden(game.player(ann_in(hunt)).await, "hunt");
-        let request = v1::GetHuntRequest {
-            hunt: hunt.into(),
-            ..Default::default()
-        };
-        assert_forbidden(game.hunt(request).await, "hunt");
-        let request = v1::GetScoreboardRequest {
-            hunt: hunt.into(),
-            ..Default::default()
-        };
-        assert_forbidden(game.scoreboard(request).await, "hunt");
+        assert_forbidden(game.player(player_request(hunt, "ann")).await, "hunt");
+        assert_forbidden(game.hunt(hunt_request(hunt)).await, "hunt");
+        assert_forbidden(game.scoreboard(scoreboard_request(hunt)).await, "hunt");
         let filter = Some(v1::Filter {
             hunts: vec!["a-1".into(), hunt.into()],
             ..Default::default()
@@ -195,17 +181,11 @@ async fn a_reader_sees_only_its_hunts() {
 #[tokio::test]
 async fn a_scope_holds_in_every_partition() {
     let callers = Callers::start_partitioned(3, &[GAME]).await;
-    let hunt_in = |prefix: &str, partition| {
-        let mut hunts = (0..).map(|number| format!("{prefix}-{number}"));
-        hunts
-            .find(|hunt| partition_of(hunt, 3) == partition)
-            .expect("hunts are spread")
-    };
     let game = callers.client(callers.follower, "game");
     let producer = game.session("game/1").await.expect("opened");
     let mut own = BTreeSet::new();
     for partition in 0..3 {
-        let hunts = ["b", "a"].map(|prefix| hunt_in(prefix, partition));
+        let hunts = ["b", "a"].map(|prefix| hunt_in(&format!("{prefix}-0"), partition, 3));
         callers
             .append_events(hunts.iter().flat_map(|hunt| running_hunt(hunt)).collect())
             .await;
@@ -251,10 +231,7 @@ async fn nodes_with_different_files_warn_and_each_enforces_its_own() {
     assert_ne!(old, new);
     for node in [strict, lenient] {
         let message = callers.await_condition(node, "access_differs", true).await;
-        assert!(
-            message.contains(&old) && message.contains(&new),
-            "{message}"
-        );
+        assert_contains!(message, &old, &new);
         assert!(
             message.contains("game, newcomer") && !message.contains("root"),
             "{message}"
@@ -295,10 +272,7 @@ async fn a_leader_refuses_a_caller_that_only_another_node_knows() {
         .expect_err("withdrawn")
         .to_string();
     for told in [on_open_stream, on_new_call] {
-        assert!(
-            told.contains("`game` is unknown to the node that serves"),
-            "{told}"
-        );
+        assert_contains!(told, "`game` is unknown to the node that serves");
     }
 }
 

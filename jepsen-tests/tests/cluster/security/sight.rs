@@ -8,6 +8,7 @@ use prost::Message;
 use super::callers::{
     Callers, SOLUTION, append_request, read_events, running_hunt, subscribed_events,
 };
+use crate::support::{hunt_request, player_request, scoreboard_request};
 
 const GUESS: &str = "windmill";
 
@@ -48,10 +49,7 @@ async fn each_reader_sees_what_its_rights_allow() {
     assert!(whole.iter().all(|it| !it.redacted));
     assert_eq!(read_events(&judge, 0).await, whole);
     assert_eq!(subscribed_events(&judge, whole.len()).await, whole);
-    let request = v1::GetHuntRequest {
-        hunt: "h".into(),
-        ..Default::default()
-    };
+    let request = hunt_request("h");
     let hunt = judge.hunt(request.clone()).await.expect("found").hunt;
     let clue = &hunt.and_then(|it| it.definition).expect("defined").clues[0];
     let secrets = [
@@ -172,14 +170,8 @@ async fn the_public_learns_nothing_of_a_hidden_player_or_after_the_freeze() {
         .append_events(vec![event::player_visibility_changed("h", "cheat", true)])
         .await;
 
-    let hunt = v1::GetHuntRequest {
-        hunt: "h".into(),
-        ..Default::default()
-    };
-    let scoreboard = v1::GetScoreboardRequest {
-        hunt: "h".into(),
-        ..Default::default()
-    };
+    let hunt = hunt_request("h");
+    let scoreboard = scoreboard_request("h");
     let look = async || {
         (
             public.hunt(hunt.clone()).await.expect("found"),
@@ -223,14 +215,7 @@ async fn the_public_learns_nothing_of_a_hidden_player_or_after_the_freeze() {
             })
             .await
             .map(drop),
-        public
-            .player(v1::GetPlayerRequest {
-                hunt: "h".into(),
-                player: "ann".into(),
-                ..Default::default()
-            })
-            .await
-            .map(drop),
+        public.player(player_request("h", "ann")).await.map(drop),
         public
             .scoreboard_history(v1::GetScoreboardHistoryRequest {
                 hunt: "h".into(),

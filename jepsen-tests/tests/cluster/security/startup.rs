@@ -2,21 +2,15 @@
 //! not start.
 
 use std::fs;
-use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use huntlog_jepsen::{Cluster, NodeSpec, Secrets, binary, write_access};
 use huntlog_tls::issue::valid_for;
 use tokio::process::Command;
 
-use crate::support::ended;
+use crate::support::{bring_up, edit_file, ends_saying};
 
 const MINUTE: Duration = Duration::from_secs(60);
-
-pub(super) fn edit_file(file: PathBuf, edit: impl FnOnce(String) -> String) {
-    let text = fs::read_to_string(&file).expect("readable");
-    fs::write(file, edit(text)).expect("written");
-}
 
 /// Prepares nodes whose configurations name their files, since `check` reads no environment
 /// variables.
@@ -56,12 +50,7 @@ async fn run_and_check_refuse(cluster: &mut Cluster, parts: &[&str]) {
     check_says(cluster, 2, parts).await;
     let node = cluster.node(1);
     node.start().expect("started");
-    let (status, log) = (ended(node).await, node.log());
-    assert_eq!(status, 2, "{log}");
-    assert!(
-        parts.iter().all(|part| log.contains(part)),
-        "{parts:?}: {log}"
-    );
+    ends_saying(node, 2, parts).await;
 }
 
 /// Expects a node to name `file` and `reason` after `damage`, even if it could run without TLS.
@@ -187,6 +176,5 @@ async fn a_plain_port_off_loopback_is_refused_and_both_ways_out_work() {
     cluster.node(1).stop().await.expect("stopped");
 
     cluster.secure("");
-    cluster.node(1).start().expect("started");
-    cluster.wait_ready().await.expect("it runs with TLS");
+    bring_up(&mut cluster, 1).await;
 }
